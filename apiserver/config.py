@@ -271,7 +271,7 @@ class ApiServerConfig(NamedTuple):
     port: int = 0
     """The TCP port; 0 selects a free one. The flags of `up` and `serve` have other defaults."""
     version: Annotated[
-        KubernetesVersion, Flag("Kubernetes version whose API and behaviour are served.", name="kubernetes-version")
+        KubernetesVersion, Flag("Kubernetes version whose API and behavior are served.", name="kubernetes-version")
     ] = DEFAULT_VERSION
     feature_gates: Annotated[
         tuple[str, ...], Flag("Feature gates to set, separated by commas, such as HPAScaleToZero=true.", LIST)

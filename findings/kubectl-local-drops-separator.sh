@@ -21,12 +21,12 @@ YAML
 arrive() {  # which objects the next command reads
   kubectl annotate --local -f - seen=yes -o name | xargs
 }
-labelled=$(kubectl label --local -f pods.yaml tier=web -o yaml | arrive)
+labeled=$(kubectl label --local -f pods.yaml tier=web -o yaml | arrive)
 patched=$(kubectl patch --local -f pods.yaml -p '{"spec": {"nodeName": "n"}}' -o yaml | arrive)
 annotated=$(kubectl annotate --local -f pods.yaml tier=web -o yaml | arrive)
 as_json=$(kubectl label --local -f pods.yaml tier=web -o json | arrive)
-printf 'label: %s\npatch: %s\nannotate: %s\nlabel, as JSON: %s\n' "$labelled" "$patched" "$annotated" "$as_json"
-[ "$labelled" = pod/b ]
+printf 'label: %s\npatch: %s\nannotate: %s\nlabel, as JSON: %s\n' "$labeled" "$patched" "$annotated" "$as_json"
+[ "$labeled" = pod/b ]
 [ "$patched" = pod/b ]
 [ "$annotated" = "pod/a pod/b" ]
 [ "$as_json" = "pod/a pod/b" ]

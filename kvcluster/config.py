@@ -1,6 +1,6 @@
 """The configuration of a store server: etcd's flags as validated fields. Upstream: server/embed/config.go.
 
-To add a flag, add a field. An etcd flag that this server cannot honour is rejected with an error. A flag is ignored
+To add a flag, add a field. An etcd flag that this server cannot honor is rejected with an error. A flag is ignored
 only if clients cannot notice it (cli/flags.py lists both groups).
 """
 

@@ -46,7 +46,7 @@ BROKEN = (
 )
 LAPTOP, PROJECTOR, PHONE = (1280, 720), (1920, 1080), (390, 844)
 GIF_SIZE = (1200, 640)
-COLOURS = 48
+COLORS = 48
 FRAME_S = 0.1
 
 
@@ -120,10 +120,10 @@ def record_gif(screen: ScreenshotSession, file: Path) -> None:
             chosen.append(frame)
     images = [Image.open(io.BytesIO(data)).convert("RGB") for _, data in chosen]
     width, height = GIF_SIZE
-    sample = Image.new("RGB", (width, 2 * height))  # the colours of waiting and of running pods
+    sample = Image.new("RGB", (width, 2 * height))  # the colors of waiting and of running pods
     for number, image in enumerate((images[len(images) // 2], images[-1])):
         sample.paste(image, (0, number * height))
-    palette = sample.quantize(COLOURS, dither=Image.Dither.NONE)
+    palette = sample.quantize(COLORS, dither=Image.Dither.NONE)
     reduced = [image.quantize(palette=palette, dither=Image.Dither.NONE) for image in images]
     times = [1000 * time_s for time_s, _ in chosen]
     durations = [round(after - before) for before, after in pairwise(times)]

@@ -567,7 +567,7 @@ def serve(context: click.Context) -> None:
     "--kubernetes-version",
     type=click_type(KubernetesVersion),
     default=DEFAULT_VERSION,
-    help="Kubernetes version whose API and behaviour are served.",
+    help="Kubernetes version whose API and behavior are served.",
 )
 @option("--bin-dir", type=PATH, help="Directory to create the new one in. Default: $XDG_CACHE_HOME/kvcluster/envtest.")
 @click.pass_context

@@ -2,7 +2,7 @@
 
 The rules are those of pflag. Names need two dashes, and may have underscores for dashes. The items of a repeated list flag
 accumulate and replace its default; for any other flag, the last value wins. A switch can also be turned off by --no-NAME, as
-in `apiserver up`. upstream_flags.py says which of kube-apiserver's flags are honoured, ignored or rejected.
+in `apiserver up`. upstream_flags.py says which of kube-apiserver's flags are honored, ignored or rejected.
 
 Upstream: cmd/kube-apiserver/app/options and spf13/pflag.
 """

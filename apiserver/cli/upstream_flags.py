@@ -1,6 +1,6 @@
 """The table of kube-apiserver's flags: what `apiserver serve` does with each of them.
 
-    HONOURED   it is a field of ServeOptions or ApiServerConfig, with the same meaning
+    HONORED   it is a field of ServeOptions or ApiServerConfig, with the same meaning
     ignored    it is accepted without effect, because it tunes something that this server lacks, or that clients cannot observe
     rejected   it is an error with a reason, unless its value turns the feature off
 
@@ -19,7 +19,7 @@ ValueType = Literal["bool", "int", "float", "duration", "string"]
 class UpstreamFlag(NamedTuple):
     """What `apiserver serve` does with a flag of kube-apiserver, and why."""
 
-    treatment: Literal["honoured", "ignored", "rejected"]
+    treatment: Literal["honored", "ignored", "rejected"]
     reason: str = ""
     type: ValueType = "string"
     """The type of the value. An invalid value is an error even if the flag is ignored."""
@@ -27,7 +27,7 @@ class UpstreamFlag(NamedTuple):
     """The values with which a rejected flag is accepted, because they ask for what this server does anyway."""
 
 
-HONOURED = UpstreamFlag("honoured")
+HONORED = UpstreamFlag("honored")
 
 
 def _ignored(value_type: ValueType, reason: str) -> UpstreamFlag:
@@ -59,16 +59,16 @@ _USE_RBAC = "the only authorizers are those of --authorization-mode: AlwaysAllow
 
 UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     # Generic
-    "advertise-address": HONOURED,
+    "advertise-address": HONORED,
     "cors-allowed-origins": _rejected("there is no CORS"),
     "emulated-version": _rejected("use --kubernetes-version"),
     "emulation-forward-compatible": _ignored("bool", _EMULATION),
     "external-hostname": _ignored("string", "the server builds no external URLs"),
-    "feature-gates": HONOURED,
-    "goaway-chance": HONOURED,
+    "feature-gates": HONORED,
+    "goaway-chance": HONORED,
     "livez-grace-period": _ignored("duration", _TIMEOUTS),
-    "max-mutating-requests-inflight": HONOURED,
-    "max-requests-inflight": HONOURED,
+    "max-mutating-requests-inflight": HONORED,
+    "max-requests-inflight": HONORED,
     "min-request-timeout": _ignored("int", _TIMEOUTS),
     "request-timeout": _ignored("duration", _TIMEOUTS),
     "runtime-config-emulation-forward-compatible": _ignored("bool", _EMULATION),
@@ -86,16 +86,16 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "encryption-provider-config-automatic-reload": _ignored(
         "bool", "it applies only with --encryption-provider-config"
     ),
-    "etcd-cafile": HONOURED,
-    "etcd-certfile": HONOURED,
-    "etcd-compaction-interval": HONOURED,
+    "etcd-cafile": HONORED,
+    "etcd-certfile": HONORED,
+    "etcd-compaction-interval": HONORED,
     "etcd-count-metric-poll-period": _ignored("duration", _METRICS),
     "etcd-db-metric-poll-interval": _ignored("duration", _METRICS),
     "etcd-healthcheck-timeout": _ignored("duration", _TIMEOUTS),
-    "etcd-keyfile": HONOURED,
-    "etcd-prefix": HONOURED,
+    "etcd-keyfile": HONORED,
+    "etcd-prefix": HONORED,
     "etcd-readycheck-timeout": _ignored("duration", _TIMEOUTS),
-    "etcd-servers": HONOURED,
+    "etcd-servers": HONORED,
     "etcd-servers-overrides": _rejected("all resources are in one store"),
     "lease-reuse-duration-seconds": _ignored("int", _TUNING),
     "storage-backend": _rejected("the only backend is etcd3", harmless=("", "etcd3")),
@@ -103,17 +103,17 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "watch-cache": _ignored("bool", _CACHE),
     "watch-cache-sizes": _ignored("string", _CACHE),
     # Secure serving
-    "bind-address": HONOURED,
-    "cert-dir": HONOURED,
-    "disable-http2-serving": HONOURED,
-    "http2-max-streams-per-connection": HONOURED,
+    "bind-address": HONORED,
+    "cert-dir": HONORED,
+    "disable-http2-serving": HONORED,
+    "http2-max-streams-per-connection": HONORED,
     "permit-address-sharing": _ignored("bool", "a port can always be reused after a restart"),
     "permit-port-sharing": _rejected("a port cannot be shared between servers", "bool", (False,)),
-    "secure-port": HONOURED,
-    "tls-cert-file": HONOURED,
+    "secure-port": HONORED,
+    "tls-cert-file": HONORED,
     "tls-cipher-suites": _rejected("the cipher suites are those of Python's ssl module"),
-    "tls-min-version": HONOURED,
-    "tls-private-key-file": HONOURED,
+    "tls-min-version": HONORED,
+    "tls-private-key-file": HONORED,
     "tls-sni-cert-key": _rejected("there is one serving certificate, that of --tls-cert-file"),
     # Auditing
     "audit-log-batch-buffer-size": _ignored("int", _AUDIT_LOG),
@@ -124,16 +124,16 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "audit-log-batch-throttle-qps": _ignored("float", _AUDIT_LOG),
     "audit-log-compress": _ignored("bool", _AUDIT_LOG),
     "audit-log-format": _rejected("the only format is json", harmless=("json",)),
-    "audit-log-maxage": HONOURED,
-    "audit-log-maxbackup": HONOURED,
-    "audit-log-maxsize": HONOURED,
+    "audit-log-maxage": HONORED,
+    "audit-log-maxbackup": HONORED,
+    "audit-log-maxsize": HONORED,
     "audit-log-mode": _ignored("string", _AUDIT_LOG),
-    "audit-log-path": HONOURED,
+    "audit-log-path": HONORED,
     "audit-log-truncate-enabled": _ignored("bool", _AUDIT_LOG),
     "audit-log-truncate-max-batch-size": _ignored("int", _AUDIT_LOG),
     "audit-log-truncate-max-event-size": _ignored("int", _AUDIT_LOG),
     "audit-log-version": _rejected("the only version is audit.k8s.io/v1", harmless=("audit.k8s.io/v1",)),
-    "audit-policy-file": HONOURED,
+    "audit-policy-file": HONORED,
     "audit-webhook-batch-buffer-size": _ignored("int", _AUDIT_WEBHOOK),
     "audit-webhook-batch-max-size": _ignored("int", _AUDIT_WEBHOOK),
     "audit-webhook-batch-max-wait": _ignored("duration", _AUDIT_WEBHOOK),
@@ -153,14 +153,14 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "enable-priority-and-fairness": _ignored("bool", "only the two max-in-flight limits apply"),
     "profiling": _ignored("bool", _PROFILING),
     # Authentication
-    "anonymous-auth": HONOURED,
-    "api-audiences": HONOURED,
+    "anonymous-auth": HONORED,
+    "api-audiences": HONORED,
     "authentication-config": _rejected(_USE_CREDENTIALS),
     "authentication-token-webhook-cache-ttl": _ignored("duration", _TOKEN_WEBHOOK),
     "authentication-token-webhook-config-file": _rejected(_USE_CREDENTIALS),
     "authentication-token-webhook-version": _ignored("string", _TOKEN_WEBHOOK),
-    "client-ca-file": HONOURED,
-    "enable-bootstrap-token-auth": HONOURED,
+    "client-ca-file": HONORED,
+    "enable-bootstrap-token-auth": HONORED,
     "oidc-ca-file": _ignored("string", _OIDC),
     "oidc-client-id": _ignored("string", _OIDC),
     "oidc-groups-claim": _ignored("string", _OIDC),
@@ -170,38 +170,38 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "oidc-signing-algs": _ignored("string", _OIDC),
     "oidc-username-claim": _ignored("string", _OIDC),
     "oidc-username-prefix": _ignored("string", _OIDC),
-    "requestheader-allowed-names": HONOURED,
-    "requestheader-client-ca-file": HONOURED,
-    "requestheader-extra-headers-prefix": HONOURED,
-    "requestheader-group-headers": HONOURED,
-    "requestheader-uid-headers": HONOURED,
-    "requestheader-username-headers": HONOURED,
-    "service-account-extend-token-expiration": HONOURED,
-    "service-account-issuer": HONOURED,
+    "requestheader-allowed-names": HONORED,
+    "requestheader-client-ca-file": HONORED,
+    "requestheader-extra-headers-prefix": HONORED,
+    "requestheader-group-headers": HONORED,
+    "requestheader-uid-headers": HONORED,
+    "requestheader-username-headers": HONORED,
+    "service-account-extend-token-expiration": HONORED,
+    "service-account-issuer": HONORED,
     "service-account-jwks-uri": _rejected("the keys are published only at /openid/v1/jwks"),
-    "service-account-key-file": HONOURED,
+    "service-account-key-file": HONORED,
     "service-account-lookup": _ignored("bool", "the token of a deleted Secret or ServiceAccount is always rejected"),
-    "service-account-max-token-expiration": HONOURED,
-    "token-auth-file": HONOURED,
+    "service-account-max-token-expiration": HONORED,
+    "token-auth-file": HONORED,
     # Authorization
     "authorization-config": _rejected(_USE_RBAC),
-    "authorization-mode": HONOURED,
+    "authorization-mode": HONORED,
     "authorization-policy-file": _rejected(_USE_RBAC),
     "authorization-webhook-cache-authorized-ttl": _ignored("duration", _WEBHOOK_MODE),
     "authorization-webhook-cache-unauthorized-ttl": _ignored("duration", _WEBHOOK_MODE),
     "authorization-webhook-config-file": _rejected(_USE_RBAC),
     "authorization-webhook-version": _ignored("string", _WEBHOOK_MODE),
     # API enablement
-    "runtime-config": HONOURED,
+    "runtime-config": HONORED,
     # Egress selector
     "egress-selector-config-file": _rejected("the server connects to webhooks and kubelets directly"),
     # Admission
     "admission-control": _rejected("use --enable-admission-plugins and --disable-admission-plugins"),
     "admission-control-config-file": _rejected("admission plugins have their default configuration"),
-    "default-not-ready-toleration-seconds": HONOURED,
-    "default-unreachable-toleration-seconds": HONOURED,
-    "disable-admission-plugins": HONOURED,
-    "enable-admission-plugins": HONOURED,
+    "default-not-ready-toleration-seconds": HONORED,
+    "default-unreachable-toleration-seconds": HONORED,
+    "disable-admission-plugins": HONORED,
+    "enable-admission-plugins": HONORED,
     # Metrics
     "allow-metric-labels": _ignored("string", _METRICS),
     "allow-metric-labels-manifest": _ignored("string", _METRICS),
@@ -214,39 +214,39 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "log-text-info-buffer-size": _ignored("string", _LOGS),
     "log-text-split-stream": _ignored("bool", _LOGS),
     "logging-format": _ignored("string", _LOGS),
-    "v": HONOURED,
+    "v": HONORED,
     "vmodule": _ignored("string", _LOGS),
     # Traces
     "tracing-config-file": _rejected("there is no tracing"),
     # Misc
-    "aggregator-reject-forwarding-redirect": HONOURED,
-    "allow-privileged": HONOURED,
+    "aggregator-reject-forwarding-redirect": HONORED,
+    "allow-privileged": HONORED,
     "coordinated-leadership-lease-duration": _ignored("duration", _LEADERS),
     "coordinated-leadership-renew-deadline": _ignored("duration", _LEADERS),
     "coordinated-leadership-retry-period": _ignored("duration", _LEADERS),
     "enable-aggregator-routing": _ignored("bool", "requests for a Service always go to its endpoints"),
     "enable-logs-handler": _rejected("the logs of the host are not served", "bool", (False,)),
-    "endpoint-reconciler-type": HONOURED,
-    "event-ttl": HONOURED,
-    "kubelet-certificate-authority": HONOURED,
-    "kubelet-client-certificate": HONOURED,
-    "kubelet-client-key": HONOURED,
-    "kubelet-preferred-address-types": HONOURED,
+    "endpoint-reconciler-type": HONORED,
+    "event-ttl": HONORED,
+    "kubelet-certificate-authority": HONORED,
+    "kubelet-client-certificate": HONORED,
+    "kubelet-client-key": HONORED,
+    "kubelet-preferred-address-types": HONORED,
     "kubelet-timeout": _ignored("duration", _KUBELETS),
     "kubernetes-service-node-port": _rejected("the Service default/kubernetes has the type ClusterIP", "int", (0,)),
     "max-connection-bytes-per-sec": _ignored("int", _TUNING),
     "peer-advertise-ip": _ignored("string", _PEERS),
     "peer-advertise-port": _ignored("string", _PEERS),
     "peer-ca-file": _ignored("string", _PEERS),
-    "proxy-client-cert-file": HONOURED,
-    "proxy-client-key-file": HONOURED,
+    "proxy-client-cert-file": HONORED,
+    "proxy-client-key-file": HONORED,
     "service-account-signing-endpoint": _rejected("tokens are signed only with --service-account-signing-key-file"),
-    "service-account-signing-key-file": HONOURED,
-    "service-cluster-ip-range": HONOURED,
-    "service-node-port-range": HONOURED,
+    "service-account-signing-key-file": HONORED,
+    "service-cluster-ip-range": HONORED,
+    "service-node-port-range": HONORED,
     # Global
-    "help": HONOURED,
-    "version": HONOURED,
+    "help": HONORED,
+    "version": HONORED,
     # Deprecated
     "apiserver-count": _ignored("int", _TUNING),
     "default-watch-cache-size": _ignored("int", _CACHE),

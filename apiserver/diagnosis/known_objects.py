@@ -115,7 +115,7 @@ class KnownObjects:
         self._by_uid: dict[str, tuple[str, Object]] = {}
         self._named: dict[tuple[str, str, str], Object] = {}
         self._owned: defaultdict[str, list[tuple[str, Object]]] = defaultdict(list)
-        self._labelled: defaultdict[tuple[str, str, str], list[Object]] = defaultdict(list)
+        self._labeled: defaultdict[tuple[str, str, str], list[Object]] = defaultdict(list)
         self._events: defaultdict[str, dict[str, str]] = defaultdict(dict)
         for kind, obj in self:
             metadata = obj["metadata"]
@@ -128,7 +128,7 @@ class KnownObjects:
             self._named[kind, namespace, metadata["name"]] = obj
             if kind == "Pod" and not is_finished(obj):
                 for key, value in (metadata.get("labels") or {}).items():
-                    self._labelled[namespace, key, value].append(obj)
+                    self._labeled[namespace, key, value].append(obj)
         for kind, of_kind in targets.objects.items():
             for obj in of_kind:
                 self._named[kind, obj["metadata"].get("namespace", ""), obj["metadata"]["name"]] = obj
@@ -241,7 +241,7 @@ class KnownObjects:
         exact = [
             (key, *values) for key, operator, values in selector.requirements if operator == "In" and len(values) == 1
         ]
-        pods = self.of_kind("Pod") if not exact else self._labelled.get((namespace, *exact[0]), ())
+        pods = self.of_kind("Pod") if not exact else self._labeled.get((namespace, *exact[0]), ())
         return [
             pod for pod in pods
             if pod["metadata"]["namespace"] == namespace

@@ -1,4 +1,4 @@
-"""Kubernetes versions and feature gates: all behavioural differences between the served versions are declared here.
+"""Kubernetes versions and feature gates: all behavioral differences between the served versions are declared here.
 
 Code checks a feature by name, never a version number:
 

@@ -58,7 +58,7 @@ class Gate(NamedTuple):
     A path starts with a kind, or with a type in objects/kinds/features.py. `*` stands for all items of a list or map.
     """
     rules: str = ""
-    """A description of any other behaviour that the gate enables. Its implementation calls `is_enabled`."""
+    """A description of any other behavior that the gate enables. Its implementation calls `is_enabled`."""
     is_missing: bool = False
     """Whether the feature is not implemented here, although it is client-visible by default in some version."""
 

@@ -1,4 +1,4 @@
-"""The Runtime protocol and its data types, modelled on the Container Runtime Interface (CRI).
+"""The Runtime protocol and its data types, modeled on the Container Runtime Interface (CRI).
 
 A sandbox is the environment that the containers of one pod share: address, hostname, log directory. The order of calls for a pod:
 

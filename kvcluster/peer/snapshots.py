@@ -45,7 +45,7 @@ class SnapshotSender:
     Args:
         write: Writes to the connection. Returns False if it has dropped the bytes.
         abort: Closes the connection, which tells the receiver that the transfer has failed.
-        stall_s: A transfer fails after this time without an acknowledgement.
+        stall_s: A transfer fails after this time without an acknowledgment.
     """
 
     def __init__(self, write: Callable[[list[bytes]], bool], abort: Callable[[], object], stall_s: float) -> None:

@@ -1,6 +1,6 @@
 """The sliding window of append messages that were sent to a member and are not acknowledged yet.
 
-Each message is represented by the index of its last entry. Acknowledgements are cumulative, so the window is a queue. Its limit
+Each message is represented by the index of its last entry. Acknowledgments are cumulative, so the window is a queue. Its limit
 prevents a slow member from filling the leader's memory and the network with copies of the log (messages ×
 Config.max_message_size_bytes). Upstream: tracker/inflights.go.
 """

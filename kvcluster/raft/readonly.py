@@ -1,7 +1,7 @@
 """The heartbeat rounds that confirm the leader for ReadIndex (Raft thesis 6.4). Upstream: read_only.go.
 
 A batch of reads joins the newest round, with the commit index of that moment. Heartbeats carry the round's number. A member that
-acknowledges round n still followed this leader after every round <= n had begun, so acknowledgements are cumulative, and
+acknowledges round n still followed this leader after every round <= n had begun, so acknowledgments are cumulative, and
 quorum.committed_index computes the confirmed round like the commit index of the log. Read contexts are not sent, so members may
 use the same context.
 

@@ -1,11 +1,11 @@
 """Replicates a leader's log to the other members and commits entries. All functions require the role LEADER.
 
-Appends are batched: each event that calls for an append (a proposal, an acknowledgement, a commit) sets `append_due`, and
-taking a Ready calls `flush`. So a hundred proposals and four acknowledgements result in one message per member, with
+Appends are batched: each event that calls for an append (a proposal, an acknowledgment, a commit) sets `append_due`, and
+taking a Ready calls `flush`. So a hundred proposals and four acknowledgments result in one message per member, with
 entries and commit index.
 
 Unlike upstream, a member does not acknowledge an append that only announces a commit, because it has acknowledged the same index
-before. That saves a quarter of the messages of a single write. If the earlier acknowledgement was lost, the next
+before. That saves a quarter of the messages of a single write. If the earlier acknowledgment was lost, the next
 heartbeat leads to a probe, which is always acknowledged.
 
 Upstream: sendAppend and maybeCommit in raft.go.
@@ -158,7 +158,7 @@ def on_append_response(raft: Raft, m: Message) -> None:
     if progress.state is REPLICATE:
         progress.inflights.free_to(m.index)
     elif progress.match + 1 >= raft.log.first_index():
-        # An acknowledgement before the log may be late, or respond to a message of an earlier term with index 0. Going
+        # An acknowledgment before the log may be late, or respond to a message of an earlier term with index 0. Going
         # back to it would send a snapshot, so only the rejection of a probe may do that.
         progress.become_replicate()
     if try_commit(raft) or progress.next <= raft.log.last_index() or progress.sent_commit < raft.log.committed:

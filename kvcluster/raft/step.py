@@ -161,7 +161,7 @@ def _try_adopt_term(raft: Raft, m: Message) -> bool:
 
 
 def _respond_to_old_term(raft: Raft, m: Message) -> None:
-    """Sends the current term to a stale leader in an empty acknowledgement, or to a pre-candidate in a rejection."""
+    """Sends the current term to a stale leader in an empty acknowledgment, or to a pre-candidate in a rejection."""
     if m.type is PRE_VOTE:
         raft.send(PRE_VOTE_RESP, m.sender, reject=True)
     elif (raft.config.check_quorum or raft.config.pre_vote) and m.type in (APP, HEARTBEAT):

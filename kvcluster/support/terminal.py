@@ -1,7 +1,7 @@
 """Sanitizes terminal and log output, against injected escape sequences and CI commands.
 
 Much of the output is untrusted: names and messages of objects, files, responses of servers. Everything that the
-commands print goes through `sanitize`: by `echo`, by `new_console` for tables and colours, and by `LogFormatter` for logs.
+commands print goes through `sanitize`: by `echo`, by `new_console` for tables and colors, and by `LogFormatter` for logs.
 """
 
 from __future__ import annotations

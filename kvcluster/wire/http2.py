@@ -121,7 +121,7 @@ class Http2Handler:
         """Handles a PING, which is already acknowledged. `has_sent`: we sent HEADERS or DATA since the previous one."""
 
     def on_ping_ack(self) -> None:
-        """Handles the acknowledgement of a PING. The peer may send one without a PING of ours."""
+        """Handles the acknowledgment of a PING. The peer may send one without a PING of ours."""
 
     def on_goaway(self, last_stream_id: int, code: int, details: str) -> None: ...
 
@@ -418,7 +418,7 @@ class Http2:
         self.outbox.pump()
 
     def _receive_settings_ack(self) -> None:
-        """Handles the acknowledgement of our SETTINGS, after which the peer respects our windows."""
+        """Handles the acknowledgment of our SETTINGS, after which the peer respects our windows."""
         if self._unacknowledged_settings:
             self._unacknowledged_settings -= 1
         if not self._unacknowledged_settings:
@@ -625,7 +625,7 @@ class Http2:
         self.outbox.put(frames.settings_frame({frames.INITIAL_WINDOW_SIZE: self._announced_window}))
         if (
             self._announced_window > self.initial_receive_window
-        ):  # the peer may use it before its acknowledgement arrives
+        ):  # the peer may use it before its acknowledgment arrives
             self._apply_announced_window()
 
     def ensure_window(self, stream: Http2Stream, size_bytes: int) -> None:

@@ -48,7 +48,7 @@ DO_THE_WORK = {
     "AsyncCluster.remove_member", "AsyncCluster.restart_member", "AsyncCluster.start_member", "AsyncCluster.status",
     "AsyncCluster.stop_member", "AsyncCluster.url_for", "AsyncCluster.wait_leader",
 }  # fmt: skip
-"""The methods that have no backend below them. tests/kvcluster/cluster tests their behaviour."""
+"""The methods that have no backend below them. tests/kvcluster/cluster tests their behavior."""
 
 NOT_PASSED_ON = {
     "AsyncLocalCluster.dashboard": "open_browser",  # the method itself opens the browser

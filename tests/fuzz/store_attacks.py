@@ -153,7 +153,7 @@ def unfinished_puts(target: Target) -> None:
                 for _ in range(60):
                     connection.sendall(part[:5] + stream.to_bytes(4, "big") + part[9:])
         except OSError:
-            pass  # the server closed the connection, which is a good defence
+            pass  # the server closed the connection, which is a good defense
 
 
 def watchers_that_do_not_read(target: Target) -> None:

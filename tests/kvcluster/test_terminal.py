@@ -29,7 +29,7 @@ def test_control_characters_are_shown_and_commands_are_broken(text: str, shown: 
     assert sanitize(text) == shown
 
 
-def test_tables_have_colours_but_none_from_their_content():
+def test_tables_have_colors_but_none_from_their_content():
     file = io.StringIO()
     new_console(file=file, force_terminal=True, color_system="standard").print(Text("[b]a\x1b[2J", "red"))
     assert file.getvalue() == "\x1b[31m[b]a\\x1b[2J\x1b[0m\n"

@@ -51,7 +51,7 @@ def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.
     random = Random(f"{seed} slowness")
     if random.random() >= 1 / 3:
         return options
-    # A leader holds a snapshot for 40 steps, and probes after 200 steps without an acknowledgement.
+    # A leader holds a snapshot for 40 steps, and probes after 200 steps without an acknowledgment.
     durations = [0, 10, 60, 220]
     return replace(
         options,

@@ -1,4 +1,4 @@
-"""The checkers of the simulator: each reports the violations that it is for, and accepts correct behaviour."""
+"""The checkers of the simulator: each reports the violations that it is for, and accepts correct behavior."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Reads kind's config file, and plans the cluster that it describes.
 
-A field that the stand-in cannot honour is an error, because a suite that needs the field would test something else without
+A field that the stand-in cannot honor is an error, because a suite that needs the field would test something else without
 it. The user can accept that with --ignore-field.
 
 Upstream: pkg/apis/config/v1alpha4 and pkg/internal/apis/config in kind.
@@ -53,7 +53,7 @@ _BOOLEANS = dict.fromkeys(("true", "yes", "y", "on"), True) | dict.fromkeys(("fa
 
 
 class Unsupported(NamedTuple):
-    """Why the stand-in cannot honour a field, and the values that it can honour nevertheless."""
+    """Why the stand-in cannot honor a field, and the values that it can honor nevertheless."""
 
     reason: str
     harmless: tuple[str, ...] = ()
@@ -128,7 +128,7 @@ class ClusterConfig(NamedTuple):
 
     Attributes:
         flags: The flags of `apiserver up` that its fields stand for.
-        unsupported: The names of its fields that the stand-in cannot honour, at least with simulated nodes.
+        unsupported: The names of its fields that the stand-in cannot honor, at least with simulated nodes.
     """
 
     name: str
@@ -316,7 +316,7 @@ def _build_flags(cluster: Mapping[str, Any], networking: Mapping[str, Any]) -> l
 
 
 def check_supported(config: ClusterConfig, ignored: Collection[str]) -> None:
-    """Raises KindError if the config file has fields that the stand-in cannot honour, other than the `ignored` ones."""
+    """Raises KindError if the config file has fields that the stand-in cannot honor, other than the `ignored` ones."""
     fields = [field for field in config.unsupported if field not in ignored]
     if fields:
         reasons = ", ".join(f"{field} ({UNSUPPORTED[field].reason})" for field in fields)

@@ -79,8 +79,8 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
     """Runs the cluster until SIGTERM. Its flags are those for the config file, followed by the user's own options."""
     order: Order = context.obj
     config = order.config
-    honoured = set() if options.runtime.kind == "simulated" else {"extraMounts", "extraPortMappings"} - set(ignored)
-    config = config._replace(unsupported=[field for field in config.unsupported if field not in honoured])
+    honored = set() if options.runtime.kind == "simulated" else {"extraMounts", "extraPortMappings"} - set(ignored)
+    config = config._replace(unsupported=[field for field in config.unsupported if field not in honored])
     check_supported(config, ignored)
     for field in config.unsupported:
         echo(f" • Ignoring {field}: {UNSUPPORTED[field].reason}", file=sys.stderr)
@@ -90,8 +90,8 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
     names = tuple(node.name for node in config.nodes)
     options = options._replace(nodes=len(names), node_names=names, json=True, server=server)
     objects.check_nodes(config)
-    ports = _open_ports(config) if "extraPortMappings" in honoured else []
-    if "extraMounts" in honoured:
+    ports = _open_ports(config) if "extraPortMappings" in honored else []
+    if "extraMounts" in honored:
         options = options._replace(node_mounts=_prepare_mounts(config))
 
     async def report(running: RunningCluster) -> int:

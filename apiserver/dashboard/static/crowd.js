@@ -1,4 +1,4 @@
-// The nodes of a large cluster, by zone. Each is one square, filled with the colours of its pods.
+// The nodes of a large cluster, by zone. Each is one square, filled with the colors of its pods.
 
 import { Component, html } from './lib/html.js'
 import { count, outageOf } from './objects.js'

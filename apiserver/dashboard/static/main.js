@@ -4,7 +4,7 @@ import { request } from './server.js'
 import { Details } from './details.js'
 import { Component, html, render } from './lib/html.js'
 import { travel } from './motion.js'
-import { colourOf, WORKLOADS } from './objects.js'
+import { colorOf, WORKLOADS } from './objects.js'
 import { Picture } from './picture.js'
 import { Icon, Problems } from './problems.js'
 import { Timeline } from './timeline.js'
@@ -86,7 +86,7 @@ class Dashboard extends Component {
         this.setState({ highlighted: pods && new Set(pods) })
       }
       const clearHighlight = () => this.setState({ highlighted: null })
-      return html`<li key=${key}><button data-key=${key} class=${`chip ${level ? `is-${level}` : object.isWhole ? '' : 'short'}`} style=${{ '--colour': kinds === WORKLOADS ? colourOf(key) : null }}
+      return html`<li key=${key}><button data-key=${key} class=${`chip ${level ? `is-${level}` : object.isWhole ? '' : 'short'}`} style=${{ '--color': kinds === WORKLOADS ? colorOf(key) : null }}
         onMouseEnter=${highlight} onMouseLeave=${clearHighlight} onFocus=${highlight} onBlur=${clearHighlight}>${object.name} <span class="count">${object.count}</span>${level && html`<${Icon} level=${level} />`}</button></li>`
     })
     return html`<section aria-label=${title}><h2>${title}</h2>${chips.length ? html`<ul class=${`chips ${isMany ? 'small' : ''}`}>${chips}</ul>` : html`<p>none</p>`}</section>`

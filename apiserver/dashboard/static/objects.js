@@ -1,4 +1,4 @@
-// What all views share: the kinds of objects, their colours and their labels.
+// What all views share: the kinds of objects, their colors and their labels.
 
 export const NODE_COMPONENTS = { kubelet: 'kubelet', proxy: 'kube-proxy', runtime: 'runtime' }
 export const WORKLOADS = ['Deployment', 'StatefulSet', 'DaemonSet', 'Job', 'CronJob', 'ReplicaSet', 'ReplicationController']
@@ -8,8 +8,8 @@ const HUES = { first: 185, count: 135 } // from cyan to magenta, because red, am
 const { format } = new Intl.NumberFormat('en')
 export const count = (number, what) => `${format(number)} ${what}${number === 1 ? '' : 's'}`
 
-// Pods of one workload have the same colour, whatever their names are.
-export function colourOf(workload) {
+// Pods of one workload have the same color, whatever their names are.
+export function colorOf(workload) {
   let sum = 0
   for (const letter of workload) sum = Math.imul(sum ^ letter.charCodeAt(0), 16777619) >>> 0
   return `hsl(${HUES.first + ((sum >>> 7) % HUES.count)} 60% ${[38, 53, 68][(sum >>> 20) % 3]}%)`

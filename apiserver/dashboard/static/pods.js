@@ -1,7 +1,7 @@
 // The pods of a node. They have the same markup at every size; fitting.js chooses the size, and the CSS draws it.
 
 import { Component, html } from './lib/html.js'
-import { colourOf, count } from './objects.js'
+import { colorOf, count } from './objects.js'
 
 const isOld = (pod, workload) => Boolean(pod.version && workload?.version && pod.version !== workload.version)
 
@@ -13,7 +13,7 @@ function Pod({ id, pod, workload, isBroken, similar, emphasis }) {
   const old = isOld(pod, workload)
   const extras = [pod.restarts && count(pod.restarts, 'restart'), old && 'old version'].filter(Boolean).map((extra) => `, ${extra}`).join('')
   const end = suffixOf(pod.name, workload)
-  return html`<li class=${isBroken ? `broken ${similar ? 'first' : ''}` : ''}><button data-key=${id} tabindex="-1" style=${{ '--colour': colourOf(pod.workload) }}
+  return html`<li class=${isBroken ? `broken ${similar ? 'first' : ''}` : ''}><button data-key=${id} tabindex="-1" style=${{ '--color': colorOf(pod.workload) }}
     title=${`${pod.name}: ${pod.label}${extras}`} aria-label=${`pod ${pod.name}, ${pod.label}${extras}`} class=${`pod ${pod.mark} ${old ? 'old' : ''} ${emphasis}`}>
     <span class="name"><b>${end ? workload.name : pod.name}</b> <span class="end">${end}</span>${similar > 1 && html`<span class="similar">×${similar}</span>`}</span>
     <small>${pod.label}<span class="extras">${extras}</span></small></button></li>`

@@ -3,7 +3,7 @@
 import { html } from './lib/html.js'
 import { count } from './objects.js'
 
-// The levels, most severe first. Each has its own shape and colour in dashboard.css.
+// The levels, most severe first. Each has its own shape and color in dashboard.css.
 const LEVELS = {
   problem: { sign: '✕', total: (number) => count(number, 'problem') },
   warning: { sign: '!', total: (number) => count(number, 'warning') },

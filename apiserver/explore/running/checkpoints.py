@@ -67,7 +67,7 @@ class Checkpoints:
             assessment=assessment or Assessment(),
             is_skipped=assessment is None,
             is_tested=run.is_tested,
-            activity=Activity(log.counts.copy(), log.pause_s, is_polling=run.operator.quiet_s < run.judgement.idle_s),
+            activity=Activity(log.counts.copy(), log.pause_s, is_polling=run.operator.quiet_s < run.judgment.idle_s),
             requests=list(log.requests),
             rejected=list(log.rejected),
             watched=run.sample.client.watched,

@@ -171,7 +171,7 @@ class RunMachine:
 
         # The patience begins when the operator runs again.
         if not fault.is_lasting:
-            if not run.judgement.is_ready and run.now_s - fault.ended_s < START_S:
+            if not run.judgment.is_ready and run.now_s - fault.ended_s < START_S:
                 run.restart_timeout()
             return
         run.restart_timeout()
@@ -279,7 +279,7 @@ class RunMachine:
             raise _RunFailedError(Ending.SCENARIO_FAILED, "TimeoutError: the scenario does not finish")
         if run.experiment.is_reference:
             # The scenario is waiting, so the operator has not finished, however idle it seems.
-            idle_s = max(run.operator.quiet_s, run.judgement.idle_s)
+            idle_s = max(run.operator.quiet_s, run.judgment.idle_s)
             run.learn_pause(min(idle_s, run.now_s - run.step_log.began_s))
         self._note_lateness()
         return False
@@ -339,7 +339,7 @@ class RunMachine:
                 return False
             return self._pass_checkpoint(Assessment())
 
-        if run.trials.is_spanned(scenario) and (run.judgement.idle_s >= QUIET_S or operator.repeats >= POLLING_ROUNDS):
+        if run.trials.is_spanned(scenario) and (run.judgment.idle_s >= QUIET_S or operator.repeats >= POLLING_ROUNDS):
             return self._pass_checkpoint(None)
         if waiting.is_idle(run, expectation):
             assessment = self._checkpoints.assess()
@@ -367,7 +367,7 @@ class RunMachine:
                 raise _RunFailedError(Ending.NEVER_IDLE, failing_work)
             return not failing_work
 
-        has_settled = run.judgement.idle_s >= timers.late_s and not waiting.is_pod_warming_up(run)
+        has_settled = run.judgment.idle_s >= timers.late_s and not waiting.is_pod_warming_up(run)
         is_out_of_patience = run.find_time_left_s(max(run.patience_s, timers.settled_s)) < 0
         if not run.is_tested:
             # No trial is to blame. But if an object is missing, a trial would test something else than was planned.
@@ -384,7 +384,7 @@ class RunMachine:
         if not is_out_of_patience:
             return False
         self._was_late = True
-        if run.judgement.state is ClientState.LOOPING and not run.criteria.may_poll:
+        if run.judgment.state is ClientState.LOOPING and not run.criteria.may_poll:
             raise _RunFailedError(Ending.NEVER_IDLE, self._describe_activity())
         raise _RunFailedError(Ending.WRONG_STATE)
 

@@ -41,7 +41,7 @@ class Situation:
     Attributes:
         sample: The latest sample.
         operator: The history of the operator. It has the run's clock.
-        judgement: What `judge_client` says about the operator now.
+        judgment: What `judge_client` says about the operator now.
         criteria: The criteria for that.
         requests: The requests of all clients so far.
         own_requests: Those of the operator.
@@ -60,7 +60,7 @@ class Situation:
         self.sample = RunSample(ClientSample(), EndState())
         self.operator = ClientHistory(conditions.rate)
         self.criteria = IdleCriteria()
-        self.judgement = judge_client(self.operator, self.criteria)
+        self.judgment = judge_client(self.operator, self.criteria)
         self.requests: list[LoggedRequest] = []
         self.own_requests: list[LoggedRequest] = []
         self.exit_codes: list[int] = []
@@ -97,7 +97,7 @@ class Situation:
         self.criteria = self._find_idle_criteria()._replace(
             loop_rate=LOOP_RATE * self.timers.rate, needs_webhooks=client.starts != self.unawaited_start
         )
-        self.judgement = judge_client(self.operator, self.criteria)
+        self.judgment = judge_client(self.operator, self.criteria)
 
     def _find_idle_criteria(self) -> IdleCriteria:
         usual, watched, timers = self.expectation.usual, self.experiment.profile.watched, self.timers
@@ -114,7 +114,7 @@ class Situation:
     def note_change(self) -> None:
         """Records that the operator may have new work, because a step begins or a fault begins or ends."""
         self.operator.note_change()
-        self.judgement = judge_client(self.operator, self.criteria)
+        self.judgment = judge_client(self.operator, self.criteria)
 
     def learn_pause(self, pause_s: float) -> None:
         """Records that the operator has seemed idle for so long, although it had not finished."""

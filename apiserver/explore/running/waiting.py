@@ -19,7 +19,7 @@ def is_retrying_before_watches(run: Situation) -> bool:
 
     kopf with only a Role retries its list of namespaces for 54 s, and then begins to work.
     """
-    if run.judgement.state is not ClientState.AWAITING_RETRY:
+    if run.judgment.state is not ClientState.AWAITING_RETRY:
         return False
     watched = run.sample.client.watched
     if run.experiment.is_reference:
@@ -29,16 +29,16 @@ def is_retrying_before_watches(run: Situation) -> bool:
 
 def has_started(run: Situation) -> bool:
     """Returns whether the operator has opened its watches, and its webhooks respond."""
-    if not run.judgement.is_ready or is_retrying_before_watches(run):
+    if not run.judgment.is_ready or is_retrying_before_watches(run):
         return False
     # A reference does not know the watches yet. Twice QUIET_S lets the operator open all of them.
-    return not run.experiment.is_reference or run.judgement.idle_s >= 2 * QUIET_S
+    return not run.experiment.is_reference or run.judgment.idle_s >= 2 * QUIET_S
 
 
 def find_max_start_s(run: Situation) -> float:
     """Returns for how long the operator may be starting."""
     max_start_s = START_S + run.experiment.profile.duration_s
-    may_be_compiling = run.operator.is_busy and not run.judgement.is_ready  # as `go run` does
+    may_be_compiling = run.operator.is_busy and not run.judgment.is_ready  # as `go run` does
     if may_be_compiling or is_retrying_before_watches(run):
         return max_start_s + run.patience_s
     return max_start_s
@@ -53,7 +53,7 @@ def is_users_reference(run: Situation) -> bool:
 
 def is_idle(run: Situation, expectation: Expectation) -> bool:
     """Returns whether the operator has been idle for so long that the state counts."""
-    if run.trials.is_lasting or run.judgement.idle_s < _find_min_idle_s(run, expectation):
+    if run.trials.is_lasting or run.judgment.idle_s < _find_min_idle_s(run, expectation):
         return False
     if expectation.wait is Wait.QUIET:
         return True
@@ -121,7 +121,7 @@ def is_held_up(run: Situation) -> bool:
 
     An operator that has worked is not awaited: an informer that lacks an optional right retries for ever beside that work.
     """
-    is_in_backoff = run.judgement.state is ClientState.AWAITING_RETRY
+    is_in_backoff = run.judgment.state is ClientState.AWAITING_RETRY
     return is_in_backoff and not run.has_operator_worked and run.waited_s < run.conditions.patience_s
 
 
@@ -136,7 +136,7 @@ def is_late(run: Situation) -> bool:
     """Returns whether only a timer can explain why the run is still waiting for the operator after a trial has begun."""
     if not run.is_tested or run.trials.is_lasting:
         return False
-    if run.judgement.idle_s < QUIET_S or run.operator.unchanged_s < run.timers.late_s:
+    if run.judgment.idle_s < QUIET_S or run.operator.unchanged_s < run.timers.late_s:
         return False
     return not is_pod_warming_up(run)
 
@@ -211,7 +211,7 @@ def should_end_fault(run: Situation, *, has_step_written: bool) -> bool:
         min_idle_s = timers.scale(SETTLED_S)
     else:
         min_idle_s = QUIET_S
-    return min(lasting_s, run.judgement.idle_s) >= min_idle_s
+    return min(lasting_s, run.judgment.idle_s) >= min_idle_s
 
 
 def holds_reads(run: Situation) -> bool:
@@ -222,5 +222,5 @@ def holds_reads(run: Situation) -> bool:
     current = run.trials.current
     if current is None or not current.has_begun or current.first_step is None:
         return False
-    may_have_work = current.is_lasting or run.scenario.is_in_step or run.judgement.idle_s < QUIET_S
+    may_have_work = current.is_lasting or run.scenario.is_in_step or run.judgment.idle_s < QUIET_S
     return may_have_work and run.waited_s < run.patience_s

@@ -339,10 +339,10 @@ class LoadMachine:
     def _find_idle_since_s(self, quiet_s: float) -> float | None:
         """Returns since when the client has been idle; None if it is not idle, or if its work queue has items."""
         history, queue = self._history, self.latest.queue
-        judgement = judge_client(history, IdleCriteria(may_poll=True, quiet_s=quiet_s))
-        if judgement.idle_s < quiet_s:
+        judgment = judge_client(history, IdleCriteria(may_poll=True, quiet_s=quiet_s))
+        if judgment.idle_s < quiet_s:
             return None
-        if judgement.state is ClientState.AWAITING_RETRY:
+        if judgment.state is ClientState.AWAITING_RETRY:
             # An informer that lacks an optional right retries for ever. If the client has written, it works without it.
             assert history.failure is not None
             request = history.failure.request

@@ -80,7 +80,7 @@ class IdleCriteria(NamedTuple):
         return cls(may_poll=True, sleep_s=0.0 if watched else SLEEP_S, quiet_s=quiet_s)
 
 
-class Judgement(NamedTuple):
+class Judgment(NamedTuple):
     """The result of `judge_client`.
 
     Attributes:
@@ -313,7 +313,7 @@ class ClientHistory:
         return next((write for write, count in self._rejections.items() if count >= POLLING_ROUNDS), "")
 
 
-def judge_client(history: ClientHistory, criteria: IdleCriteria) -> Judgement:
+def judge_client(history: ClientHistory, criteria: IdleCriteria) -> Judgment:
     """Says whether a client is working, waiting to retry, idle, polling or looping.
 
     A client has no work if it is ready, or was stopped on purpose, and is quiet: no object changes, it sends no request,
@@ -323,7 +323,7 @@ def judge_client(history: ClientHistory, criteria: IdleCriteria) -> Judgement:
     sample, quiet_s = history.latest, history.quiet_s
     if sample.process is ProcessState.STOPPED:
         state = ClientState.IDLE if quiet_s >= criteria.quiet_s else ClientState.WORKING
-        return Judgement(state, quiet_s, is_ready=False)
+        return Judgment(state, quiet_s, is_ready=False)
 
     has_watches = sample.watched >= criteria.watched or history.unchanged_s > SLEEP_S
     has_webhooks = not sample.awaits_webhooks or not criteria.needs_webhooks
@@ -347,7 +347,7 @@ def judge_client(history: ClientHistory, criteria: IdleCriteria) -> Judgement:
         state = ClientState.POLLING
     else:
         state = ClientState.WORKING
-    return Judgement(state, max(silence_s, polling_s), is_ready)
+    return Judgment(state, max(silence_s, polling_s), is_ready)
 
 
 def _find_pending_retry(history: ClientHistory) -> Failure | None:

@@ -1,4 +1,4 @@
-"""Takes the samples of a client under test. All clocks and all I/O on which a judgement of that client rests are here."""
+"""Takes the samples of a client under test. All clocks and all I/O on which a judgment of that client rests are here."""
 
 from __future__ import annotations
 

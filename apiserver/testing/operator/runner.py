@@ -21,7 +21,7 @@ from apiserver.testing.operator.idleness import (
     ClientHistory,
     ClientState,
     IdleCriteria,
-    Judgement,
+    Judgment,
     find_disturbed_watches,
     find_frequent_request,
     judge_client,
@@ -161,16 +161,16 @@ class OperatorRunner:
                 return False  # the last sample shows the previous process
             if history.latest.watched != watched:
                 watched, watched_since_s = history.latest.watched, history.now_s
-            judgement = self._judge(2 * QUIET_S)
-            if not judgement.is_ready:
+            judgment = self._judge(2 * QUIET_S)
+            if not judgment.is_ready:
                 return False
             if watched and history.now_s - watched_since_s >= BACKOFF_S:
                 return True
-            if not watched and judgement.state is ClientState.AWAITING_RETRY:
+            if not watched and judgment.state is ClientState.AWAITING_RETRY:
                 return False  # kopf retries a denied list of namespaces for a minute, and only then begins to watch
             if watched and history.has_pending_list:
                 return False  # with realistic delays, the first list of a custom resource gets 429
-            return judgement.idle_s >= 2 * QUIET_S
+            return judgment.idle_s >= 2 * QUIET_S
 
         if await self._wait(has_started, self._timeout_s):
             return
@@ -185,7 +185,7 @@ class OperatorRunner:
         message = f"the operator did not start within {self._timeout_s:g} s: {problem}"
         raise TimeoutError(await self._add_evidence(message))
 
-    def _judge(self, quiet_s: float) -> Judgement:
+    def _judge(self, quiet_s: float) -> Judgment:
         return judge_client(self._history, IdleCriteria.assume(self._history.latest.watched, quiet_s))
 
     async def _observe(self, observer: Observer) -> None:
@@ -274,13 +274,13 @@ class OperatorRunner:
 
         def is_idle() -> bool:
             nonlocal retrying_s
-            judgement = self._judge(SETTLED_S)
+            judgment = self._judge(SETTLED_S)
             lacks_watch = history.has_pending_list or not disturbed <= history.latest.watched
-            may_retry = lacks_watch or judgement.state is ClientState.AWAITING_RETRY
+            may_retry = lacks_watch or judgment.state is ClientState.AWAITING_RETRY
             if may_retry and supervisor.process is not None and history.now_s < retries_until_s:
                 retrying_s = history.now_s
             # Several retries look like polling, which counts as idleness. But the work only begins after the last one.
-            return min(judgement.idle_s, history.now_s - retrying_s) >= SETTLED_S
+            return min(judgment.idle_s, history.now_s - retrying_s) >= SETTLED_S
 
         if not await self._wait(is_idle, timeout_s):
             reason = f"its most frequent request is: {find_frequent_request(supervisor.own_requests)}"

@@ -170,18 +170,18 @@ async def find_leftovers(client: Client) -> list[Leftovers]:
 
     # A killed run always leaves its own Namespace, which is cluster-scoped. So if no cluster-scoped object has the label,
     # the expensive lists across all namespaces are not needed.
-    labelled = await _list_labelled(client, cluster_scoped)
-    if not labelled:
+    labeled = await _list_labeled(client, cluster_scoped)
+    if not labeled:
         return []
 
     # The objects in a run's own namespaces are not reported, because they are deleted with those namespaces.
-    namespaces = {obj["metadata"]["name"] for resource, obj in labelled if resource == NAMESPACES}
-    for resource, obj in await _list_labelled(client, namespaced):
+    namespaces = {obj["metadata"]["name"] for resource, obj in labeled if resource == NAMESPACES}
+    for resource, obj in await _list_labeled(client, namespaced):
         if obj["metadata"]["namespace"] not in namespaces:
-            labelled.append((resource, obj))
+            labeled.append((resource, obj))
 
     by_run: defaultdict[str, list[tuple[ResourceName, Object]]] = defaultdict(list)
-    for resource, obj in labelled:
+    for resource, obj in labeled:
         run_id = obj["metadata"]["labels"][RUN_LABEL]
         by_run[run_id].append((resource, obj))
     return [_summarize_run(run_id, objects) for run_id, objects in by_run.items()]
@@ -202,10 +202,10 @@ def _summarize_run(run_id: str, objects: list[tuple[ResourceName, Object]]) -> L
     return Leftovers(run_id, started, names, resources)
 
 
-async def _list_labelled(client: Client, resources: list[ServedResource]) -> list[tuple[ResourceName, Object]]:
-    labelled = []
+async def _list_labeled(client: Client, resources: list[ServedResource]) -> list[tuple[ResourceName, Object]]:
+    labeled = []
     for resource in resources:
         with suppress(StatusError):  # forbidden, or its conversion webhook is down
             objects, _ = await client.list_all(resource.name, label_selector=RUN_LABEL)
-            labelled += [(resource.name, obj) for obj in objects]
-    return labelled
+            labeled += [(resource.name, obj) for obj in objects]
+    return labeled

@@ -15,14 +15,14 @@ _DEFAULT_CLASS_ANNOTATIONS = (
     "storageclass.beta.kubernetes.io/is-default-class",
     "ingressclass.kubernetes.io/is-default-class",
 )
-_LABELLED_LIKE_THEIR_TEMPLATE = ("jobs", "replicationcontrollers")
+_LABELED_LIKE_THEIR_TEMPLATE = ("jobs", "replicationcontrollers")
 """The resources whose labels default to those of their pod template, but only if they have none."""
 
 
 def add_run_label(resource: ResourceName, obj: Object, run_id: str) -> Object:
     """Returns a copy of an object with the label of the run."""
     labels = obj["metadata"].get("labels")
-    if not labels and resource.group in ("", "batch") and resource.plural in _LABELLED_LIKE_THEIR_TEMPLATE:
+    if not labels and resource.group in ("", "batch") and resource.plural in _LABELED_LIKE_THEIR_TEMPLATE:
         # With the run's label, the server would no longer copy the labels of the template. So they are copied here.
         spec = obj.get("spec") or {}
         template = spec.get("template") or {}

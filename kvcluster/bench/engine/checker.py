@@ -60,7 +60,7 @@ def check_watchers(
     """
     total = Tally()
     first: Violation | None = None
-    irregular = sorted({*history.judgement.wrong, *history.judgement.foreign, *history.judgement.expiries})
+    irregular = sorted({*history.judgment.wrong, *history.judgment.foreign, *history.judgment.expiries})
     # Watchers that have received the same events are checked once.
     tallies: dict[tuple[range, int, bytes], Tally] = {}
     for watcher in watchers:
@@ -170,8 +170,8 @@ class _Replay:
     def _on_event(self, position: int) -> None:
         revision, key = self._history.tape[position][:2]
         tally = self.tally
-        problem = self._history.judgement.wrong.get(position)
-        is_foreign = position in self._history.judgement.foreign
+        problem = self._history.judgment.wrong.get(position)
+        is_foreign = position in self._history.judgment.foreign
         if problem is None and isinstance(key, int) and key not in self._watcher.keys:
             problem = "the watcher did not select this key"
         if problem is None and revision <= self._watcher.since:
@@ -203,7 +203,7 @@ class _Replay:
                 tally.duplicates += 1
                 self._report("duplicate", revision, key, "the watcher already had this change")
             return
-        if position in self._history.judgement.expiries:
+        if position in self._history.judgment.expiries:
             self._expiries_seen.add((revision, key))
         if is_foreign:
             tally.foreign += 1

@@ -258,7 +258,7 @@ class Group:
             return delays_ms
         for positions, arrived_ns, count in self.deliveries.untimed_arrivals or ():
             for position in positions:
-                lease = self.history.judgement.expiries.get(position)
+                lease = self.history.judgment.expiries.get(position)
                 if lease is not None and arrived_ns >= self._begun_ns:
                     delays_ms[round(max(arrived_ns - lease.expires_ns, 0) / 1e6, 1)] += count
         return delays_ms

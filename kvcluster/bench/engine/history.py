@@ -85,7 +85,7 @@ class Rules:
 
 
 @dataclass
-class Judgement:
+class Judgment:
     """The events of a tape that are not simply right, by their positions.
 
     Attributes:
@@ -100,7 +100,7 @@ class Judgement:
 
 
 class History:
-    """All changes of the data set, and the judgement on the events of one tape.
+    """All changes of the data set, and the judgment on the events of one tape.
 
     Attributes:
         expired_keys: The keys that have expired at each revision.
@@ -112,7 +112,7 @@ class History:
     def __init__(self, logs: Sequence[WriteLog], tape: Sequence[Event], rules: Rules) -> None:
         self.tape = tape
         self.rules = rules
-        self.judgement = Judgement()
+        self.judgment = Judgment()
         self.uncheckable = 0
         self.expired_keys: dict[int, list[int]] = {}
         self.tape_revisions = [event[0] for event in tape]
@@ -253,7 +253,7 @@ class History:
         reported = find_reported_fields(self.tape)
         for position, event in enumerate(self.tape):
             if problem := self.compare_lineage(event, reported):
-                self.judgement.wrong.setdefault(position, problem)
+                self.judgment.wrong.setdefault(position, problem)
 
     def _read_logs(self, logs: Sequence[WriteLog]) -> None:
         changes = list(chain.from_iterable(zip(*log, strict=True) for log in logs))
@@ -283,14 +283,14 @@ class History:
     def _explain(self, position: int) -> None:
         """Decides where an event comes from whose revision is in no log."""
         revision, key, verb, stamp = self.tape[position][:4]
-        wrong = self.judgement.wrong
+        wrong = self.judgment.wrong
         if revision > self.rules.newest:
             wrong[position] = f"the server has only reached revision {self.rules.newest}"
         elif stamp == DAMAGED:
             wrong[position] = "no write has this key and value"
         elif isinstance(key, str):
             if stamp == FOREIGN or self.rules.keeps_stamps:
-                self.judgement.foreign.add(position)
+                self.judgment.foreign.add(position)
             else:
                 wrong[position] = "this run never wrote this key"
         elif verb == DELETE and self._claim_deletion(key, revision):
@@ -298,7 +298,7 @@ class History:
         elif verb != DELETE and stamp in self._pending_by_stamp:
             self._own[revision] = (revision, *self._pending_by_stamp.pop(stamp)[1:])
         elif stamp == FOREIGN or (self.rules.keeps_stamps and self._was_written_before(stamp, key, revision)):
-            self.judgement.foreign.add(position)
+            self.judgment.foreign.add(position)
             self._foreign[revision, key] = (revision, key, verb, stamp)
         else:
             wrong[position] = "no write of this value was applied at this revision"
@@ -347,7 +347,7 @@ class History:
             if problem is None and has_prev_kv:
                 problem = self._compare_prev_kv(event, before, is_adjacent=is_adjacent)
             if problem is not None:
-                self.judgement.wrong[position] = problem
+                self.judgment.wrong[position] = problem
 
     def _expect_expiries(self) -> None:
         """Notes an unplaced deletion after each put with a lease whose expiry is not on the tape."""
@@ -365,39 +365,39 @@ class History:
 
     def _check_expiries(self) -> None:
         """Finds the expiries among the events that no writer has sent, and judges them."""
-        judgement = self.judgement
+        judgment = self.judgment
         origins = {event[0]: event[6] for event in self.tape if event[2] != DELETE}
         # A failed put that no watcher has seen may have given its key another lease.
         uncertain_keys = {change[1] for change in self._pending_by_stamp.values()}
         revisions_by_lease: dict[Lease, int] = {}
         leases_by_revision: dict[int, Lease] = {}
-        for position in sorted(judgement.foreign):
+        for position in sorted(judgment.foreign):
             revision, key, verb = self.tape[position][:3]
             if verb != DELETE or isinstance(key, str):
                 continue
             put, _ = self.find_changes_around(key, revision - 1)
             if put is None or put[3] not in self.rules.leases:
                 continue
-            lease = judgement.expiries[position] = self.rules.leases[put[3]]
-            judgement.foreign.remove(position)
+            lease = judgment.expiries[position] = self.rules.leases[put[3]]
+            judgment.foreign.remove(position)
             self.expired_keys.setdefault(revision, []).append(key)
             if key in uncertain_keys:
                 continue
             _, following = self.find_changes_around(key, revision)
             if problem := self._compare_expiry(position, put, lease):
-                judgement.wrong[position] = problem
+                judgment.wrong[position] = problem
             elif revisions_by_lease.setdefault(lease, revision) != revision:
-                judgement.wrong[position] = f"its lease expired at revision {revisions_by_lease[lease]}"
+                judgment.wrong[position] = f"its lease expired at revision {revisions_by_lease[lease]}"
             elif leases_by_revision.setdefault(revision, lease) != lease:
-                judgement.wrong[position] = "another lease expired at this revision"
+                judgment.wrong[position] = "another lease expired at this revision"
             elif following is not None and 0 < origins.get(following[0], 0) < revision:
-                judgement.wrong[position] = f"the key still existed at revision {following[0]}"
+                judgment.wrong[position] = f"the key still existed at revision {following[0]}"
 
         # The revision of an expiry has no other changes.
-        for position in judgement.foreign:
+        for position in judgment.foreign:
             revision, key = self.tape[position][:2]
             if revision in leases_by_revision and key not in uncertain_keys:
-                judgement.wrong[position] = "the lease that expired at this revision did not have this key"
+                judgment.wrong[position] = "the lease that expired at this revision did not have this key"
 
     def _compare_expiry(self, position: int, put: Change, lease: Lease) -> str | None:
         """Returns how the event of an expiry contradicts the last put of its key."""

@@ -9,7 +9,7 @@ from kvcluster.bench.claims import explain_claim, merge_claims
 from kvcluster.bench.report.compare import IGNORED_FIELDS, Comparison, Row, Side
 from kvcluster.bench.report.html import build_page
 from kvcluster.bench.report.notes import describe_environment
-from kvcluster.bench.report.plots import BLUE, GREY, ORANGE
+from kvcluster.bench.report.plots import BLUE, GRAY, ORANGE
 from kvcluster.support.claims import Claim, Outcome
 
 STRIP_WIDTH = 160
@@ -50,7 +50,7 @@ def _strip_plot(row: Row) -> str:
         for spread, y, color in ((row.a, 5, BLUE), (row.b, 13, ORANGE))
         for value in spread.values
     )
-    axis = f'<path d="M0 0V18" stroke="{GREY}"/>'
+    axis = f'<path d="M0 0V18" stroke="{GRAY}"/>'
     return f'<svg width="{STRIP_WIDTH + 8}" height="18" viewBox="-4 0 {STRIP_WIDTH + 8} 18">{axis}{dots}</svg>'
 
 

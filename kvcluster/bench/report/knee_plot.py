@@ -9,7 +9,7 @@ from typing import Any
 from kvcluster.bench.metrics import LATENCIES, FailCondition, metrics_of, parse_condition
 from kvcluster.bench.report.plots import (
     COLORS,
-    GREY,
+    GRAY,
     add_footer,
     format_log_axis,
     load_pyplot,
@@ -51,11 +51,11 @@ def _draw(report: SweepReport) -> Any:
     for (name, curve), color in zip(report.curves, cycle(COLORS)):
         _plot_curve(axes, curve, metric, color, f"{name}: {format_knee(report, curve)}")
     if limit:
-        axes.axhline(limit.number, color=GREY, linewidth=1, linestyle="--", label=f"SLO: {limit}")
+        axes.axhline(limit.number, color=GRAY, linewidth=1, linestyle="--", label=f"SLO: {limit}")
     verdicts = {step.verdict for _, curve in report.curves for step in curve.steps}
     for verdict, style in MARKERS.items():
         if verdict in verdicts:
-            axes.plot([], [], color=GREY, linestyle="none", label=LABELS[verdict], **style)
+            axes.plot([], [], color=GRAY, linestyle="none", label=LABELS[verdict], **style)
     axes.set(xscale="log", yscale="log", ylabel=f"{metric.removesuffix('_ms')} latency, ms")
     axes.set_xlabel(f"offered load, {load_unit(report)}")
     format_log_axis(axes.xaxis)

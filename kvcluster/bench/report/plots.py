@@ -27,7 +27,7 @@ from kvcluster.errors import ConfigError
 BLUE = "#2f6fb4"
 ORANGE = "#d9822b"
 RED = "#b4372f"
-GREY = "#8a8f98"
+GRAY = "#8a8f98"
 COLORS = (BLUE, ORANGE, "#3a9155", "#8659b5", RED, "#2a9aa5")
 PERCENTILES = (0, 50, 75, 90, 95, 99, 99.5, 99.9, 99.95, 99.99, 99.999)
 TICKS = (0, 90, 99, 99.9, 99.99, 99.999)
@@ -92,14 +92,14 @@ def _rates(timeline: list[TimelineRow], name: str) -> list[float]:
 
 
 def _draw_time_axis(axes: Any, result: Result) -> None:
-    """Gives all plots over time the same axis, with a labelled line at each step of a scenario."""
+    """Gives all plots over time the same axis, with a labeled line at each step of a scenario."""
     end_s = max(row.s + row.span_s for row in _timeline(result))
     axes.set_xlim(0, max(end_s, 0.001))
     axes.set_xlabel("seconds")
     if result.watch is None or result.watch.scenario is None:
         return
     for number, step in enumerate(result.watch.scenario.steps):
-        axes.axvline(step.s, color=GREY, linewidth=1, linestyle=":")
+        axes.axvline(step.s, color=GRAY, linewidth=1, linestyle=":")
         position = (step.s, 0.04 + 0.08 * (number % 4))  # staggered, because steps are close
         axes.annotate(f" {step.name}", position, xycoords=("data", "axes fraction"), fontsize=8)
 
@@ -111,7 +111,7 @@ def plot_throughput(axes: Any, result: Result) -> None:
     if any(row.errors for row in timeline):
         axes.plot(seconds, error_rates, color=RED, marker="x", markersize=4, label="errors")
         axes.legend(frameon=False)
-    axes.axhline(result.throughput, color=GREY, linewidth=1, linestyle="--")
+    axes.axhline(result.throughput, color=GRAY, linewidth=1, linestyle="--")
     axes.set_title(f"{result.unit} per second; dashed: {result.throughput:,.0f}/s over all", loc="left")
     axes.set_ylim(0, 1.15 * max(result.throughput, *rates, *error_rates))
     _format_thousands(axes)
@@ -223,7 +223,7 @@ def draw_png(result: Result, path: Path) -> None:
 def add_footer(figure: Any, environment: str, warnings: Sequence[str]) -> None:
     """Lays out a figure above a line for each warning, and one for the environment."""
     line_height = 0.18 / figure.get_figheight()
-    figure.text(0.01, 0.01, environment, fontsize=7, color=GREY)
+    figure.text(0.01, 0.01, environment, fontsize=7, color=GRAY)
     for number, warning in enumerate(reversed(warnings), start=1):
         figure.text(0.01, 0.01 + number * line_height, warning, color=RED, fontweight="bold")
     figure.tight_layout(rect=(0, (len(warnings) + 1) * line_height, 1, 1))

@@ -143,7 +143,7 @@ class AsyncCluster(ClusterMethods[int]):
             stop_timeout_s: The deadline of the stop, in seconds. Then the stop releases the ports, and raises TimeoutError.
 
         Raises:
-            ConfigError: A setting is out of range, or the cluster cannot honour it.
+            ConfigError: A setting is out of range, or the cluster cannot honor it.
             ValueError: `time` or `stop_timeout_s` is invalid.
         """
         if not 1 <= members <= MAX_MEMBERS:

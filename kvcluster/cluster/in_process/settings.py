@@ -1,4 +1,4 @@
-"""Which fields of a ServerConfig an in-process cluster honours, and which of its timeouts the cluster shortens."""
+"""Which fields of a ServerConfig an in-process cluster honors, and which of its timeouts the cluster shortens."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ FAST_HEARTBEAT_MS = 20
 FAST_DRAIN_S = 0.8
 """How long a stopping member waits for its open calls if elections are fast. The whole stop then stays below a second."""
 
-HONOURED = (
+HONORED = (
     "auth_token", "auth_token_ttl_s", "auto_compaction_mode", "auto_compaction_retention", "bcrypt_cost", "client_tls",
     "cors", "election_timeout", "enable_grpc_gateway", "grpc_keepalive_interval_s", "grpc_keepalive_min_time_s",
     "grpc_keepalive_timeout_s", "heartbeat_interval", "host_whitelist", "max_concurrent_streams", "max_learners",
@@ -32,7 +32,7 @@ def check_server(server: ServerConfig) -> None:
     """Raises ConfigError for a setting that is invalid, or that would have no effect, and TypeError for a wrong type."""
     check_fields(server)
     for field in fields(server):
-        if field.name not in HONOURED and getattr(server, field.name) != field.default:
+        if field.name not in HONORED and getattr(server, field.name) != field.default:
             raise ConfigError(
                 f"server.{field.name} is not supported by an in-process cluster, which chooses its members' names and "
                 "addresses, and keeps their data and messages in memory; use `Server` or `ProcessCluster`"

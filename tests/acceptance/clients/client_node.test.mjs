@@ -84,7 +84,7 @@ test('custom resources', async () => {
   const shirts = config.makeApiClient(k8s.CustomObjectsApi);
   const made = await shirts.createNamespacedCustomObject({
     group: 'stable.example.com', version: 'v1', namespace, plural: 'shirts',
-    body: { apiVersion: 'stable.example.com/v1', kind: 'Shirt', metadata: { name: 'a' }, spec: { colour: 'blue' } },
+    body: { apiVersion: 'stable.example.com/v1', kind: 'Shirt', metadata: { name: 'a' }, spec: { color: 'blue' } },
   });
   assert.equal(made.spec.size, 'M');
 });

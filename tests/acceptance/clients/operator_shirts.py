@@ -15,7 +15,7 @@ def configure(settings, **_):
 @kopf.on.create("stable.example.com", "v1", "shirts")
 def created(spec, name, namespace, patch, **_):
     body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"{name}-label", "namespace": namespace}}
-    body["data"] = {"colour": spec["colour"]}
+    body["data"] = {"color": spec["color"]}
     kopf.adopt(body)
     api = pykube.HTTPClient(pykube.KubeConfig.from_env())
     pykube.ConfigMap(api, body).create()

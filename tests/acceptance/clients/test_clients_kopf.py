@@ -31,11 +31,11 @@ def operator(kube, kubeconfig, tmp_path) -> Iterator[None]:
 
 def test_an_operator_handles_create_update_and_delete(kube, operator):
     wait = partial(kube.wait, timeout_s=WAIT_S)
-    kube.apply(shirt("a", colour="red"))
-    wait("configmap/a-label", lambda found: found["data"] == {"colour": "red"})
+    kube.apply(shirt("a", color="red"))
+    wait("configmap/a-label", lambda found: found["data"] == {"color": "red"})
     handled = wait("shirt/a", lambda found: found.get("status", {}).get("worn") == 1)
     assert handled["metadata"]["finalizers"]
-    kube.apply(shirt("a", colour="red", size="L"))
+    kube.apply(shirt("a", color="red", size="L"))
     wait("configmap/a-label", lambda found: found["data"].get("size") == "L")
     kube.delete("shirt/a", timeout_s=WAIT_S)
     wait("configmap/a-label", "deleted")  # by the garbage collector, because kopf.adopt made the shirt its owner

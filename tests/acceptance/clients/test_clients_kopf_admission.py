@@ -35,7 +35,7 @@ def operator(kube, tmp_path, monkeypatch, caplog) -> Iterator[None]:
 
 @pytest.mark.logs_errors("secrets go into Secrets")
 def test_an_operator_changes_and_rejects_objects(kube, operator):
-    kube.apply(config_map("a", colour="red"))
+    kube.apply(config_map("a", color="red"))
     assert kube.get("configmap/a")["metadata"]["labels"] == {"checked-by": "kopf"}
     with pytest.raises(StatusError) as caught:
         kube.apply(config_map("b", secret="1234"))

@@ -82,7 +82,7 @@ async def test_custom_resources(api):
             await crd.refresh()
         await crd.wait("condition=Established")
     Shirt = new_class("Shirt", "stable.example.com/v1", asyncio=True, namespaced=True)  # noqa: N806
-    made = await Shirt(shirt("a", colour="blue"), api=api)
+    made = await Shirt(shirt("a", color="blue"), api=api)
     await made.create()
     assert made.spec.size == "M", "the default from the schema is missing"
     await made.patch({"status": {"worn": 1}}, subresource="status")

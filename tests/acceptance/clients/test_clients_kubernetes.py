@@ -174,14 +174,14 @@ def test_custom_resources(api):
     watch_until(is_established, extensions.list_custom_resource_definition)
     shirts = kubernetes.client.CustomObjectsApi(api)
     where = ("stable.example.com", "v1", "default", "shirts")
-    made = shirts.create_namespaced_custom_object(*where, shirt("a", colour="blue"))
-    assert made["spec"] == {"colour": "blue", "size": "M"}, "the default from the schema is missing"
+    made = shirts.create_namespaced_custom_object(*where, shirt("a", color="blue"))
+    assert made["spec"] == {"color": "blue", "size": "M"}, "the default from the schema is missing"
     patched = shirts.patch_namespaced_custom_object(*where, "a", {"spec": {"count": 2}})
     assert patched["metadata"]["generation"] == 2
     status = shirts.patch_namespaced_custom_object_status(*where, "a", {"status": {"worn": 1}})
     assert status["status"] == {"worn": 1}
     with pytest.raises(ApiException) as invalid:
-        shirts.create_namespaced_custom_object(*where, shirt("b", colour="pink"))
+        shirts.create_namespaced_custom_object(*where, shirt("b", color="pink"))
     assert invalid.value.status == 422
     shirts.delete_namespaced_custom_object(*where, "a")
     assert shirts.list_namespaced_custom_object(*where)["items"] == []

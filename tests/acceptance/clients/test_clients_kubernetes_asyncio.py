@@ -94,9 +94,9 @@ async def test_custom_resources(api):
         async for event in stream.stream(k.ApiextensionsV1Api(api).list_custom_resource_definition):
             if any(each.type == "Established" for each in event["object"].status.conditions or []):
                 break
-    made = await shirts.create_namespaced_custom_object(*where, shirt("a", colour="blue"))
+    made = await shirts.create_namespaced_custom_object(*where, shirt("a", color="blue"))
     assert made["spec"]["size"] == "M", "the default from the schema is missing"
     merged = await shirts.patch_namespaced_custom_object(
         *where, "a", {"spec": {"size": "L"}}, _content_type="application/merge-patch+json"
     )
-    assert merged["spec"] == {"colour": "blue", "size": "L"}
+    assert merged["spec"] == {"color": "blue", "size": "L"}

@@ -95,8 +95,8 @@ async def test_custom_resources(client):
     await client.create(CustomResourceDefinition.from_dict(SHIRT))
     async with asyncio.timeout(WAIT_S):
         await client.wait(CustomResourceDefinition, "shirts.stable.example.com", for_conditions=["Established"])
-    made = await client.create(Shirt(shirt("a", colour="blue")))
-    assert made.spec == {"colour": "blue", "size": "M"}, "the default from the schema is missing"
-    applied = await client.apply(Shirt(shirt("b", colour="red")))
+    made = await client.create(Shirt(shirt("a", color="blue")))
+    assert made.spec == {"color": "blue", "size": "M"}, "the default from the schema is missing"
+    applied = await client.apply(Shirt(shirt("b", color="red")))
     assert applied.spec["size"] == "M"
     assert isinstance(await client.get(CustomResourceDefinition, "shirts.stable.example.com"), CrdModel)

@@ -73,6 +73,6 @@ def test_custom_resources(api, kube):
     pykube.CustomResourceDefinition(api, SHIRT).create()
     kube.wait("crd/shirts.stable.example.com", "Established")
     Shirt = pykube.object_factory(api, "stable.example.com/v1", "Shirt")  # noqa: N806
-    made = Shirt(api, shirt("a", colour="blue"))
+    made = Shirt(api, shirt("a", color="blue"))
     made.create()
-    assert made.obj["spec"] == {"colour": "blue", "size": "M"}, "the default from the schema is missing"
+    assert made.obj["spec"] == {"color": "blue", "size": "M"}, "the default from the schema is missing"

@@ -17,9 +17,9 @@ spec:
           spec:
             type: object
             description: What a shirt is like.
-            required: [colour]
+            required: [color]
             properties:
-              colour: {type: string, description: The colour of the cloth., enum: [blue, green, red]}
+              color: {type: string, description: The color of the cloth., enum: [blue, green, red]}
               size: {type: string, default: M}
               count: {type: integer, minimum: 1}
           status:
@@ -27,7 +27,7 @@ spec:
             properties:
               worn: {type: integer}
     subresources: {status: {}, scale: {specReplicasPath: .spec.count, statusReplicasPath: .status.worn}}
-    selectableFields: [{jsonPath: .spec.colour}]
+    selectableFields: [{jsonPath: .spec.color}]
     additionalPrinterColumns:
-    - {name: Colour, type: string, jsonPath: .spec.colour}
+    - {name: Color, type: string, jsonPath: .spec.color}
     - {name: Size, type: string, jsonPath: .spec.size}

@@ -330,13 +330,13 @@ def test_parallel_calls_write_one_directory_and_repair_it(tmp_path: Path):
     [
         ("--controllers=garbage", "'garbage-controller' is not a controller"),
         ("--kubernetes-version=1.20", "1.34"),
-        ("--feature-gates=Colour=true", "Colour"),
+        ("--feature-gates=Color=true", "Color"),
         ("--runtime-config=apps/v1beta9=true", "apps/v1beta9 that has not been registered"),
         ("--runtime-config=resource.k8s.io/v1beta2=true", "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
-        ("--enable-admission-plugins=Colour", 'plugin "Colour" is unknown'),
+        ("--enable-admission-plugins=Color", 'plugin "Color" is unknown'),
         ("1.34", "--kubernetes-version 1.34"),
         ("--version", "--kubernetes-version"),
-        ("--colour", "unknown flag: --colour"),
+        ("--color", "unknown flag: --color"),
     ],
 )
 def test_an_invalid_option_is_reported_at_once(tmp_path: Path, option: str, message: str):

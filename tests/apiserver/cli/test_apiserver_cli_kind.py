@@ -304,7 +304,7 @@ networking: {apiServerPort: 6444, serviceSubnet: 10.97.0.0/16, ipFamily: ipv4, d
         (HEADER + build_patch("Init", "{node-labels: a}"), "KEY=VALUE"),
     ],
 )
-def test_a_config_that_cannot_be_honoured_is_rejected(content: str, message: str) -> None:
+def test_a_config_that_cannot_be_honored_is_rejected(content: str, message: str) -> None:
     def plan() -> None:
         config = read_config(content.encode(), "", "")
         check_supported(config, ["extraMounts"])

@@ -99,9 +99,9 @@ def test_verbosity_selects_the_log_level(line: str, level: str):
     assert parse(line).effective_log_level == level
 
 
-def test_exactly_the_honoured_flags_have_a_setting():
-    honoured = {name for name, flag in UPSTREAM_FLAGS.items() if flag.treatment == "honoured"}
-    assert honoured == UPSTREAM_FLAGS.keys() & settings_of(ServeOptions).keys()
+def test_exactly_the_honored_flags_have_a_setting():
+    honored = {name for name, flag in UPSTREAM_FLAGS.items() if flag.treatment == "honored"}
+    assert honored == UPSTREAM_FLAGS.keys() & settings_of(ServeOptions).keys()
 
 
 def test_help_names_every_flag():

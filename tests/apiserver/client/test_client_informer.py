@@ -152,21 +152,21 @@ async def test_a_factory_shares_watches_and_stops_them_after_its_last_user(clien
 
 @given(st.lists(st.tuples(st.integers(0, 5), st.sampled_from(["set", "remove"]), st.sampled_from("xyz"))))
 def test_indices_contain_exactly_the_stored_objects(steps):
-    store, has_colours = Indexer(), False
-    for number, verb, colour in steps:
-        obj = {"metadata": {"name": f"o{number}", "namespace": f"n{number % 2}", "labels": {"colour": colour}}}
+    store, has_colors = Indexer(), False
+    for number, verb, color in steps:
+        obj = {"metadata": {"name": f"o{number}", "namespace": f"n{number % 2}", "labels": {"color": color}}}
         if verb == "set":
             store.set(key_of(obj), obj)
         else:
             store.remove(key_of(obj))
         if len(store) == 3:
-            store.add_index("colour", lambda obj: (obj["metadata"].get("labels") or {}).values())
-            has_colours = True
-        for index in ("namespace", "colour") if has_colours else ("namespace",):
+            store.add_index("color", lambda obj: (obj["metadata"].get("labels") or {}).values())
+            has_colors = True
+        for index in ("namespace", "color") if has_colors else ("namespace",):
             by_value = {value: store.by_index(index, value) for value in ("n0", "n1", "x", "y", "z")}
             assert sorted(map(key_of, sum(by_value.values(), []))) == sorted(map(key_of, store.objects()))
             for value, found in by_value.items():
-                assert all(value in (o["metadata"]["namespace"], o["metadata"]["labels"]["colour"]) for o in found)
+                assert all(value in (o["metadata"]["namespace"], o["metadata"]["labels"]["color"]) for o in found)
 
 
 def test_an_index_keeps_the_order_in_which_objects_appeared():

@@ -18,10 +18,10 @@ POD = {
 }
 
 
-class Favourite:
+class Favorite:
     """A scheduler plugin that prefers one node."""
 
-    name = "Favourite"
+    name = "Favorite"
 
     def __init__(self, node: str = "node-2") -> None:
         self.node = node
@@ -44,7 +44,7 @@ class Labeller(Controller):
 
 @pytest.mark.parametrize(
     ("plugin", "node"),
-    [(Favourite, "node-2"), (Favourite("node-1"), "node-1"), (WeightedPlugin(Favourite("node-0"), 50), "node-0")],
+    [(Favorite, "node-2"), (Favorite("node-1"), "node-1"), (WeightedPlugin(Favorite("node-0"), 50), "node-0")],
     ids=["class", "object", "weighted"],
 )
 def test_a_plugin_influences_the_scheduler(plugin: Any, node: str):
@@ -77,12 +77,12 @@ def test_a_controller_runs_beside_the_built_in_ones():
             "expected an object with a `name`, its class, or",
         ),
         (
-            {"scheduler": SchedulerConfig(plugins=[WeightedPlugin(Favourite, 0)])},
+            {"scheduler": SchedulerConfig(plugins=[WeightedPlugin(Favorite, 0)])},
             ValueError,
             "weight 0 is not between 1 and 100",
         ),
         ({"controllers": ["jobs"]}, ValueError, "'jobs' is not a controller; there are: deployment-controller,"),
-        ({"controllers": [Favourite]}, TypeError, "must be a name or a subclass of Controller"),
+        ({"controllers": [Favorite]}, TypeError, "must be a name or a subclass of Controller"),
     ],
 )
 def test_invalid_plugins_and_controllers_are_rejected_before_the_start(

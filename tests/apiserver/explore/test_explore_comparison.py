@@ -152,8 +152,8 @@ def test_a_key_stands_for_any_node_only_if_the_references_have_placed_a_pod(play
 
 
 def test_a_change_of_an_object_that_the_references_do_not_write(play: Play):
-    labelled = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "labels": {"a": "b"}}}
-    assert differences(ExpectedState([play()]), play(labelled)) == [
+    labeled = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "labels": {"a": "b"}}}
+    assert differences(ExpectedState([play()]), play(labeled)) == [
         'namespace/default: metadata.labels.a is "b", but should not be set'
     ]
 

@@ -148,7 +148,7 @@ def test_wait(kube):
 
 def test_mistake_in_a_function_of_the_test(kube):
     kube.apply(POD)
-    kube.wait("pod/web", lambda pod: pod["colour"])
+    kube.wait("pod/web", lambda pod: pod["color"])
 
 def test_cause(kube):
     try:
@@ -161,7 +161,7 @@ def test_cause(kube):
     assert len(first.splitlines()) < 60, first
     assert 'is not as wanted by `kube.wait("pod/web", lambda pod: pod["status"]["phase"] == "Failed"' in first
     assert first.index("pods/web\n") < first.index("pods/other-") and "kube.history() has all changes" in first
-    assert "KeyError: 'colour'" in second and "spec.containers: Required value" in third
+    assert "KeyError: 'color'" in second and "spec.containers: Required value" in third
     assert "loop_thread.py" not in report and "/apiserver/" not in report
 
 

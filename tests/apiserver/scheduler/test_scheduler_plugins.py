@@ -326,12 +326,10 @@ def results(plugin: Any, pod: PodInfo, *nodes: NodeInfo) -> tuple[dict[str, str]
 def test_do_not_schedule_excludes_nodes_that_exceed_max_skew():
     full, empty = node_info("full", {"zone": "a"}), node_info("empty", {"zone": "b"})
     full.add_pod(pod_info("other", labels={"app": "web"}))
-    reasons, _ = results(
-        PodTopologySpread(), pod_info(**_spread("DoNotSchedule")), full, empty, node_info("unlabelled")
-    )
+    reasons, _ = results(PodTopologySpread(), pod_info(**_spread("DoNotSchedule")), full, empty, node_info("unlabeled"))
     assert reasons == {
         "full": "node(s) didn't match pod topology spread constraints",
-        "unlabelled": "node(s) didn't match pod topology spread constraints (missing required label)",
+        "unlabeled": "node(s) didn't match pod topology spread constraints (missing required label)",
     }
 
 

@@ -194,7 +194,7 @@ def test_an_interrupted_up_leaves_no_process_and_no_file(environment: dict[str, 
     ("arguments", "error"),
     [
         (["up", "--base-port", "40000"], "base port 40000: with 3 members it must be from 1 to 35534, or 0"),
-        (["up", "--colour"], "unknown flag --colour"),
+        (["up", "--color"], "unknown flag --color"),
         (["up", "--name", "a"], "--name differs between members"),
         (["up", "--listen-client-urls", "http://127.0.0.1:2379"], "--listen-client-urls differs between members"),
         (["up", "--force-new-cluster", "--data-dir", "data"], "would make each member remove the others"),

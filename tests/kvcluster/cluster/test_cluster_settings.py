@@ -1,4 +1,4 @@
-"""A Cluster honours its ServerConfig, follows its clock, and responds as etcd does in spite of its fast elections."""
+"""A Cluster honors its ServerConfig, follows its clock, and responds as etcd does in spite of its fast elections."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def is_valid(url: str, token: str) -> bool:
         (ServerConfig(auth_token="magic"), "expected simple or jwt"),
     ],
 )
-def test_a_setting_that_cannot_be_honoured_is_rejected(server: ServerConfig, message: str):
+def test_a_setting_that_cannot_be_honored_is_rejected(server: ServerConfig, message: str):
     with pytest.raises(errors.ConfigError, match=message):
         Cluster(server=server).start()
 

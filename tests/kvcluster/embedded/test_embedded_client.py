@@ -1,6 +1,6 @@
 """The client for a member in the same process: its costs, and its differences from other clients.
 
-Behaviour that all clients share is tested in tests/kvcluster/client.
+Behavior that all clients share is tested in tests/kvcluster/client.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ def test_nothing_is_sent_while_a_snapshot_is_in_flight():
     progress.become_probe()
     assert (progress.state, progress.next) == (ProgressState.PROBE, 11)
     progress.become_snapshot(20)
-    assert progress.try_update(25), "an acknowledgement during the snapshot was ignored"
+    assert progress.try_update(25), "an acknowledgment during the snapshot was ignored"
     progress.become_probe()
     assert progress.next == 26
 

@@ -362,7 +362,7 @@ def test_a_long_backlog_is_read_in_full_messages():
 
 
 def test_the_response_to_a_message_of_an_earlier_term_causes_no_snapshot():
-    """It is an acknowledgement of index 0. Seed 360 of the simulator found this."""
+    """It is an acknowledgment of index 0. Seed 360 of the simulator found this."""
     node, storage = build_leader()
     node.propose([b"a", b"b"])
     run(node, storage)

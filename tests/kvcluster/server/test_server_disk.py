@@ -48,7 +48,7 @@ async def test_restarted_member_keeps_its_id_and_data(start: StartServer, tmp_pa
 async def test_initial_flags_are_ignored_after_the_first_start(
     start: StartServer, tmp_path: Path, flags: dict[str, Any]
 ):
-    """Unit files and charts keep or change them. The expected behaviour was seen on etcd."""
+    """Unit files and charts keep or change them. The expected behavior was seen on etcd."""
     await (await start(data_dir=str(tmp_path))).stop()
     server = await start(data_dir=str(tmp_path), **flags)
     assert [member.name for member in server.member.members()] == [server.config.name]

@@ -1,4 +1,4 @@
-"""Endpoints (v1): the addresses behind a service. Deprecated in favour of EndpointSlice.
+"""Endpoints (v1): the addresses behind a service. Deprecated in favor of EndpointSlice.
 
 Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 """

@@ -100,7 +100,7 @@ class CriRuntime:
 
     Args:
         path: The runtime's unix socket.
-        node: The node's name. Only sandboxes that are labelled with this name are visible.
+        node: The node's name. Only sandboxes that are labeled with this name are visible.
         address: The node's IP address.
         network: The namespaces of the runtime and the pods. This process then opens host ports and measures containers.
             With None, the runtime does both, in the host's network.

@@ -30,13 +30,13 @@ def running(kube: LocalCluster) -> list[str]:
 def test_a_pod_on_another_node_waits_until_all_users_are_gone(kube: LocalCluster):
     kube.apply([pvc("data"), mounting("first", "node-0")])
     assert running(kube) == ["first"]
-    kube.apply([mounting("neighbour", "node-0"), mounting("remote", "node-1")])
-    assert running(kube) == ["first", "neighbour"]
+    kube.apply([mounting("neighbor", "node-0"), mounting("remote", "node-1")])
+    assert running(kube) == ["first", "neighbor"]
     assert "Volume is already used by pod(s) first" in kube.why("pod/remote")
     kube.delete("pod/first")
     kube.advance(minutes=10)  # the backoff of the mount is now minutes long
-    assert running(kube) == ["neighbour"]
-    kube.delete("pod/neighbour")
+    assert running(kube) == ["neighbor"]
+    kube.delete("pod/neighbor")
     assert running(kube) == ["remote"]
 
 

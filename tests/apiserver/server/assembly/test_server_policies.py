@@ -78,11 +78,11 @@ async def test_a_policy_can_forbid_commands_in_pods(world: World):
 
 
 async def test_rejections_have_the_messages_of_kubernetes(world: World):
-    labelled = {
+    labeled = {
         "expression": "has(object.metadata.labels) && 'owner' in object.metadata.labels",
         "messageExpression": "'%s has no owner'.format([object.metadata.name])", "message": "no owner",
     }  # fmt: skip
-    await world.add("owned", labelled)
+    await world.add("owned", labeled)
     status, body = await world.create()
     message = "ValidatingAdmissionPolicy 'owned' with binding 'owned' denied request: m has no owner"
     assert (status, body["reason"], body["message"]) == (422, "Invalid", f'configmaps "m" is forbidden: {message}')

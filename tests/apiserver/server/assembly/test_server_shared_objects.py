@@ -80,15 +80,15 @@ async def test_modifying_a_shared_object_does_not_affect_the_stored_one(server: 
 
 async def test_a_metadata_informer_gets_a_copy_of_the_metadata_without_managed_fields(server: ApiServer):
     user = Client(server.in_process_transport())
-    await user.create("configmaps", config_map("labelled", a="1"))
+    await user.create("configmaps", config_map("labeled", a="1"))
     labels = {"metadata": {"labels": {"tier": "gold"}}}
-    expected = (await user.patch("configmaps", "labelled", labels, "default"))["metadata"]
+    expected = (await user.patch("configmaps", "labeled", labels, "default"))["metadata"]
     del expected["managedFields"]
     async with InformerFactory(Client(server.in_process_transport(shares_objects=True))) as informers:
-        partial = await object_of_informer(informers, "labelled", metadata_only=True)
+        partial = await object_of_informer(informers, "labeled", metadata_only=True)
         assert partial == {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": expected}
         partial["metadata"]["labels"]["tier"] = "wrong"
-        patched = await user.patch("configmaps", "labelled", {"data": {"b": "2"}}, "default")
+        patched = await user.patch("configmaps", "labeled", {"data": {"b": "2"}}, "default")
     assert patched["metadata"]["labels"] == {"tier": "gold"}
 
 

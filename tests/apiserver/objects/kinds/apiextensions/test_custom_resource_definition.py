@@ -230,14 +230,14 @@ def test_unchanged_conditions_keep_their_transition_time():
 def test_unknown_formats_cause_warnings():
     body = created(with_schema(
         a={"type": "string", "format": "date-time"},
-        b={"type": "array", "items": {"type": "string", "format": "colour"}},
-        format={"type": "string", "format": "colour"},
+        b={"type": "array", "items": {"type": "string", "format": "color"}},
+        format={"type": "string", "format": "color"},
         c={"type": "integer", "format": "int16"},
     ))  # fmt: skip
     warn = CRDS.warn
     assert warn is not None
     assert warn(body, body) == []
-    assert sorted(warn(body, None)) == ['unrecognized format "colour"', 'unrecognized format "int16"']
+    assert sorted(warn(body, None)) == ['unrecognized format "color"', 'unrecognized format "int16"']
 
 
 def test_versions_are_sorted_as_in_kubernetes():

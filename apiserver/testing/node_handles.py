@@ -265,6 +265,8 @@ class Pods:
     def hold(self, *, times: int | None = None, optional: bool = False) -> Rule:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating.
 
+        With `container` in the selection, the pull of that container's image hangs instead, as under `slow_start`.
+
         Args:
             times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no pod is held. Otherwise that raises `UnusedFaultError`.
@@ -277,7 +279,11 @@ class Pods:
 
     @checked
     def slow_start(self, seconds: float, *, times: int | None = None, optional: bool = False) -> Rule:
-        """Delays the start of the pods.
+        """Delays the start of the pods, including their init containers.
+
+        With `container` in the selection, the first pull of that container's image takes this long instead, between the
+        Events Pulling and Pulled. The containers before it start as usual. As on a kubelet, no other container of the pod
+        starts or restarts during the pull.
 
         Args:
             seconds: The delay, in seconds of cluster time. It shows in timestamps even if `time="auto"` skips it.

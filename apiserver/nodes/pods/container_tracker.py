@@ -240,7 +240,16 @@ class ContainerTracker:
 
     def retry(self) -> None:
         """Cancels all backoffs, because the cause of earlier failures may be gone."""
-        self.starts, self.pulls = BackOff(), BackOff()
+        self.retry_start()
+        self.retry_pull()
+
+    def retry_start(self) -> None:
+        """Cancels the backoff between restarts."""
+        self.starts = BackOff()
+
+    def retry_pull(self) -> None:
+        """Cancels the backoff after a failed pull, or after a failure to create the container."""
+        self.pulls = BackOff()
         self.not_before_s, self.pull_failure = 0.0, None
 
     def set_probe_results(self, *, is_ready: bool, is_started: bool = True) -> None:

@@ -18,7 +18,7 @@ Upstream: pkg/kubelet/kuberuntime. The rules and messages follow Kubernetes 1.36
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from apiserver.client import Object, is_finished
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, PodEvent, StepContext, Verb
@@ -67,6 +67,8 @@ class PodStateMachine:
         message: The status message in that case.
         eviction_message: Why the kubelet evicts the pod; "" if it does not.
         size: The resources of its containers, and the state of a resize.
+        slow_pulls: The containers during whose pull no other container is pulled or started. The caller sets them. A kubelet
+            handles the containers of a pod one after the other, which shows only if one of them takes long.
     """
 
     def __init__(self, pod: Object, now_s: float, read_time: ReadTime = parse_time) -> None:
@@ -86,6 +88,7 @@ class PodStateMachine:
         self.is_initialized = is_condition_true(pod, "Initialized")
         self.is_restarting = self.was_initialized = False
         self.has_volumes = False
+        self.slow_pulls: Collection[str] = ()
         self._stop_deadline_s: float | None = now_s if self.is_over else None
         self._is_removed = False
         self._busy: set[Verb] = set()
@@ -316,6 +319,8 @@ class PodStateMachine:
     def _start(self, tracker: ContainerTracker) -> Iterator[PodAction]:
         """Yields the next action that starts a container (an image pull or the start), unless it must wait."""
         if tracker.is_busy or not self.has_volumes or self._is_in_back_off(tracker):
+            return
+        if any(self.trackers[name].is_busy for name in self.slow_pulls):
             return
         tracker.is_busy = True
         if not tracker.image:

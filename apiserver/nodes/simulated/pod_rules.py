@@ -7,9 +7,9 @@
         ...
 
 If several rules match a pod, the newest applies. A rule changes only what a kubelet could change: the image of a
-running container is not pulled again, and a terminated pod is not restarted. The pod annotation
-nodes.kvcluster/simulate has the same effect as a rule. Without rules and annotations, images and commands determine the
-behavior (behaviors.py).
+running container is not pulled again, and a terminated pod is not restarted. It changes only what it names, so no
+other backoff or timer. The pod annotation nodes.kvcluster/simulate has the same effect as a rule. Without rules and
+annotations, images and commands determine the behavior (behaviors.py).
 
 In a test, a rule that affects no pod raises UnusedFaultError, as every other fault does (kvcluster/support/faults/ledger.py).
 A match is not enough: rule_effects.py says what counts for each rule.

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Hashable, Iterator, Mapping
 from functools import partial
 from math import inf
 from typing import NamedTuple
@@ -59,7 +59,7 @@ from apiserver.nodes.reports.termination_messages import build_termination_messa
 from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
-from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, explain_unknown_outcome
+from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, explain_unknown_outcome, is_repaired
 from apiserver.nodes.simulated.command_outcomes import (
     COMMAND,
     NO_INPUTS,
@@ -80,6 +80,7 @@ from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.rule_effects import Effect
 from apiserver.objects.meta import format_time, is_condition_true, parse_time
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
+from kvcluster.support.configuration.settings import format_duration
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.steady_time import SteadyTime
 
@@ -139,6 +140,13 @@ class Due(NamedTuple):
     is_routine: bool = False
 
 
+class SlowPull(NamedTuple):
+    """An image pull that a rule delays. It ends when the container's present `pull_s` has passed."""
+
+    action: PodAction
+    since_s: float
+
+
 class PodRun:
     """The simulation of one pod. It recovers earlier progress from the pod's status.
 
@@ -171,6 +179,10 @@ class PodRun:
         self._stops: dict[str, tuple[float, int]] = {}  # exit time and exit code of the containers that got SIGTERM
         self._hooks: list[tuple[float, PodAction, ActionFailure | None]] = []
         self._mount: PodAction | None = None  # waits until the pod may start
+        self._slow_pull: SlowPull | None = None
+        self._pulled: set[str] = set()  # the containers whose slow pull is over
+        self._announced: set[str] = set()  # those whose next start has its Events about the image already
+        self._exited_by: dict[str, Hashable] = {}  # the rule that has caused the last exit of each container, or None
         self._has_checked_references = False  # for `_report_waiting`, since the last change of a referenced object
         self._are_references_found = False  # whether that check has found them all
         self._pace = Pace()
@@ -236,14 +248,21 @@ class PodRun:
         if is_same and behaviors == self._behaviors and not has_new_status and not self._is_held:
             return
         if behaviors != self._behaviors:
-            # A rule that only repeats what another one says, or that was hidden, must not cancel a backoff.
-            acts_differently = _without_rules(behaviors) != _without_rules(self._behaviors)
-            self._behaviors = behaviors
-            if acts_differently:
-                self._update_post_start_hooks()
-                self.state_machine.retry()
-            self._report_containers(self._now_s)
+            self._change_behaviors(behaviors)
         self.settle()
+
+    def _change_behaviors(self, behaviors: Mapping[str, Behavior]) -> None:
+        """Applies new behaviors. A backoff ends only if its own cause is gone, and all other timers keep running."""
+        previous, self._behaviors = self._behaviors, behaviors
+        for name, before in previous.items():
+            after, tracker = behaviors[name], self.state_machine.trackers[name]
+            if after.predictions != before.predictions:
+                self._update_post_start_hook(name)
+            if is_repaired(before, after, self._exited_by.get(name)):
+                tracker.retry_start()
+            if tracker.pull_failure is not None and self._find_image_failure(name) is None:
+                tracker.retry_pull()
+        self._report_containers(self._now_s)
 
     def settle(self) -> None:
         """Runs all steps that are due, writes the status, and sets timers for the next steps."""
@@ -286,6 +305,8 @@ class PodRun:
         """Whether no work is pending, and the last observed pod contains the written status."""
         if self._mount is not None and self._has_checked_references and not self._are_references_found:
             return False  # A stopped run would not learn that the missing object has appeared.
+        if self._slow_pull is not None:
+            return False  # No status shows since when the pull has been running.
         return not (self._timers or self._tasks or self._pace.is_waiting or self._is_held) and self._is_status_stored
 
     @property
@@ -351,8 +372,8 @@ class PodRun:
 
     @property
     def _start_delay_s(self) -> float:
-        """How long the pod waits before its containers are created; inf while a rule holds them."""
-        return max(self._context.delays.pod_start_s, *(behavior.start_s for behavior in self._behaviors.values()))
+        """How long the pod waits before it gets its sandbox; inf while a rule holds it."""
+        return max(self._context.delays.pod_start_s, *(behavior.pod_delay_s for behavior in self._behaviors.values()))
 
     @property
     def _usual_start_s(self) -> float:
@@ -394,8 +415,13 @@ class PodRun:
             machine.evict(eviction.message, eviction.grace_s, now_s)
             self._context.on_effect(Effect.IS_EVICTED, evicted[0])
             return True
+        if self._slow_pull is not None and self._try_end_slow_pull(self._slow_pull, now_s):
+            return True
+        machine.slow_pulls = [name for name in machine.trackers if self._is_pull_slow(name)]
         for name, tracker in machine.trackers.items():
-            if not tracker.image and self._find_image_failure(name) is None:
+            if name in machine.slow_pulls:
+                tracker.image = ""
+            elif not tracker.image and self._find_image_failure(name) is None:
                 tracker.image = f"{RUNTIME}://{tracker.spec.get('image', '')}"
         hooks = [hook for hook in self._hooks if hook[0] <= now_s]
         self._hooks = [hook for hook in self._hooks if hook[0] > now_s]
@@ -415,7 +441,7 @@ class PodRun:
         actions = machine.advance(now_s)
         for action in actions:
             self._execute(action, now_s)
-        return bool(actions)
+        return bool(actions) or (self._slow_pull is not None and machine.is_terminating)
 
     def _report_waiting(self) -> None:
         """Reports the containers that keep the pod from starting. A shorter delay of another container has no effect.
@@ -423,7 +449,9 @@ class PodRun:
         Neither has any delay while the pod could not start anyway, because an image or an object that it needs is missing.
         """
         delay_s = self._start_delay_s
-        waiting = [each for each in self._behaviors.values() if each.start_s == delay_s and "start_s" in each.set_by]
+        waiting = [
+            each for each in self._behaviors.values() if each.pod_delay_s == delay_s and "start_s" in each.set_by
+        ]
         if not waiting:
             return
         for name in self.state_machine.trackers:
@@ -486,6 +514,8 @@ class PodRun:
             yield Due(machine.started_s + self._start_delay_s)
             if now_s < self._usual_start_s:  # A longer delay has an effect only from then on.
                 yield Due(self._usual_start_s)
+        if self._slow_pull is not None:
+            yield Due(self._end_of(self._slow_pull))
         for at_s, _, _ in self._hooks:
             yield Due(at_s)
         for container in self._containers.values():
@@ -586,8 +616,10 @@ class PodRun:
         was_terminating = self.state_machine.is_terminating
         for container in containers:
             at_s, exit_code, reason = self._exit_of(container)
+            self._exited_by[container.name] = None
             if at_s == self._own_exit_s(container):
                 self._context.on_effect(Effect.EXITS, self._behaviors[container.name])
+                self._exited_by[container.name] = self._behaviors[container.name].set_by.get("end", (None,))[-1]
             self._stages.pop(container.id, None)
             if reason == START_ERROR.reason:
                 message = _describe_missing_program(self.state_machine.trackers[container.name].spec["command"])
@@ -671,6 +703,9 @@ class PodRun:
                 return
             case "run_sandbox":
                 result = self._run_sandbox(action, now_s)
+            case "pull" if action.name in self.state_machine.slow_pulls:
+                self._begin_slow_pull(action, now_s)
+                return
             case "pull":
                 result = self._pull(action)
             case "start":
@@ -786,8 +821,50 @@ class PodRun:
         node = self._context.nodes.get(self._node.name) or {}
         return find_image_failure(node, spec, self._behaviors[name].pull_failure)
 
-    def _pull(self, action: PodAction) -> ActionFailure:
-        """Simulates a failed image pull. Images that can be pulled count as already present, so they never get here."""
+    def _is_pull_slow(self, name: str) -> bool:
+        """Returns whether a rule delays the pull of a container's image. Later runs find the image on the node."""
+        if not self._behaviors[name].pull_s or name in self._pulled:
+            return False
+        if self._slow_pull is not None and self._slow_pull.action.name == name:
+            return True
+        tracker, failure = self.state_machine.trackers[name], self._find_image_failure(name)
+        is_rejected = failure is not None and bool(failure.reason)  # such as an invalid name, which is never pulled
+        return tracker.current is None and not tracker.is_busy and not is_rejected
+
+    def _begin_slow_pull(self, action: PodAction, now_s: float) -> None:
+        assert self._slow_pull is None
+        self._slow_pull = SlowPull(action, now_s)
+        spec = self.state_machine.trackers[action.name].spec
+        if spec.get("imagePullPolicy") != "Never":
+            self._record("Normal", "Pulling", f'Pulling image "{spec.get("image", "")}"', action.name)
+
+    def _end_of(self, pull: SlowPull) -> float:
+        return pull.since_s + self._behaviors[pull.action.name].pull_s
+
+    def _try_end_slow_pull(self, pull: SlowPull, now_s: float) -> bool:
+        """Ends a pull whose time has come, or whose pod terminates. Returns whether it has ended."""
+        machine, name = self.state_machine, pull.action.name
+        behavior, spec = self._behaviors[name], machine.trackers[name].spec
+        if not machine.is_terminating and now_s < self._end_of(pull):
+            self._context.on_effect(Effect.WAITS, behavior)
+            return False
+        self._slow_pull = None
+        self._pulled.add(name)
+        if machine.is_terminating:
+            machine.finish(pull.action, now_s, ActionFailure("", "context canceled"))
+            return True
+        self._context.on_effect(Effect.IS_RELEASED, behavior)
+        if self._find_image_failure(name) is not None:
+            machine.finish(pull.action, now_s, self._pull(pull.action, has_begun=True))
+            return True
+        if spec.get("imagePullPolicy") != "Never":
+            self._record("Normal", "Pulled", _describe_pull(spec.get("image", ""), now_s - pull.since_s), name)
+            self._announced.add(name)
+        machine.finish(pull.action, now_s)
+        return True
+
+    def _pull(self, action: PodAction, *, has_begun: bool = False) -> ActionFailure:
+        """Simulates a failed image pull. Other images count as already present, unless their pull is slow."""
         failure = self._find_image_failure(action.name)
         image = self.state_machine.trackers[action.name].spec.get("image", "")
         assert failure is not None
@@ -799,7 +876,8 @@ class PodRun:
         elif failure.reason:
             self._record("Warning", "InspectFailed", message, action.name)
         else:
-            self._record("Normal", "Pulling", f'Pulling image "{image}"', action.name)
+            if not has_begun:
+                self._record("Normal", "Pulling", f'Pulling image "{image}"', action.name)
             self._record("Warning", "Failed", f'Failed to pull image "{image}": {message}', action.name)
         return ActionFailure(failure.reason, message)
 
@@ -832,11 +910,14 @@ class PodRun:
     def _report_image(self, container: Object) -> None:
         """Records the events for the image of a container that is about to start."""
         name, image = container["name"], container.get("image", "")
+        if name in self._announced:
+            self._announced.remove(name)
+            return
         if not self._has_start_events:
             return
         if container.get("imagePullPolicy") == "Always":
             self._record("Normal", "Pulling", f'Pulling image "{image}"', name)
-            message = f'Successfully pulled image "{image}" in 0s (0s including waiting). Image size: 0 bytes.'
+            message = _describe_pull(image, 0.0)
         else:
             message = f'Container image "{image}" already present on machine'
             if is_enabled("PulledEventNamesAccess"):
@@ -853,11 +934,10 @@ class PodRun:
         after_s = max(after_s, self._context.delays.pod_stop_s)
         self._stops[action.id] = now_s + min(after_s, action.time_s), exit_code
 
-    def _update_post_start_hooks(self) -> None:
-        """Predicts the running postStart hooks again, because one may wait for a Service."""
-        running = [
-            action for _, action, _ in self._hooks if action.detail == "postStart" and action.id in self._containers
-        ]
+    def _update_post_start_hook(self, name: str) -> None:
+        """Predicts the running postStart hook of a container again, because it may wait for a Service."""
+        hooks = (action for _, action, _ in self._hooks if action.name == name and action.detail == "postStart")
+        running = [action for action in hooks if action.id in self._containers]
         self._hooks = [hook for hook in self._hooks if hook[1] not in running]
         for action in running:
             self._run_hook(action, self._containers[action.id].started_s)
@@ -915,7 +995,7 @@ class PodRun:
         machine = self.state_machine
         if not self._tasks or machine.is_terminating:
             return False
-        return any(tracker.is_busy for tracker in machine.trackers.values())
+        return self._slow_pull is None and any(tracker.is_busy for tracker in machine.trackers.values())
 
     def _is_within_sync(self) -> bool:
         """Returns whether a kubelet would report nothing now, because it is starting or stopping the pod's containers."""
@@ -923,10 +1003,25 @@ class PodRun:
         if machine.is_terminating:
             has_exits = any(run.state == "exited" for run in self._list_signaled("main", "sidecar"))
             return has_exits and any(tracker.is_running for tracker in machine.trackers.values())
+        if self._slow_pull is not None:
+            return (
+                False  # `_build_status` keeps the status, so that the containers which run need not wait for a write.
+            )
         if any(tracker.is_busy for tracker in machine.trackers.values()):
             return True
         # A pod with an endless hook becomes idle, and its status is then the only record of its sandbox.
         return any(action.detail == "postStart" and at_s < inf for at_s, action, _ in self._hooks)
+
+    @property
+    def _is_status_frozen(self) -> bool:
+        """Whether a slow pull keeps the status as it is.
+
+        A kubelet writes the status before it starts containers, and not again until it has handled them all. So neither a
+        new sandbox shows, nor a container that it has just started. But an ephemeral container has yet to get its status.
+        """
+        if self._slow_pull is None or not self._shows_every_state:
+            return False
+        return self.state_machine.trackers[self._slow_pull.action.name].role != "ephemeral"
 
     def _build_status(self) -> Object:
         written = self._status.status
@@ -934,6 +1029,8 @@ class PodRun:
             return written
         if self.state_machine.eviction_message and not self.state_machine.is_over:
             return written  # A kubelet reports an eviction only when the containers have stopped.
+        if self._is_status_frozen:
+            return written
         host = HostInfo(self._node.address, RUNTIME)
         status = build_status(self.state_machine, host, self._now_s, partial(_write_time, self._context.steady))
         if self._devices and "containerStatuses" in status and is_enabled("ResourceHealthStatus"):
@@ -987,8 +1084,11 @@ def _write_time(steady: SteadyTime, time_s: float) -> str:
     return format_time(steady.to_wall_s(time_s))
 
 
-def _without_rules(behaviors: Mapping[str, Behavior]) -> dict[str, Behavior]:
-    return {name: behavior._replace(set_by={}) for name, behavior in behaviors.items()}
+def _describe_pull(image: str, seconds: float) -> str:
+    """Returns the message of the Event Pulled. A kubelet shows milliseconds."""
+    milliseconds = round(seconds * 1000)
+    took = f"{milliseconds}ms" if 0 < milliseconds < 1000 else format_duration(milliseconds / 1000)
+    return f'Successfully pulled image "{image}" in {took} ({took} including waiting). Image size: 0 bytes.'
 
 
 def _check_expansion(pod: Object, container: Object) -> None:

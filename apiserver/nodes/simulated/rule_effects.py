@@ -22,7 +22,7 @@ class Effect(Enum):
     WAITS = auto()
     """Nothing else keeps it from being created by now, but its `start_s` has not passed."""
     IS_RELEASED = auto()
-    """It is created after its own `start_s`, instead of that of an older rule."""
+    """It is created after its own `start_s`: after a slow pull, or instead of the delay of an older rule."""
     PULL_FAILS = auto()
     RUNS = auto()
     IS_UNREADY = auto()

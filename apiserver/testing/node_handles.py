@@ -103,9 +103,11 @@ class AsyncPods:
         return f"<{self._pods.found or 'pods'}>"
 
     @in_cluster_loop
-    async def hold(self, *, times: int | None = None, optional: bool = False) -> AsyncRule:
+    async def hold(
+        self, reason: str = "", message: str = "", *, times: int | None = None, optional: bool = False
+    ) -> AsyncRule:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating. See `Pods.hold`."""
-        rule = self._pods.get().hold(times=times, optional=optional)
+        rule = self._pods.get().hold(reason, message, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
@@ -262,19 +264,25 @@ class Pods:
         return repr(self._pods)
 
     @checked
-    def hold(self, *, times: int | None = None, optional: bool = False) -> Rule:
+    def hold(self, reason: str = "", message: str = "", *, times: int | None = None, optional: bool = False) -> Rule:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating.
 
         With `container` in the selection, the pull of that container's image hangs instead, as under `slow_start`.
 
         Args:
+            reason: With "FailedMount", the mount of each pod's first volume fails. With "FailedCreatePodSandBox", the
+                creation of its sandbox fails. As in Kubernetes, only a repeated Warning Event with this reason says so.
+            message: The cause at the end of that Event's message. By default, it is a timeout or a lack of addresses.
             times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no pod is held. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule. The pods start when it ends.
+
+        Raises:
+            ValueError: The reason is unknown, a message has no reason, or a selection with `container` has one.
         """
-        rule = self._caller.call(self._pods.hold, times=times, optional=optional)
+        rule = self._caller.call(self._pods.hold, reason, message, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
@@ -459,6 +467,9 @@ class Pods:
         not deleted. As on a real kubelet, a pod whose containers all exit with 0 is Succeeded instead, without a reason,
         and system-critical pods are never evicted. PodDisruptionBudgets have no effect.
 
+        The logs of the pod are gone then. A main container or sidecar that fails on the eviction has the reason
+        ContainerStatusUnknown and exit code 137. The node stays as it is; see `Node.pressure`.
+
         Args:
             resource: What the node lacks: "memory", "ephemeral-storage", "inodes" or "pids".
             seconds: How long a container must have run, in seconds of cluster time. An init container counts only if
@@ -491,6 +502,7 @@ class Pods:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
 
         Sidecars count as containers. An older rule still sets the resource that this one leaves out.
+        A container that uses more memory than its limit is killed, as under `out_of_memory`.
 
         Args:
             cpu: A quantity such as "250m". With "", the CPU usage is unchanged.
@@ -498,7 +510,7 @@ class Pods:
             together: Treats the values as totals and splits them evenly among the containers, as behind a load
                 balancer.
             times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
-            optional: Whether to allow that no request for metrics gets its values. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that it shows in no metrics and kills nothing. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -760,8 +772,13 @@ class AsyncNode:
         self._node.get().fail()
 
     @in_cluster_loop
+    async def pressure(self, resource: str = "memory") -> None:
+        """Makes the node report a lack of a resource, and reject new pods, until `recover`. See `Node.pressure`."""
+        self._node.get().pressure(resource)
+
+    @in_cluster_loop
     async def recover(self) -> None:
-        """Restarts the node's kubelet, which reports its status and catches up on the changes to its pods."""
+        """Undoes `fail` and `pressure`: the kubelet reports its status, and catches up on the changes to its pods."""
         self._node.get().recover()
 
     @in_cluster_loop
@@ -838,8 +855,25 @@ class Node:
         self._caller.call(self._node.fail)
 
     @checked
+    def pressure(self, resource: str = "memory") -> None:
+        """Makes the node report a lack of a resource, and reject new pods, until `recover`.
+
+        The node gets the condition MemoryPressure, DiskPressure or PIDPressure, and then a taint that keeps the scheduler
+        away. A new pod that is bound to the node anyway becomes Failed with the reason Evicted, without container statuses.
+        System-critical pods are admitted. If the node lacks only memory, so are pods with requests or limits, and pods
+        that tolerate the taint. The pods on the node keep running; `Pods.evict` evicts them.
+
+        Args:
+            resource: What the node lacks: "memory", "ephemeral-storage", "inodes" or "pids". Several calls add up.
+
+        Raises:
+            ValueError: The resource is unknown, or the node has failed or was removed.
+        """
+        self._caller.call(self._node.pressure, resource)
+
+    @checked
     def recover(self) -> None:
-        """Restarts the node's kubelet, which reports its status and catches up on the changes to its pods."""
+        """Undoes `fail` and `pressure`: the kubelet reports its status, and catches up on the changes to its pods."""
         self._caller.call(self._node.recover)
 
     @checked

@@ -175,6 +175,6 @@ def test_kubespawner_notices_an_evicted_server(install, kube):
     with kube.env(), run_process(command, stdout=subprocess.PIPE, text=True) as hub:
         assert hub.stdout.readline() == "started: None\n"
         kube.pods(name="jupyter-ada").evict()
-        assert hub.stdout.readline() == "stopped: 143\n"
+        assert hub.stdout.readline() == "stopped: 137\n"
     assert "Evicted" in [event["reason"] for event in kube.list("events")]
     assert kube.get("pod/jupyter-ada") is None  # KubeSpawner has deleted it

@@ -420,6 +420,19 @@ def a_node_becomes_unknown(kube):
     kube.wait("node/node-0", "Ready=Unknown")
 
 
+@with_effect(Node.pressure, **ONE_NODE)
+def a_node_under_pressure_rejects_a_pod(kube):
+    kube.node("node-0").pressure()
+    launch(kube)
+    assert kube.get("pod/task")["status"]["reason"] == "Evicted"
+
+
+@rejected(Node.pressure, "cannot report MemoryPressure", **ONE_NODE)
+def a_failed_node_reports_nothing(kube):
+    kube.node("node-0").fail()
+    kube.node("node-0").pressure()
+
+
 @with_effect(Node.cordon, **ONE_NODE)
 def a_node_is_cordoned(kube):
     kube.node("node-0").cordon()

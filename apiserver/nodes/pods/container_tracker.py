@@ -28,6 +28,8 @@ RESOURCES = "nodes.kvcluster/resources"
 POD = "pod"
 """The key under which a container's resources include the pod-level resources, which also limit it."""
 KILLED = 137
+STATUS_UNKNOWN = "ContainerStatusUnknown"
+LOST_MESSAGE = "The container could not be located when the pod was deleted.  The container used to be Running"
 
 
 class WaitingState(NamedTuple):
@@ -290,9 +292,8 @@ class ContainerTracker:
 
     def _as_lost(self, now_s: float) -> Container:
         assert self.current is not None
-        message = "The container could not be located when the pod was deleted.  The container used to be Running"
         return self.current._replace(
-            state="exited", exit_code=KILLED, reason="ContainerStatusUnknown", message=message, finished_s=now_s
+            state="exited", exit_code=KILLED, reason=STATUS_UNKNOWN, message=LOST_MESSAGE, finished_s=now_s
         )
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object
 from apiserver.features import is_enabled
-from apiserver.nodes.pods.container_tracker import KILLED, POD, ContainerTracker
+from apiserver.nodes.pods.container_tracker import KILLED, LOST_MESSAGE, POD, STATUS_UNKNOWN, ContainerTracker
 from apiserver.nodes.pods.state_machine import EVICTED, PodStateMachine
 from apiserver.nodes.reports.pod_conditions import ConditionStatus, build_pod_conditions, preserve_timestamps
 from apiserver.nodes.reports.resizing import total_resources
@@ -26,7 +26,7 @@ FIELDS = (
 )
 _NOT_FOUND = {
     "exitCode": KILLED,
-    "reason": "ContainerStatusUnknown",
+    "reason": STATUS_UNKNOWN,
     "message": "The container could not be located when the pod was terminated",
     "startedAt": None,
     "finishedAt": None,
@@ -119,7 +119,7 @@ def _phase_for_conditions(machine: PodStateMachine, phase: str) -> str:
     trackers, main = machine.of_role("init", "sidecar", "main"), machine.of_role("main")
     if machine.has_final_status or any(tracker.is_running or tracker.restarts_all for tracker in trackers):
         return phase
-    if machine.reason:
+    if machine.reason or (machine.eviction_message and phase == "Failed"):
         return "Failed"
     if all(tracker.has_exited and (machine.is_terminating or not tracker.may_start) for tracker in main):
         return "Succeeded" if all(tracker.has_succeeded for tracker in main) else "Failed"
@@ -168,7 +168,30 @@ def _container_status(
         status["volumeMounts"] = [_mount(mount) for mount in tracker.spec["volumeMounts"]]
     if current is not None and current.id:
         status["containerID"] = f"{runtime}://{current.id}"
+    if machine.eviction_message and machine.is_over:
+        _report_removal(status, machine, tracker, runtime, write_time)
     return status
+
+
+def _report_removal(
+    status: Object, machine: PodStateMachine, tracker: ContainerTracker, runtime: str, write_time: WriteTime
+) -> None:
+    """Changes the status of a container to that after an eviction, which removes the pod's containers from the runtime.
+
+    The removal races with the kubelet's last look at the runtime. Kubelet 1.34.3 lost the exit codes of 7 in 15 main
+    containers that failed on SIGTERM or were killed, and those of some sidecars. That is the harder case for a client,
+    so we always report it. The kubelet kept the exit codes of init containers, and those that were 0.
+    """
+    if tracker.name in machine.evicted_containers and not tracker.has_succeeded:
+        last = {**_NOT_FOUND, "message": LOST_MESSAGE}
+        status["restartCount"] += 1
+    elif tracker.role == "main" and tracker.waiting is not None and tracker.current is not None:
+        last = _terminated(machine, tracker.current, runtime, write_time)  # It was waiting for a restart.
+    else:
+        status["lastState"] = {}
+        return
+    status |= {"state": {"terminated": dict(_NOT_FOUND)}, "lastState": {"terminated": last}, "imageID": ""}
+    status.pop("containerID", None)
 
 
 def _mount(mount: Object) -> Object:

@@ -66,6 +66,7 @@ class PodStateMachine:
         reason: The status reason if the whole pod has failed.
         message: The status message in that case.
         eviction_message: Why the kubelet evicts the pod; "" if it does not.
+        evicted_containers: The names of the main containers and sidecars that were running when the eviction began.
         size: The resources of its containers, and the state of a resize.
         slow_pulls: The containers during whose pull no other container is pulled or started. The caller sets them. A kubelet
             handles the containers of a pod one after the other, which shows only if one of them takes long.
@@ -82,6 +83,7 @@ class PodStateMachine:
         self.message: str = status.get("message") or ""
         self.started_s = read_time(status["startTime"]) if status.get("startTime") else now_s
         self.eviction_message = ""
+        self.evicted_containers: Sequence[str] = ()
         self.is_over = self.has_final_status = is_finished(pod) and not is_finished_early(pod)
         self.is_rejected = False
         self.size = PodSize(pod, self.trackers)
@@ -126,15 +128,20 @@ class PodStateMachine:
         """Stops all containers for good, because the node is under pressure. Does nothing if the pod is terminating."""
         if not self.is_terminating:
             self.eviction_message = message
+            self.evicted_containers = [each.name for each in self.of_role("main", "sidecar") if each.is_running]
             self._context.record("Warning", EVICTED, message)
             self._terminate(now_s + min(self._running.grace_s, max_grace_s))
 
     def retry(self) -> None:
         """Cancels all backoffs. Called after a change that may have removed the cause of earlier failures."""
-        self._not_before_s.clear()
-        self._mount_failures = 0
+        self.retry_setup()
         for tracker in self.trackers.values():
             tracker.retry()
+
+    def retry_setup(self) -> None:
+        """Cancels the backoffs of the pod's own actions, such as the mount and the creation of the sandbox."""
+        self._not_before_s.clear()
+        self._mount_failures = 0
 
     def on_pod_delete(self) -> None:
         """Handles the pod's removal from the API or from this node."""

@@ -38,6 +38,11 @@ def terminated_error(pod: str, container: str) -> RejectedError:
     return RejectedError(400, f'container "{container}" in pod "{pod}" is terminated')
 
 
+def removed_error(container_id: str) -> RejectedError:
+    """Returns the response for a container that the runtime no longer has. A kubelet has sent the code 200 by then."""
+    return RejectedError(200, f"unable to retrieve container logs for {container_id}")
+
+
 class LogQuery(NamedTuple):
     """The fields of PodLogOptions.
 

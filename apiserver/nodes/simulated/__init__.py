@@ -18,7 +18,8 @@ container_inputs  what the cluster holds for a command: variables, files (mounte
 shell             interprets commands and shell scripts, without running anything
 node_images       the images that a node has, for `imagePullPolicy: Never`
 pod_rules         fault injection for pods, from tests and rule files
-evictions         the eviction of a pod under node pressure
+evictions         evictions and rejections of pods under node pressure
+usage             the CPU and memory that containers use, and their memory limits
 pod_references    checks the objects that a pod references, and prepares its devices
 attachments       attaches a ReadWriteOnce volume to one node at a time
 pod_sizes         admission of in-place pod resizes

@@ -71,6 +71,7 @@ class Behavior(NamedTuple):
         predictions: What its command, its probes and its hooks do. See also `_ignore_inputs_in_checks`.
         assumed: The outcome that `end` stands for if it is a guess; None if it is certain, or a rule or an annotation sets it.
         eviction: When the kubelet evicts its pod; None for never.
+        setup_failure: Why its pod gets no volumes (FAILED_MOUNT) or no sandbox (FAILED_SANDBOX). The message is the cause.
         set_by: The keys of the rules that have set each field, oldest first. The last one hides the others.
     """
 
@@ -85,6 +86,7 @@ class Behavior(NamedTuple):
     predictions: Predictions = MappingProxyType({})
     assumed: Outcome | None = None
     eviction: Eviction | None = None
+    setup_failure: ActionFailure | None = None
     set_by: Mapping[str, tuple[Hashable, ...]] = MappingProxyType({})
 
     @property
@@ -127,10 +129,17 @@ class ScopedOverride(NamedTuple):
 HOLD = Override({"start_s": inf})
 KEEP_RUNNING = Override({"end": ENDLESS})
 NOT_READY = Override({"end": ENDLESS, "is_ready": False})
+OUT_OF_MEMORY = Override({"end": Exit(0.0, 137, "OOMKilled")})
+FAILED_MOUNT, FAILED_SANDBOX = "FailedMount", "FailedCreatePodSandBox"
+_SETUP_CAUSES = {
+    FAILED_MOUNT: "rpc error: code = DeadlineExceeded desc = context deadline exceeded",
+    FAILED_SANDBOX: "rpc error: code = Unknown desc = failed to setup network for sandbox: no IP addresses available",
+}
+"""The default causes: a CSI driver that does not respond, and a full address range."""
 
 
-def crash(exit_code: int, reason: str = "") -> Override:
-    return Override({"end": Exit(0.0, exit_code, reason)})
+def crash(exit_code: int) -> Override:
+    return Override({"end": Exit(0.0, exit_code)})
 
 
 def exit_once(exit_code: int, after_s: float = 0.0) -> Override:
@@ -142,6 +151,13 @@ def fail_pulls(message: str = "") -> Override:
     return Override({"pull_failure": ActionFailure("", message)})
 
 
+def fail_setup(reason: str, cause: str = "") -> Override:
+    """Makes a step before the first container fail. `reason` is that of its Event. Raises ValueError if it is unknown."""
+    if reason not in _SETUP_CAUSES:
+        raise ValueError(f"reason {reason!r}: it must be {' or '.join(_SETUP_CAUSES)}")
+    return Override({"setup_failure": ActionFailure(reason, cause or _SETUP_CAUSES[reason])})
+
+
 SIMULATIONS: dict[str, Callable[[Object], Override]] = {
     "hold": lambda pod: HOLD,
     "keep-running": lambda pod: KEEP_RUNNING,
@@ -149,7 +165,7 @@ SIMULATIONS: dict[str, Callable[[Object], Override]] = {
     "fail": lambda pod: exit_once(exit_code_of(pod, 1)),
     "finish": lambda pod: exit_once(0),
     "crash-loop": lambda pod: crash(exit_code_of(pod, 1)),
-    "out-of-memory": lambda pod: crash(137, "OOMKilled"),
+    "out-of-memory": lambda pod: OUT_OF_MEMORY,
     "image-pull-error": lambda pod: fail_pulls(),
 }
 """The values of the annotation nodes.kvcluster/simulate."""

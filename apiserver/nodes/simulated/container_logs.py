@@ -11,7 +11,7 @@ Each run of a container has one log (run_log.py). A test adds lines by appending
 PodSelection.write_log, or with a callback (callbacks.py). The time of a line is the time at which it was written or added.
 
 A log is built from the pod when it is first needed, and updated from then on. As on a kubelet, a container has the logs of
-its last two runs.
+its last two runs, and an eviction removes them.
 """
 
 from __future__ import annotations
@@ -22,12 +22,20 @@ from math import inf
 from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock, is_finished
+from apiserver.nodes.pods.container_tracker import STATUS_UNKNOWN
 from apiserver.nodes.reports.assumptions import Outcome, build_assumption
-from apiserver.nodes.reports.log_query import RejectedError, terminated_error, unavailable_error, waiting_error
+from apiserver.nodes.reports.log_query import (
+    RejectedError,
+    removed_error,
+    terminated_error,
+    unavailable_error,
+    waiting_error,
+)
 from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE, LOGS
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.callbacks import LogCall, LogFunction
 from apiserver.nodes.simulated.command_outcomes import COMMAND, NO_INPUTS, Inputs, predict_output
+from apiserver.nodes.simulated.evictions import was_evicted
 from apiserver.nodes.simulated.failures import RecordFailure
 from apiserver.nodes.simulated.run_log import MAX_LINES, LogLine, RunLog, Writer
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
@@ -219,10 +227,10 @@ class ContainerLogs:
         """Brings a container's logs up to date with its pod. Builds the log of the latest run, and that of `wanted`."""
         version = int(pod["metadata"]["resourceVersion"])
         states = _list_runs(pod, name)
-        if version < container.version or not states:
+        if version < container.version or not (states or is_finished(pod)):
             return  # `write` may have seen a later version of the pod than the informer.
         container.version = version
-        now_s, latest_id = self._clock.now_s(), list(states)[-1]
+        now_s, latest_id = self._clock.now_s(), next(reversed(states), None)
 
         # A container that restarts quickly may leave no trace of its run in the status.
         previous_line_s = 0.0
@@ -372,11 +380,16 @@ def check_started(pod: Object, container: str, *, previous: bool) -> Object:
     waiting = ((status or {}).get("state") or {}).get("waiting")
     if status is None or (waiting is not None and not previous and not (status.get("lastState") or {})):
         raise waiting_error(name, container, (waiting or {}).get("reason") or "")
-    if previous and not (status.get("lastState") or {}).get("terminated"):
+    last = (status.get("lastState") or {}).get("terminated")
+    # A run that the kubelet has lost has no ID.
+    has_previous = last and (last.get("containerID") or last.get("reason") != STATUS_UNKNOWN)
+    if previous and not has_previous:
         raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
     terminated = (status.get("state") or {}).get("terminated") or {}
-    if terminated.get("reason") == "ContainerStatusUnknown" and not status.get("lastState"):
+    if terminated.get("reason") == STATUS_UNKNOWN and not has_previous:
         raise terminated_error(name, container)
+    if was_evicted(pod):
+        raise removed_error(status.get("containerID") or (last or {}).get("containerID", ""))
     return status
 
 

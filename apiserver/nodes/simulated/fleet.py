@@ -45,6 +45,7 @@ from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.container_logs import ContainerLogs, container_names
 from apiserver.nodes.simulated.devices import DeviceSource
+from apiserver.nodes.simulated.evictions import find_pressure_rejection
 from apiserver.nodes.simulated.kubelet_requests import KubeletRequests
 from apiserver.nodes.simulated.node_handle import NodeHandle
 from apiserver.nodes.simulated.node_images import read_loaded_images
@@ -257,7 +258,9 @@ class Fleet:
     def node(self, name: str) -> NodeHandle:
         """Returns a handle to fail, recover or drain a node. Raises ValueError if the fleet has no such node."""
         node = self._nodes.get(name)
-        return NodeHandle(node, self._nodes, self._client, self._clock, self._node_health_changed, self._check_running)
+        return NodeHandle(
+            node, self._nodes, self._client, self._clock, self._recorder, self._node_health_changed, self._check_running
+        )
 
     def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> PodSelection:
         """Selects existing and future pods for fault injection. `LocalCluster.pods` documents the arguments."""
@@ -398,7 +401,9 @@ class Fleet:
         node = self._node_objects.get(name)
         if node is None or (pod.get("status") or {}).get("startTime"):
             return None
-        if forbidden := find_forbidden_sysctl(pod):
+        simulated = self._nodes.find_present(name)
+        pressure = () if simulated is None else simulated.pressure
+        if forbidden := find_pressure_rejection(pod, pressure) or find_forbidden_sysctl(pod):
             return ActionFailure(*forbidden)
         is_scheduled = find_condition(pod, "PodScheduled") is not None
         if is_scheduled and pod["spec"].get("schedulerName") == "default-scheduler" and not host_ports(pod["spec"]):
@@ -439,6 +444,8 @@ class Fleet:
         if _have_annotations_changed(old, pod) and self._is_on_own_node(pod):
             self._check_annotations(pod, old, validate_pod_annotations, f"pod {key_of(pod)}")
         self._pod_changed(pod, old)
+        if (old.get("status") or {}).get("phase") != (pod.get("status") or {}).get("phase"):
+            self.rules.on_phase_changed(pod)
 
     def _is_on_own_node(self, pod: Object) -> bool:
         """Like `_is_simulated`, but the node may have failed."""
@@ -481,6 +488,7 @@ class Fleet:
         node = self._nodes.find_present(pod["spec"].get("nodeName") or "")
         if node is not None:
             node.pods.release(pod["metadata"]["uid"])
+        self.rules.on_phase_changed(pod)
 
 
 def _have_annotations_changed(old: Object, new: Object) -> bool:

@@ -1,7 +1,8 @@
-"""Fault injection for simulated nodes: fail, recover, cordon and drain.
+"""Fault injection for simulated nodes: fail, pressure, recover, cordon and drain.
 
     node = fleet.node("node-0")
     node.fail()              # its kubelet stops responding: no lease renewals, no pod status, no logs
+    node.pressure("memory")  # it reports MemoryPressure, and rejects some new pods
     node.recover()
     await node.drain()       # as `kubectl drain` does
 
@@ -14,11 +15,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from apiserver.client import Client, TimerClock
+from apiserver.client import Client, EventRecorder, TimerClock
 from apiserver.nodes.registration import NODES
+from apiserver.nodes.reports.node_conditions import describe_transition
 from apiserver.nodes.simulated.device_handle import DeviceHandle
 from apiserver.nodes.simulated.devices import Devices, DeviceSource
 from apiserver.nodes.simulated.draining import cordon, drain
+from apiserver.nodes.simulated.evictions import CONDITIONS, check_resource
 from apiserver.nodes.simulated.nodes import SimulatedNode, SimulatedNodes
 
 DETECTION_S = 60.0
@@ -33,6 +36,7 @@ class NodeHandle:
         nodes: All nodes of the fleet.
         client: Cordons and drains the node.
         clock: Measures the time until the control plane notices a failure.
+        recorder: Records the Events of the node's kubelet.
         on_health_change: Called with the node's name after the node or one of its devices has failed or recovered.
         check: Called before a request is sent. It may raise.
     """
@@ -43,6 +47,7 @@ class NodeHandle:
         nodes: SimulatedNodes,
         client: Client,
         clock: TimerClock,
+        recorder: EventRecorder,
         on_health_change: Callable[[str], None],
         check: Callable[[], None],
     ) -> None:
@@ -51,6 +56,7 @@ class NodeHandle:
         self._nodes = nodes
         self._client = client
         self._clock = clock
+        self._recorder = recorder
         self._on_health_change = on_health_change
         self.name = node.name
 
@@ -65,11 +71,30 @@ class NodeHandle:
         self._node.detection_timer = self._clock.call_later(DETECTION_S, lambda: None)
         self._on_health_change(self.name)
 
+    def pressure(self, resource: str = "memory") -> None:
+        """Makes the node report a lack of a resource, and reject new pods, until `recover`. See `Node.pressure`."""
+        self._check()
+        check_resource(resource)
+        condition = CONDITIONS[resource]
+        if self._node.failed or not self._node.present:
+            raise ValueError(f"node {self.name} has failed or was removed, so it cannot report {condition}")
+        if condition not in self._node.pressure:
+            self._set_pressure((*self._node.pressure, condition))
+
+    def _set_pressure(self, pressure: tuple[str, ...]) -> None:
+        changed = sorted(set(pressure) ^ set(self._node.pressure))
+        self._nodes.set_pressure(self._node, pressure)
+        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": self.name, "uid": self._node.uid}}
+        for condition in changed:
+            self._recorder.event(node, "Normal", *describe_transition(self.name, condition, pressure))
+
     def recover(self) -> None:
-        """Restarts the node's kubelet, which reports its status and catches up on the changes to its pods."""
+        """Undoes `fail` and `pressure`: the kubelet reports its status, and catches up on the changes to its pods."""
         self._node.failed = False
         self._nodes.queue.add(self.name)
         self._on_health_change(self.name)
+        if self._node.pressure:
+            self._set_pressure(())
 
     async def devices(self, devices: Devices) -> None:
         """Replaces the devices of the node. See `Node.devices`."""

@@ -32,6 +32,7 @@ class NodeSpec:
     labels: Mapping[str, str]
     capacity: Mapping[str, str]
     devices: NodeDevices
+    pressure: tuple[str, ...] = ()
 
 
 def build_registered_node(spec: NodeSpec, capacity: Mapping[str, str], socket: str, now_s: float) -> Object:

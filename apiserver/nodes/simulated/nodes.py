@@ -50,7 +50,7 @@ from apiserver.nodes.registration import (
     REPORT_INTERVAL_S,
     NodeRegistration,
 )
-from apiserver.nodes.reports.node_conditions import build_node_conditions, is_healthy
+from apiserver.nodes.reports.node_conditions import build_node_conditions, has_conditions
 from apiserver.nodes.simulated.addresses import PodAddresses, node_address, pod_network
 from apiserver.nodes.simulated.device_driver import DeviceDriver, dry_run_devices
 from apiserver.nodes.simulated.device_status import DeviceStatus
@@ -112,6 +112,7 @@ class SimulatedNode:
         present: Whether its Node object exists.
         uid: The UID of that object.
         failed: Whether its kubelet is down.
+        pressure: The types of its pressure conditions that are true, such as "MemoryPressure".
         group: The group with which it renews its lease next; None if it has none.
         unwritten_s: The monotonic time of a skipped heartbeat that is still to be written, or None.
         detection_timer: A timer that fires when the control plane has noticed the failure.
@@ -119,7 +120,7 @@ class SimulatedNode:
 
     __slots__ = (
         "address", "capacity", "detection_timer", "devices", "failed", "group", "index", "labels", "name", "pods", "present",
-        "published", "registration", "uid", "unwritten_s",
+        "pressure", "published", "registration", "uid", "unwritten_s",
     )  # fmt: skip
 
     def __init__(self, spec: NodeSpec, registration: NodeRegistration, variant: int) -> None:
@@ -133,6 +134,7 @@ class SimulatedNode:
         self.pods = PodAddresses(pod_network(self.index), variant)
         self.present = False
         self.failed = False
+        self.pressure = spec.pressure
         self.group: int | None = None
         self.unwritten_s: float | None = None
         self.detection_timer: TimerHandle | None = None
@@ -225,7 +227,7 @@ class SimulatedNodes:
     def node_specs(self) -> list[NodeSpec]:
         """Returns the specs of the nodes with their current devices, for `replace` in another fleet."""
         return [
-            NodeSpec(node.name, node.index, node.labels, node.capacity, copy(node.devices))
+            NodeSpec(node.name, node.index, node.labels, node.capacity, copy(node.devices), node.pressure)
             for node in self._nodes.values()
         ]
 
@@ -386,8 +388,15 @@ class SimulatedNodes:
         self._schedule_next(node)
 
     async def _report(self, node: SimulatedNode, stored: Object, at_s: float) -> None:
-        status = {"conditions": build_node_conditions(at_s), "addresses": build_addresses(node.name, node.address)}
+        conditions = build_node_conditions(at_s, pressure=node.pressure)
+        status = {"conditions": conditions, "addresses": build_addresses(node.name, node.address)}
         await node.registration.report(stored, status)
+
+    def set_pressure(self, node: SimulatedNode, pressure: tuple[str, ...]) -> None:
+        """Replaces the pressure conditions of a node, which reports them with a heartbeat at once."""
+        node.pressure = pressure
+        self._overwritten.add(node.name)
+        self.queue.add(node.name)
 
     # -- skipping -------------------------------------------------------------------------------------------------------
 
@@ -460,7 +469,8 @@ class SimulatedNodes:
             self._deleted.pop(node.name, None)
             node.uid, node.present = stored["metadata"]["uid"], True
         status = stored.get("status") or {}
-        if is_healthy(status) and status.get("addresses") == build_addresses(node.name, node.address):
+        has_addresses = status.get("addresses") == build_addresses(node.name, node.address)
+        if has_addresses and has_conditions(status, node.pressure):
             self._overwritten.discard(node.name)
         else:
             self._overwritten.add(node.name)

@@ -18,9 +18,9 @@ from apiserver.nodes.simulated.commands import BuildEnvironment, is_running, run
 from apiserver.nodes.simulated.container_logs import ContainerLogs, container_names
 from apiserver.nodes.simulated.failures import REAL_PODS_HINT, RecordFailure, explain_rejection, name_container
 from apiserver.nodes.simulated.kubelet_requests import KubeletRequest, KubeletRequests
-from apiserver.nodes.simulated.pod_rules import PodRule, PodRules
+from apiserver.nodes.simulated.pod_rules import PodRules
+from apiserver.nodes.simulated.usage import find_own_usage, list_measured
 from apiserver.nodes.streaming import is_stream_request, send_text
-from apiserver.objects.meta import int_value, milli_value
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
 from kvcluster.support.process.tasks import Nursery
 
@@ -108,24 +108,15 @@ class SimulatedPods:
     async def read_usage(self) -> PodUsage:
         """Returns the usage of each container and sidecar: from a rule, from the pod's annotations, or else its requests."""
         running = [pod for pod in self._list_pods() if (pod.get("status") or {}).get("phase") == "Running"]
-
-        @cache
-        def count_shares(rule: PodRule) -> int:
-            if not rule.action.together:
-                return 1
-            containers = (
-                container for pod in running if self._rules.applies(rule, pod) for container in _list_measured(pod)
-            )
-            return sum(rule.pods.container in ("", container["name"]) for container in containers)
-
+        count_shares = cache(self._rules.count_shares)
         usage: dict[tuple[str, str], dict[str, ContainerUsage]] = {}
         for pod in running:
             is_known = bool(
                 self._rules.assumes_usage or annotation_of(pod, CPU_USAGE) or annotation_of(pod, MEMORY_USAGE)
             )
             containers = {}
-            for container in _list_measured(pod):
-                cpu_nanos, memory_bytes = _usage(pod, container)
+            for container in list_measured(pod):
+                cpu_nanos, memory_bytes = find_own_usage(pod, container)
                 if rule := self._rules.find_usage("cpu_nanos", pod, container["name"]):
                     cpu_nanos, is_known = rule.action.cpu_nanos // count_shares(rule), True
                 if rule := self._rules.find_usage("memory_bytes", pod, container["name"]):
@@ -176,20 +167,3 @@ async def _serve_while_node_works(
             return serving.result()
     await request.node_recovery
     raise RejectedError(0, "the kubelet restarted")
-
-
-def _list_measured(pod: Object) -> list[Object]:
-    """Returns the containers that run in a Running pod: the main ones and the sidecars."""
-    init_containers = pod["spec"].get("initContainers") or ()
-    sidecars = [container for container in init_containers if container.get("restartPolicy") == "Always"]
-    return [*pod["spec"]["containers"], *sidecars]
-
-
-def _usage(pod: Object, container: Object) -> ContainerUsage:
-    requests = (container.get("resources") or {}).get("requests") or {}
-    cpu = annotation_of(pod, CPU_USAGE) or requests.get("cpu", "0")
-    memory = annotation_of(pod, MEMORY_USAGE) or requests.get("memory", "0")
-    try:
-        return ContainerUsage(milli_value(cpu) * 1_000_000, int_value(memory))
-    except ValueError:
-        return ContainerUsage(0, 0)  # the annotation is not a quantity

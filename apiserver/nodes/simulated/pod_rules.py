@@ -17,14 +17,15 @@ A match is not enough: rule_effects.py says what counts for each rule.
 With `times`, a rule applies only to the pods that have taken it. The fleet offers it to each pod before the pod is
 simulated (`PodRules.offer`), in the one event loop, so no further pod can slip in.
 
-`use` sets the CPU and memory usage of pods. `on_logs` and `on_exec` serve requests with a callback. It runs in a
+`use` sets the CPU and memory usage of pods; a container above its memory limit is killed.
+`on_logs` and `on_exec` serve requests with a callback. It runs in a
 separate thread, so it may block and use the cluster. `write_log` is no rule: it acts once, on running containers.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import product
 from pathlib import Path
@@ -32,24 +33,36 @@ from typing import Any, Literal, NamedTuple, Self
 
 from apiserver.client import Object, is_finished, key_of
 from apiserver.errors import StatusError
+from apiserver.nodes.simulated.annotations import MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import (
     HOLD,
     KEEP_RUNNING,
     NOT_READY,
+    OUT_OF_MEMORY,
     Behavior,
     Override,
     ScopedOverride,
     crash,
     exit_once,
     fail_pulls,
+    fail_setup,
     find_behaviors,
 )
 from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
 from apiserver.nodes.simulated.container_logs import container_names
-from apiserver.nodes.simulated.evictions import HARD_GRACE_S, RESOURCES, Eviction, is_critical
-from apiserver.nodes.simulated.rule_effects import NEEDS, Chance, Effect, describe_containers, has_chance
+from apiserver.nodes.simulated.evictions import HARD_GRACE_S, Eviction, check_resource, is_critical
+from apiserver.nodes.simulated.rule_effects import (
+    NEEDS,
+    SETUP_FAILURE,
+    Chance,
+    Effect,
+    Need,
+    describe_containers,
+    has_chance,
+)
 from apiserver.nodes.simulated.run_log import split_lines
+from apiserver.nodes.simulated.usage import find_memory_limit, find_own_usage, list_measured
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import MAX_NEAREST, check_count
@@ -107,6 +120,13 @@ class PodRule:
         copy.original = self.original
         return copy
 
+    @property
+    def need(self) -> Need:
+        """What counts as its effect."""
+        if isinstance(self.action, Override) and SETUP_FAILURE.field in self.action.fields:
+            return SETUP_FAILURE
+        return NEEDS[self.method]
+
     def end(self) -> None:
         """Ends the rule, so that the pods behave normally again. It is idempotent.
 
@@ -132,7 +152,7 @@ class PodRule:
             headline = f"the handler of {self.method} for {self.pods} was never called."
         else:
             headline = f"the rule {self.method} for {self.pods} affected no pod."
-        lines = [f"{headline} It needs {NEEDS[self.method].description}."]
+        lines = [f"{headline} It needs {self.need.description}."]
         if self.hidden_by is not None:
             lines.append(f"  The newer rule {self.hidden_by.method} for {self.hidden_by.pods} hid it.")
         pods = list(self.owner.list_pods())
@@ -218,9 +238,14 @@ class PodSelection:
             and (not self.container or self.container in container_names(pod))
         )
 
-    def hold(self, *, times: int | None = None, optional: bool = False) -> PodRule:
+    def hold(self, reason: str = "", message: str = "", *, times: int | None = None, optional: bool = False) -> PodRule:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating. See `Pods.hold`."""
-        return self._rules.add("hold", self, HOLD, times=times, optional=optional)
+        if message and not reason:
+            raise ValueError("hold: a message needs a reason, such as FailedMount")
+        if reason and self.container:
+            raise ValueError(f"hold: {reason} affects a whole pod, so the selection must not name a container")
+        override = fail_setup(reason, message) if reason else HOLD
+        return self._rules.add("hold", self, override, times=times, optional=optional)
 
     def slow_start(self, seconds: float, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Delays the start of the pods. See `Pods.slow_start`."""
@@ -253,7 +278,7 @@ class PodSelection:
 
         See `Pods.out_of_memory`.
         """
-        return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"), times=times, optional=optional)
+        return self._rules.add("out_of_memory", self, OUT_OF_MEMORY, times=times, optional=optional)
 
     def fail(
         self, exit_code: int = 1, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
@@ -290,8 +315,7 @@ class PodSelection:
         optional: bool = False,
     ) -> PodRule:
         """Makes the kubelet evict the pods, as under node pressure. Their replacements are spared. See `Pods.evict`."""
-        if resource not in RESOURCES:
-            raise ValueError(f"resource {resource!r}: it must be one of {', '.join(RESOURCES)}")
+        check_resource(resource)
         _check_seconds(seconds)
         if not grace_period_s >= 0:
             raise ValueError(f"grace_period_s {grace_period_s}: it must not be negative")
@@ -371,6 +395,7 @@ class PodRules:
         self._ledger = ledger
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
+        self._shares: dict[PodRule, int] = {}  # `count_shares` of the rules whose total exceeds a memory limit
         self._victims: dict[PodRule, set[str]] = {}  # after a rule's first eviction: the UIDs of the pods that are left
         self._takers: dict[
             PodRule, set[str]
@@ -400,6 +425,7 @@ class PodRules:
     def remove(self, rule: PodRule) -> None:
         self._list_of(rule).remove(rule)
         self._victims.pop(rule, None)
+        self._shares.pop(rule, None)
         self._takers.pop(rule, None)
         self._on_change(rule)
 
@@ -409,7 +435,7 @@ class PodRules:
     def offer(self, pod: Object) -> None:
         """Lets a pod on a working node take the rules with `times` that can still act on it. Call it for each change."""
         for rule in reversed(self._takers):  # the newest first, because it may hide an older one
-            if self._may_take(rule, pod) and has_chance(NEEDS[rule.method].chance, pod, rule.pods.container):
+            if self._may_take(rule, pod) and has_chance(rule.need.chance, pod, rule.pods.container):
                 self._take(rule, pod)
 
     def offer_on_demand(self, method: str, pod: Object, container: str) -> bool:
@@ -451,7 +477,7 @@ class PodRules:
             rule = rules[-1]
             if not isinstance(rule, PodRule):  # an annotation
                 continue
-            need = NEEDS[rule.method]
+            need = rule.need
             if need.field == field and effect in need.effects:
                 self._record_hit(rule)
                 if effect is Effect.IS_EVICTED:
@@ -532,6 +558,48 @@ class PodRules:
         rules = [rule for rule in rules if getattr(rule.action, resource) is not None]
         return self._choose_newest(rules) if rules else None
 
+    def count_shares(self, rule: PodRule) -> int:
+        """Returns the number of parts into which the values of a rule `use` are split."""
+        if not rule.action.together:
+            return 1
+        running = (pod for pod in self.list_pods() if (pod.get("status") or {}).get("phase") == "Running")
+        containers = (container for pod in running if self.applies(rule, pod) for container in list_measured(pod))
+        return max(1, sum(rule.pods.container in ("", container["name"]) for container in containers))
+
+    def on_phase_changed(self, pod: Object) -> None:
+        """Notes that a pod has a new phase, or is gone. The other pods may now exceed their limits, or no longer."""
+        for rule in [rule for rule in self._shares if rule.pods.covers(pod)]:
+            del self._shares[rule]
+            self._on_change(rule)
+
+    def _list_out_of_memory(self, pod: Object) -> Iterator[ScopedOverride]:
+        """Yields an override for each container whose usage exceeds its memory limit."""
+        is_annotated = bool(annotation_of(pod, MEMORY_USAGE))
+        if not (is_annotated or self._callbacks):
+            return
+        measured = [container["name"] for container in list_measured(pod)]
+        for container in (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ())):
+            name, limit = container["name"], find_memory_limit(pod, container)
+            if limit is None:
+                continue
+            rules = [rule for rule in self._find_for_request("use", pod, name) if rule.action.memory_bytes is not None]
+            if name not in measured:  # As all rules, `use` applies to an init container only if it names it.
+                rules = [rule for rule in rules if rule.pods.container]
+            if rules:
+                if self._exceeds(rules[-1], limit):
+                    yield ScopedOverride(rules[-1], OUT_OF_MEMORY, name)
+            elif is_annotated and name in measured and find_own_usage(pod, container).memory_bytes > limit:
+                yield ScopedOverride(MEMORY_USAGE, OUT_OF_MEMORY, name)
+
+    def _exceeds(self, rule: PodRule, limit_bytes: int) -> bool:
+        """Returns whether the memory that a rule `use` gives to each container exceeds a limit."""
+        memory_bytes: int = rule.action.memory_bytes
+        if rule.action.together and memory_bytes > limit_bytes:
+            if rule not in self._shares:
+                self._shares[rule] = self.count_shares(rule)
+            memory_bytes //= self._shares[rule]
+        return memory_bytes > limit_bytes
+
     def _find_for_request(self, method: str, pod: Object, container: str) -> list[PodRule]:
         return [
             rule
@@ -550,6 +618,7 @@ class PodRules:
         """Returns the behavior of each container by name. See `behaviors.find_behaviors` for the arguments."""
         rules = [rule for rule in self._rules if self.applies(rule, pod)]
         overrides = [ScopedOverride(rule, rule.action, rule.pods.container) for rule in rules]
+        overrides += self._list_out_of_memory(pod)  # last, because the kernel does not ask what the container would do
         behaviors = find_behaviors(pod, overrides, done, inputs, assume_success=self._assume_success)
         for rule in rules:
             if rule in self._ledger.unchecked:
@@ -585,7 +654,7 @@ def _note_match(rule: PodRule, pod: Object, behaviors: Mapping[str, Behavior]) -
     """Keeps what `explain` needs, because the pod and the newer rules may be gone when the rule is checked."""
     rule.last_match = key_of(pod)
     for behavior in behaviors.values():
-        rules = behavior.set_by.get(NEEDS[rule.method].field, ())
+        rules = behavior.set_by.get(rule.need.field, ())
         if rule in rules[:-1] and isinstance(rules[-1], PodRule):
             rule.hidden_by = rules[-1]
 

@@ -42,10 +42,12 @@ from apiserver.nodes.pods import (
     PodAction,
     PodStateMachine,
     StatusWriter,
+    VolumeError,
     build_status,
     check_user,
     find_port,
     is_finished_early,
+    mount_failure,
 )
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.assumptions import (
@@ -59,7 +61,14 @@ from apiserver.nodes.reports.termination_messages import build_termination_messa
 from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
-from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, explain_unknown_outcome, is_repaired
+from apiserver.nodes.simulated.behaviors import (
+    FAILED_MOUNT,
+    FAILED_SANDBOX,
+    SUCCESS,
+    Behavior,
+    explain_unknown_outcome,
+    is_repaired,
+)
 from apiserver.nodes.simulated.command_outcomes import (
     COMMAND,
     NO_INPUTS,
@@ -205,7 +214,8 @@ class PodRun:
         rejection = self._context.find_rejection(pod)
         if rejection is not None:
             self.state_machine.reject(rejection)
-        self.state_machine.has_volumes = not (self._start_delay_s or self._context.references.has_volumes(pod))
+        may_fail = self._context.references.has_volumes(pod) or self._find_setup_failure(FAILED_MOUNT)
+        self.state_machine.has_volumes = not (self._start_delay_s or may_fail)
 
     def _restore(self, pod: Object) -> None:
         """Restores the containers from the status that an earlier run has written."""
@@ -262,6 +272,8 @@ class PodRun:
                 tracker.retry_start()
             if tracker.pull_failure is not None and self._find_image_failure(name) is None:
                 tracker.retry_pull()
+            if before.setup_failure is not None and after.setup_failure != before.setup_failure:
+                self.state_machine.retry_setup()
         self._report_containers(self._now_s)
 
     def settle(self) -> None:
@@ -785,6 +797,11 @@ class PodRun:
     def _prepare(self, mount: PodAction, now_s: float) -> None:
         """Simulates mounting the pod's volumes and preparing its devices, if it has any."""
         machine, references = self.state_machine, self._context.references
+        volumes = machine.pod["spec"].get("volumes")
+        if volumes and not machine.is_deleted and (cause := self._fail_setup(FAILED_MOUNT)):
+            error = mount_failure(volumes[0], VolumeError(cause))
+            machine.finish(mount, now_s, ActionFailure(error.reason, error.message))
+            return
         if machine.is_deleted or not references.has_volumes(machine.pod):
             machine.finish(mount, now_s)
             return
@@ -793,6 +810,21 @@ class PodRun:
             self._devices = await references.check_volumes(machine.pod, self._node, self.retry)
 
         self._spawn(mount, check())
+
+    def _find_setup_failure(self, reason: str) -> Behavior | None:
+        """Returns a behavior by which the step fails whose Event has this reason, or None."""
+        for behavior in self._behaviors.values():
+            if behavior.setup_failure is not None and behavior.setup_failure.reason == reason:
+                return behavior
+        return None
+
+    def _fail_setup(self, reason: str) -> str:
+        """Returns the cause if a rule makes this step fail, and reports that as the rule's effect. Otherwise returns ""."""
+        behavior = self._find_setup_failure(reason)
+        if behavior is None or behavior.setup_failure is None:
+            return ""
+        self._context.on_effect(Effect.SETUP_FAILS, behavior)
+        return behavior.setup_failure.message
 
     async def _load_inputs(self, container: Object) -> None:
         """Reads what the cluster holds for a container that is about to start. Raises as `ContainerInputs.load` does."""
@@ -803,6 +835,8 @@ class PodRun:
         self._behaviors = self._find_behaviors(self.state_machine.pod)
 
     def _run_sandbox(self, action: PodAction, now_s: float) -> ActionFailure | None:
+        if cause := self._fail_setup(FAILED_SANDBOX):
+            return ActionFailure("", cause)
         metadata = self.state_machine.pod["metadata"]
         uid, is_on_host = metadata["uid"], self.state_machine.pod["spec"].get("hostNetwork")
         try:

@@ -23,6 +23,8 @@ class Effect(Enum):
     """Nothing else keeps it from being created by now, but its `start_s` has not passed."""
     IS_RELEASED = auto()
     """It is created after its own `start_s`: after a slow pull, or instead of the delay of an older rule."""
+    SETUP_FAILS = auto()
+    """The mount of its pod's volumes fails, or the creation of the sandbox."""
     PULL_FAILS = auto()
     RUNS = auto()
     IS_UNREADY = auto()
@@ -96,10 +98,20 @@ NEEDS = {
         Chance.BEFORE_SANDBOX,
     ),
     "use": Need(
-        "", (), "a request for metrics while the pod is Running, as from `kubectl top` or a HorizontalPodAutoscaler"
+        "end",
+        (Effect.EXITS,),
+        "a request for metrics while the pod is Running, as from `kubectl top` or a HorizontalPodAutoscaler, "
+        "or a container that exceeds its memory limit by it",
     ),
 }
 """The need of each rule, by the name of its method."""
+SETUP_FAILURE = Need(
+    "setup_failure",
+    (Effect.SETUP_FAILS,),
+    "a new pod that gets as far as this step; for FailedMount, the pod must have a volume",
+    Chance.BEFORE_SANDBOX,
+)
+"""The need of `hold` with a reason."""
 
 
 def has_chance(chance: Chance, pod: Object, container: str) -> bool:

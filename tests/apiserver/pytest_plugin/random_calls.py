@@ -213,6 +213,7 @@ CALLS: dict[str, Call] = {
     "Device.fail": lambda kube: _find_device(kube).fail(),
     "Device.recover": lambda kube: _find_device(kube).recover(),
     "Device.remove": lambda kube: _find_device(kube).remove(),
+    "Node.pressure": lambda kube: kube.node("node-0").pressure("pids"),
     "Node.uncordon": lambda kube: kube.node("node-0").uncordon(),
     "Node.cordon": lambda kube: kube.node("node-0").cordon(),
     "Node.drain": lambda kube: kube.node("extra").drain(timeout_s=1),

@@ -1,6 +1,7 @@
 """Plays a scenario on a cluster through its HTTP API, and keeps the responses. The same code runs on both kinds of node.
 
 What changes from run to run is replaced by a word in capitals: TIME, ID, NODE, and the CAPACITY of the node.
+The thresholds and the usage in the message of an eviction are left out, because a simulated node has neither.
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ import re
 import ssl
 import urllib.error
 import urllib.request
+from collections import Counter
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from http.client import HTTPResponse
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
@@ -29,19 +32,27 @@ CHANNELS = {1: "stdout", 2: "stderr", 3: "status"}
 _VARYING = (
     (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z", "TIME"),
     (r"\b[0-9a-f]{64}\b|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "ID"),
+    (r"(?<=container logs for )\w+://\S+", "CONTAINER"),
+    (r"Threshold quantity: .*", ""),
+    (r'(?<=pod "p)-\d(?=")', ""),
     (r"used: (\d+), capacity: \1\b", "used: CAPACITY, capacity: CAPACITY"),
     (r"capacity: \d{3,}", "capacity: CAPACITY"),
 )
 
 
 class Target(NamedTuple):
-    """A cluster with one node. `pass_time` sleeps for some seconds, or advances the cluster's clock."""
+    """A cluster with one node.
+
+    `pass_time` sleeps for some seconds, or advances the cluster's clock. `stress` injects a fault for the duration of a
+    `with` block. It takes the names that stress.sh has.
+    """
 
     url: str
     node: str
     pass_time: Callable[[float], object]
     headers: dict[str, str] = {}
     tls: ssl.SSLContext | None = None
+    stress: Callable[[str], AbstractContextManager[object]] = nullcontext
 
 
 class Player:
@@ -56,10 +67,15 @@ class Player:
         self.node = target.node
         self._target = target
         self._namespace = f"/api/v1/namespaces/{namespace}"
-        self._pod = f"{self._namespace}/pods/p"
+        self._name = "p"
+        self.stress = target.stress
         self._stage = "created"
         self._send("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
         self._poll(lambda: self._send("GET", f"{self._namespace}/serviceaccounts")["items"], "the ServiceAccount")
+
+    @property
+    def _pod(self) -> str:
+        return f"{self._namespace}/pods/{self._name}"
 
     # Actions ----------------------------------------------------------------------------------------------------------
 
@@ -87,6 +103,18 @@ class Player:
         """Waits until the pod's state, in the notation of sequences/kinds.py, matches. `stage` labels what is observed next."""
         self._poll(lambda: re.search(pattern, self._describe(name)), pattern)
         self._stage = stage or self._stage
+
+    def wait_for_taints(self, count: int, stage: str) -> None:
+        """Waits until the node has this number of taints."""
+        self._poll(lambda: len(self.read_node()["spec"].get("taints") or ()) == count, f"{count} taints")
+        self._stage = stage
+
+    def choose(self, names: list[str], pattern: str) -> None:
+        """Observes the first of these pods whose state matches, in place of `p`. Raises LookupError if none does."""
+        matching = [name for name in names if re.search(pattern, self._describe(name))]
+        if not matching:
+            raise LookupError(f"no pod has the state {pattern}")
+        self._name = matching[0]
 
     def clean_up(self) -> None:
         """Removes the pods, so that the next scenario has the node for itself."""
@@ -150,7 +178,7 @@ class Player:
     def status(self) -> None:
         """Observes the phase, the reason, the message, the conditions and the exits of the containers."""
         status = self._send("GET", self._pod)["status"]
-        self._keep(f"{self._stage}: state", self._describe("p"))
+        self._keep(f"{self._stage}: state", self._describe(self._name))
         self.reason()
         for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
             for field in ("state", "lastState"):
@@ -162,14 +190,66 @@ class Player:
         status = self._send("GET", self._pod)["status"]
         self._keep(f"{self._stage}: reason", [status.get("reason"), status.get("message")])
 
+    def fields(self) -> None:
+        """Observes which fields of the container statuses have values. A client may take one for granted."""
+        status = self._send("GET", self._pod)["status"]
+        for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
+            present = [field for field in ("containerID", "imageID") if container.get(field)]
+            for field in ("state", "lastState"):
+                terminated = container[field].get("terminated") or {}
+                present += sorted(f"{field}.{name}" for name, value in terminated.items() if value is not None)
+            self._keep(f"{self._stage}: fields of {container['name']}", present)
+
+    def outcome(self, name: str) -> None:
+        """Observes the state, the reason and the message of another pod."""
+        status = self._send("GET", f"{self._namespace}/pods/{name}")["status"]
+        self._keep(f"{self._stage}: {name}", [self._describe(name), status.get("reason"), status.get("message")])
+
+    def node_status(self) -> None:
+        """Observes the conditions and the taints of the node."""
+        node = self.read_node()
+        conditions = ["{type}={status}:{reason}: {message}".format(**each) for each in node["status"]["conditions"]]
+        self._keep(f"{self._stage}: conditions of the node", conditions)
+        taints = [f"{taint['key']}:{taint['effect']}" for taint in node["spec"].get("taints") or ()]
+        self._keep(f"{self._stage}: taints", taints)
+
+    def watch_node_events(self) -> Callable[[], None]:
+        """Returns a function that observes the events of the node which its kubelet has recorded or repeated since now."""
+
+        def count_events() -> Counter[str]:
+            counts: Counter[str] = Counter()
+            for event in self._list_events("/api/v1/namespaces/default", self.node):
+                counts[_describe_event(event)] += event["count"]
+            return counts
+
+        def finish() -> None:
+            self.pass_time(2)
+            self._keep("events of the node", sorted((count_events() - before).elements()))
+
+        before = count_events()
+        return finish
+
+    def repetitions(self, reason: str, seconds: float) -> None:
+        """Observes how often the pod has got an event, `seconds` after the first time."""
+
+        def count() -> int:
+            events = self._list_events(self._namespace, self._name)
+            return sum(event["count"] for event in events if event["reason"] == reason)
+
+        self._poll(count, reason)
+        self.pass_time(seconds)
+        self._keep(f"count of {reason} after {seconds} s", count())
+
     def events(self) -> None:
         """Observes the distinct events of the pod that its kubelet has recorded."""
         self.pass_time(2)
-        events = self._send("GET", f"{self._namespace}/events?fieldSelector=involvedObject.name=p")["items"]
-        from_node = [event for event in events if event["source"].get("component") == "kubelet"]
-        self._keep("events", sorted({f"{event['type']} {event['reason']}: {event['message']}" for event in from_node}))
+        self._keep("events", sorted(set(map(_describe_event, self._list_events(self._namespace, self._name)))))
 
     # Helpers ----------------------------------------------------------------------------------------------------------
+
+    def _list_events(self, namespace_path: str, name: str) -> list[dict[str, Any]]:
+        events = self._send("GET", f"{namespace_path}/events?fieldSelector=involvedObject.name={name}")["items"]
+        return [event for event in events if event["source"].get("component") == "kubelet"]
 
     def _keep(self, label: str, value: Any) -> None:
         assert label not in self.observations, label
@@ -216,6 +296,10 @@ class Player:
             return urllib.request.urlopen(request, timeout=WAIT_S, context=self._target.tls)
         except urllib.error.HTTPError as error:
             return error
+
+
+def _describe_event(event: dict[str, Any]) -> str:
+    return f"{event['type']} {event['reason']}: {event['message']}"
 
 
 def _describe_response(code: int, body: bytes) -> str:

@@ -2,17 +2,24 @@
 
     python -m tests.apiserver.nodes.scenarios.record KUBECONFIG [SCENARIO ...]
 
-It takes about five minutes, and needs a cluster to throw away: one node with the image `busybox:1` and without pods.
+It takes about 15 minutes, and needs a cluster to throw away: one node with the image `busybox:1` and without pods.
+Configure its kubelet with stress.sh. If the node is not this host, NODE_SHELL is a command that runs its arguments there.
 With names of scenarios, it keeps the rest of the recording.
 """
 
 from __future__ import annotations
 
 import json
+import os
+import shlex
 import ssl
+import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import kubernetes
@@ -22,6 +29,16 @@ from tests.apiserver.nodes.scenarios.scenarios import EXCLUSIVE_SCENARIOS, RECOR
 
 CONCURRENT_SCENARIOS = 6
 """A kubelet that is overloaded reports a state too late."""
+
+
+@contextmanager
+def stress(name: str) -> Iterator[None]:
+    command = [*shlex.split(os.environ.get("NODE_SHELL", "")), str(Path(__file__).with_name("stress.sh"))]
+    subprocess.check_call([*command, name])
+    try:
+        yield
+    finally:
+        subprocess.check_call([*command, "relief"])
 
 
 def record(target: Target, name: str) -> dict[str, Any]:
@@ -42,7 +59,7 @@ def main(kubeconfig: str, *names: str) -> None:
     if settings.cert_file:
         tls.load_cert_chain(settings.cert_file, settings.key_file)
     headers = {"Authorization": next(iter(settings.api_key.values()))} if settings.api_key else {}
-    target = Target(settings.host, node.metadata.name, time.sleep, headers, tls)
+    target = Target(settings.host, node.metadata.name, time.sleep, headers, tls, stress)
 
     scenarios = json.loads(RECORDING.read_text())["scenarios"] if names else {}
     for group, concurrency in ((SCENARIOS, CONCURRENT_SCENARIOS), (EXCLUSIVE_SCENARIOS, 1)):

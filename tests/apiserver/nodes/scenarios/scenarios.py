@@ -1,4 +1,4 @@
-"""What is asked of a node: logs and exec in each state of a container, the ends of a pod, and its rejections.
+"""What is asked of a node: logs and exec in each state of a container, the ends of a pod, rejections, and pressure.
 
 The image `busybox:1` is any BusyBox. A state that is observed lasts several seconds, so that a real node is still in it.
 """
@@ -309,6 +309,95 @@ def meets_taint(effect: str, scenario: Scenario, player: Player) -> None:
         player.patch_node({"spec": {"taints": None}})
 
 
+# Pressure and limits -------------------------------------------------------------------------------------------------
+
+IGNORES_TERM = {"annotations": {"nodes.kvcluster/terminate-after-seconds": "3600"}}
+SERVES = f"echo start; {FOREVER}; true"
+LOST = "main=terminated:ContainerStatusUnknown"
+COPIES = 5
+"""A kubelet removes the containers of an evicted pod while it still reads their exit codes. It lost those of 7 in 15 pods.
+
+If no copy has the wanted outcome, record the scenario again.
+"""
+
+
+def is_evicted(containers: list[dict[str, Any]], state: str, outcome: str, player: Player, **fields: Any) -> None:
+    """Evicts copies of a pod in this `state`, and observes one with this `outcome` of the kubelet's race."""
+    names = [f"p-{number}" for number in range(COPIES)]
+    for name in names:
+        player.create(*containers, name=name, **{"metadata": IGNORES_TERM, **fields})
+    for name in names:
+        player.wait_for(state, name=name)
+    with player.stress("eviction"):
+        for name in names:
+            player.wait_for(FINISHED, name=name)
+    player.wait_for_taints(0, "evicted")
+    player.pass_time(3)
+    player.choose(names, outcome)
+    for container in (*fields.get("initContainers", ()), *containers):
+        probe(player, container["name"])
+    player.status()
+    player.fields()
+    player.events()
+
+
+def meets_pressure(resource: str, player: Player) -> None:
+    """New pods arrive at a node under pressure. All but `scheduled` name the node."""
+    burstable = shell(resources={"requests": {"memory": "10Mi"}})
+    arrivals: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
+        "p": (shell(), {}),
+        "tolerating": (shell(), {"tolerations": [{"operator": "Exists"}]}),
+        "with-sysctl": (shell(), SYSCTL),
+        "burstable": (burstable, {}),
+        "guaranteed": (asks_for({"cpu": "50m", "memory": "20Mi"}), {}),
+        "critical": (shell(), {"priorityClassName": "system-cluster-critical"}),
+    }
+    player.create(shell(), name="earlier")
+    player.wait_for(RUNNING, name="earlier")
+    finish_events = player.watch_node_events()
+    with player.stress(resource):
+        player.wait_for_taints(1, "pressure")
+        player.node_status()
+        player.create(burstable, name="scheduled")
+        for name, (container, fields) in arrivals.items():
+            player.create(container, name=name, nodeName=player.node, **fields)
+        for name in arrivals:
+            player.wait_for(f"{RUNNING}|{FINISHED}", name=name)
+        for name in ("earlier", "scheduled", *arrivals):
+            player.outcome(name)
+        probe(player)
+        player.events()
+    player.wait_for_taints(0, "relief")
+    player.node_status()
+    player.wait_for(RUNNING, name="scheduled")
+    player.outcome("p")
+    finish_events()
+
+
+def cannot_set_up(
+    fault: str, reason: str, seconds: float, container: dict[str, Any], player: Player, **fields: Any
+) -> None:
+    """`seconds` after the first failure, the kubelet is between two attempts."""
+    with player.stress(fault):
+        player.create(container, **fields)
+        player.repetitions(reason, seconds)
+        player.wait_for("main=waiting", "waiting")
+        probe(player)
+        player.status()
+        player.events()
+
+
+def exceeds_limit(policy: str, state: str, player: Player) -> None:
+    script = "sleep 2; exec dd if=/dev/zero of=/dev/null bs=64M"
+    container = shell(script, resources={"limits": {"memory": "16Mi"}})
+    player.create(container, restartPolicy=policy, metadata={"annotations": {"nodes.kvcluster/memory-usage": "64Mi"}})
+    player.wait_for(state, "killed")
+    player.status()
+    player.events()
+
+
+ABSENT_DIRECTORY = {"volumes": [{"name": "settings", "hostPath": {"path": "/absent", "type": "Directory"}}]}
+INVALID_SYSCTL = {"securityContext": {"sysctls": [{"name": "net.ipv4.tcp_syncookies", "value": "x"}]}}
 PORT = {"ports": [{"containerPort": 80, "hostPort": 8080}]}
 NO_NODE = {"nodeSelector": {"no": "node"}}
 _TERM = {"matchExpressions": [{"key": "no", "operator": "Exists"}]}
@@ -358,6 +447,11 @@ SCENARIOS: dict[str, Scenario] = {
     ),
     "deleted-while-creating": partial(is_deleted_but_kept, shell(**MOUNT), "ContainerCreating", **ABSENT_VOLUME),
     **{f"message-{name}": partial(leaves_messages, containers) for name, containers in MESSAGES.items()},
+    "failed-mount": partial(cannot_set_up, "mount", "FailedMount", 23, shell(**MOUNT), **ABSENT_DIRECTORY),
+    "failed-sandbox": partial(cannot_set_up, "sandbox", "FailedCreatePodSandBox", 17, shell(), **INVALID_SYSCTL),
+    "limit-never": partial(exceeds_limit, "Never", FINISHED),
+    "limit-on-failure": partial(exceeds_limit, "OnFailure", r"CrashLoopBackOff\+restarts:2"),
+    "limit-always": partial(exceeds_limit, "Always", r"CrashLoopBackOff\+restarts:2"),
     "node-selector": partial(is_rejected, shell(), **NO_NODE),
     "node-affinity": partial(is_rejected, shell(), affinity=AFFINITY),
     "os-field": partial(is_rejected, shell(), os={"name": "windows"}),
@@ -388,5 +482,23 @@ EXCLUSIVE_SCENARIOS: dict[str, Scenario] = {
         meets_taint, "NoExecute", partial(is_admitted, shell(), tolerations=[{"operator": "Exists"}])
     ),
     "no-schedule-taint": partial(meets_taint, "NoSchedule", partial(is_admitted, shell())),
+    "evicted": partial(is_evicted, [shell(SERVES)], RUNNING, LOST),
+    "evicted-with-others": partial(
+        is_evicted,
+        [shell(SERVES), shell("echo done", "short")],
+        f"{RUNNING}.*short=terminated",
+        f"sidecar=terminated:ContainerStatusUnknown.*{LOST}",
+        initContainers=[shell("echo ready", "init"), shell(SERVES, "sidecar", restartPolicy="Always")],
+    ),
+    "evicted-and-exits": partial(
+        is_evicted,
+        [shell(f"echo start; trap 'exit 0' TERM; {FOREVER} & wait")],
+        RUNNING,
+        "^Succeeded",
+        metadata={"annotations": {"nodes.kvcluster/terminate-exit-code": "0"}},
+    ),
+    "memory-pressure": partial(meets_pressure, "memory"),
+    "pid-pressure": partial(meets_pressure, "pids"),
+    "disk-pressure": partial(meets_pressure, "disk"),
 }
 """The scenarios that change the node, or whose responses depend on its other pods."""

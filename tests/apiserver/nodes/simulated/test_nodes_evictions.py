@@ -1,4 +1,4 @@
-"""The kubelet evicts a pod under node pressure. The expected states are those of kubelet 1.34.3."""
+"""The kubelet evicts a pod and rejects new ones under node pressure. The expected states are those of kubelet 1.34.3."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from apiserver import LocalCluster
 from kvcluster.errors import UnusedFaultError
-from tests.builders import deployment, pod
+from tests.builders import container, deployment, pod
 from tests.waiting import WAIT_S
 
 MESSAGE = "The node was low on resource: memory. "
@@ -53,7 +53,7 @@ def test_a_running_pod_fails_in_one_step_and_stays(kube: LocalCluster):
     assert (status["phase"], status["reason"], status["message"]) == ("Failed", "Evicted", MESSAGE)
     assert conditions_of(status)["DisruptionTarget"] == ("True", "TerminationByKubelet")
     assert conditions_of(status)["Ready"] == ("False", "PodFailed")
-    assert exit_code_of(status) == 143
+    assert exit_code_of(status) == 137
     kube.advance(minutes=10)
     assert status_of(kube) == status  # although its restartPolicy is Always
     events = [(event["type"], event["reason"], event["message"]) for event in kube.events("pod/p")]
@@ -69,10 +69,10 @@ def test_a_pod_that_exits_with_0_has_succeeded(kube: LocalCluster):
     assert conditions_of(status)["DisruptionTarget"] == ("True", "TerminationByKubelet")
 
 
-@pytest.mark.parametrize(("arguments", "exit_code"), [({}, 137), ({"grace_period_s": 20}, 3)])
+@pytest.mark.parametrize(("arguments", "exit_code"), [({}, 137), ({"grace_period_s": 20}, 0)])
 def test_the_grace_period_is_that_of_the_eviction(kube: LocalCluster, arguments: dict[str, Any], exit_code: int):
     start(kube)
-    kube.pods().handle_term(exit_code=3, seconds=10)
+    kube.pods().handle_term(seconds=10)
     kube.pods().evict(**arguments)
     kube.advance(30)
     assert exit_code_of(status_of(kube)) == exit_code
@@ -85,6 +85,48 @@ def test_a_future_pod_is_evicted_after_it_has_run(kube: LocalCluster):
     assert status_of(kube)["phase"] == "Running"
     kube.advance(3)
     assert status_of(kube)["message"] == "The node was low on resource: ephemeral-storage. "
+
+
+def test_a_followed_log_ends_with_the_eviction(kube: LocalCluster):
+    start(kube, containers=[container(command=["sh", "-c", "echo hello; sleep 3600"])])
+    with urlopen(f"{kube.url}/api/v1/namespaces/default/pods/p/log?follow=true", timeout=WAIT_S) as log:
+        assert log.readline() == b"hello\n"
+        kube.pods().evict()
+        kube.advance(5)
+        assert log.read() == b""
+
+
+def test_a_container_in_backoff_keeps_only_its_last_exit(kube: LocalCluster):
+    kube.create(pod(containers=[container("broken", command=["false"]), container()]))
+    kube.advance(15)
+    kube.pods().evict()
+    broken = status_of(kube)["containerStatuses"][0]
+    assert broken["state"]["terminated"]["reason"] == "ContainerStatusUnknown"
+    assert broken["lastState"]["terminated"]["exitCode"] == 1
+    assert kube.logs("pod/p", container="broken").startswith("unable to retrieve container logs for ")
+
+
+def list_taints(kube: LocalCluster) -> set[str]:
+    kube.settle()
+    return {taint["key"].partition("/")[2] for taint in kube.get("node/node-0")["spec"].get("taints") or ()}
+
+
+def test_pressure_lasts_until_the_node_recovers(kube: LocalCluster):
+    without_pressure = kube.snapshot()
+    kube.node("node-0").pressure("memory")
+    kube.node("node-0").pressure("inodes")
+    kube.advance(minutes=20)
+    assert list_taints(kube) == {"memory-pressure", "disk-pressure"}
+    with_pressure = kube.snapshot()
+    kube.node("node-0").recover()
+    assert list_taints(kube) == set()
+
+    kube.restore(with_pressure)
+    kube.advance(minutes=6)
+    assert list_taints(kube) == {"memory-pressure", "disk-pressure"}
+    kube.restore(without_pressure)
+    kube.advance(minutes=6)
+    assert list_taints(kube) == set()
 
 
 def test_the_replacements_are_spared(kube: LocalCluster):

@@ -1,0 +1,35 @@
+"""What simulated containers use unless a rule says otherwise, and what they may use. Pure functions."""
+
+from __future__ import annotations
+
+from apiserver.client import Object
+from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
+from apiserver.objects.meta import int_value, milli_value
+from apiserver.protocols.pod_usage import ContainerUsage
+
+
+def list_measured(pod: Object) -> list[Object]:
+    """Returns the containers that run in a Running pod: the main ones and the sidecars."""
+    init_containers = pod["spec"].get("initContainers") or ()
+    sidecars = [container for container in init_containers if container.get("restartPolicy") == "Always"]
+    return [*pod["spec"]["containers"], *sidecars]
+
+
+def find_own_usage(pod: Object, container: Object) -> ContainerUsage:
+    """Returns the usage in the pod's annotations, or else the container's requests."""
+    requests = (container.get("resources") or {}).get("requests") or {}
+    cpu = annotation_of(pod, CPU_USAGE) or requests.get("cpu", "0")
+    memory = annotation_of(pod, MEMORY_USAGE) or requests.get("memory", "0")
+    try:
+        return ContainerUsage(milli_value(cpu) * 1_000_000, int_value(memory))
+    except ValueError:
+        return ContainerUsage(0, 0)  # the annotation is not a quantity
+
+
+def find_memory_limit(pod: Object, container: Object) -> int | None:
+    """Returns the memory limit of a container in bytes, or else that of its pod. None means that there is no limit."""
+    for owner in (container, pod["spec"]):
+        limits = (owner.get("resources") or {}).get("limits") or {}
+        if limit := int_value(limits.get("memory", "0")):  # For a runtime, 0 is no limit.
+            return limit
+    return None

@@ -387,6 +387,16 @@ def cannot_set_up(
         player.events()
 
 
+def pulls_slowly(player: Player, **fields: Any) -> None:
+    with player.stress("pull"):
+        player.create(shell(image="127.0.0.1:5999/slow:1"), **fields)
+        player.repetitions("Pulling", 5)
+        player.wait_for("main=waiting", "pulling")
+        probe(player)
+        player.status()
+        player.events()
+
+
 def exceeds_limit(policy: str, state: str, player: Player) -> None:
     script = "sleep 2; exec dd if=/dev/zero of=/dev/null bs=64M"
     container = shell(script, resources={"limits": {"memory": "16Mi"}})
@@ -497,6 +507,7 @@ EXCLUSIVE_SCENARIOS: dict[str, Scenario] = {
         "^Succeeded",
         metadata={"annotations": {"nodes.kvcluster/terminate-exit-code": "0"}},
     ),
+    "slow-pull-after-init": partial(pulls_slowly, initContainers=[shell("sleep 3", "init")]),
     "memory-pressure": partial(meets_pressure, "memory"),
     "pid-pressure": partial(meets_pressure, "pids"),
     "disk-pressure": partial(meets_pressure, "disk"),

@@ -3,6 +3,7 @@
 #
 #   stress.sh configure                       writes the kubelet's thresholds; restart the kubelet afterwards
 #   stress.sh memory|disk|pids|eviction       crosses a threshold
+#   stress.sh pull                            starts a registry that never responds
 #   stress.sh mount|sandbox                   does nothing, because the pods of these scenarios fail by themselves
 #   stress.sh relief                          ends the pressure
 #
@@ -31,6 +32,7 @@ YAML
   eviction) fallocate -l 1800M /run/stress ;;
   disk) fallocate -l 150M /var/lib/kubelet/stress ;;
   pids) echo 5000 >/run/pid_max && mount --bind /run/pid_max /proc/sys/kernel/pid_max ;;
+  pull) timeout 40 sh -c 'sleep 40 | busybox nc -l -p 5999' >/dev/null 2>&1 & ;;
   relief)
     rm -f /run/stress /var/lib/kubelet/stress
     if mountpoint -q /proc/sys/kernel/pid_max; then umount /proc/sys/kernel/pid_max; fi

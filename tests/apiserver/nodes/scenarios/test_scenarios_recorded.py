@@ -37,6 +37,7 @@ def stress(kube: LocalCluster, name: str) -> Iterator[None]:
     """Does with faults and rules what stress.sh does to a real node."""
     rules = {
         "eviction": kube.pods().evict,
+        "pull": kube.pods(container="main").hold,
         "mount": partial(kube.pods().hold, "FailedMount", "hostPath type check failed: /absent is not a directory"),
         "sandbox": partial(kube.pods().hold, "FailedCreatePodSandBox", ERROR_OF_RUNC),
     }

@@ -9,7 +9,7 @@ Each reconcile takes these steps:
 4. Requeue the CronJob for the next scheduled time.
 
 A Job's name is derived from its scheduled time, so that each time gets at most one Job. If several times were
-missed, only the latest gets a Job.
+missed, at most the latest gets a Job (cron_timing.py).
 
 Upstream: pkg/controller/cronjob.
 """
@@ -20,22 +20,21 @@ import copy
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
-from apiserver.client import Object, Objects, controller_of, is_deleting, reference_to
-from apiserver.controllers.controller import ControllerContext, ObjectController, if_changed
+from apiserver.client import Object, Objects, controller_of, is_deleting, key_of, reference_to
+from apiserver.controllers.controller import Controller, ControllerContext, if_changed
+from apiserver.controllers.job.cron_timing import NeverFiresError, find_missed, next_time_s
 from apiserver.controllers.job.status import find_true_condition, is_finished
 from apiserver.controllers.workload.ownership import controller_reference, owner_of
 from apiserver.controllers.workload.pod_control import is_namespace_terminating
 from apiserver.errors import StatusError
-from apiserver.objects.meta import format_time, parse_time
+from apiserver.objects.meta import format_time
 from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
 
 CRON_JOBS = "batch/v1/cronjobs"
 JOBS = "batch/v1/jobs"
 SCHEDULED_AT = "batch.kubernetes.io/cronjob-scheduled-timestamp"
-MANY_MISSED = 100
-"""As upstream, more missed times than this cause a warning Event."""
-MAX_COUNTED = 1000
-"""Missed times are counted one by one, and a clock may jump by years. Any value above MANY_MISSED gives the same warning."""
+RESYNC_S = 12 * 3600.0
+"""The default of kube-controller-manager's --min-resync-period, after which it revisits a CronJob that it did not requeue."""
 NEXT_DELTA_S = 0.1
 """The delay after the scheduled time at which the CronJob is reconciled, to allow for clock skew.
 
@@ -43,37 +42,57 @@ Upstream: nextScheduleDelta.
 """
 
 
-class CronJobController(ObjectController):
-    resource = CRON_JOBS
-
+class CronJobController(Controller):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
+        self._cron_jobs = context.informers.informer(CRON_JOBS)
+        self._cron_jobs.add_handler(on_add=self.enqueue, on_update=self._on_cron_job_updated)
         self._jobs = context.informers.informer(JOBS)
         self._recorder = context.recorder("cronjob-controller")
         job_updated = if_changed(lambda job: (is_finished(job), controller_of(job)), self._on_job_event)
         self._jobs.add_handler(on_add=self._on_job_event, on_update=job_updated, on_delete=self._on_job_event)
 
+    def _on_cron_job_updated(self, old: Object, new: Object) -> None:
+        """As upstream, a new schedule only sets the timer. A time that it has already missed waits for the next reconcile."""
+        if all(old["spec"].get(field) == new["spec"].get(field) for field in ("schedule", "timeZone")):
+            self.enqueue(new)
+            return
+        schedule = self._parse_schedule(new)
+        if schedule is None:
+            return
+        next_s = next_time_s(new, schedule, self._clock.now_s())
+        if next_s is None:
+            self.enqueue(new)  # the reconcile reports that the schedule never fires
+        else:
+            self._enqueue_at(key_of(new), next_s)
+
+    def _enqueue_at(self, key: str, time_s: float) -> None:
+        self.queue.add_after(key, time_s + NEXT_DELTA_S - self._clock.now_s(), is_routine=True)
+
     def _on_job_event(self, job: Object) -> None:
-        owner = owner_of(job, "CronJob", self._objects)
+        owner = owner_of(job, "CronJob", self._cron_jobs)
         if owner is not None:
             self.enqueue(owner)
 
     # ------------------------------------------------------------------------------------------------ reconcile
 
-    async def reconcile_object(self, key: str, cached: Object) -> None:
+    async def reconcile(self, key: str) -> None:
+        cached = self._cron_jobs.store.find(key)
+        if cached is None:
+            return
         cron_job = copy.deepcopy(cached)
         before = copy.deepcopy(cron_job.get("status") or {})
         uid = cron_job["metadata"]["uid"]
         jobs = [job for job in self._jobs.owned_by(uid) if (controller_of(job) or {}).get("uid") == uid]
         self._update_active(cron_job, jobs)
         jobs = await self._prune_finished_jobs(cron_job, jobs)
-        wait_s = None
+        next_s = None
         if not is_deleting(cron_job) and not cron_job["spec"].get("suspend"):
-            wait_s = await self._create_due_job(cron_job, jobs)
+            next_s = await self._follow_schedule(cron_job, jobs, before.get("active") or [])
         if cron_job["status"] != before:
             await self._update_status(CRON_JOBS, cron_job, cron_job["status"])
-        if wait_s is not None:
-            self.queue.add_after(key, wait_s + NEXT_DELTA_S, is_routine=True)
+        if next_s is not None:
+            self._enqueue_at(key, next_s)
 
     def _update_active(self, cron_job: Object, jobs: Objects) -> None:
         """Updates status.active: removes Jobs that are finished or gone, and records events for them."""
@@ -119,97 +138,89 @@ class CronJobController(ObjectController):
                 deleted.add(job["metadata"]["uid"])
         return [job for job in jobs if job["metadata"]["uid"] not in deleted]
 
-    async def _create_due_job(self, cron_job: Object, jobs: Objects) -> float | None:
-        """Creates the Job that is due. Returns the seconds until the next scheduled time, or None if there is none."""
+    async def _follow_schedule(self, cron_job: Object, jobs: Objects, stored_active: Objects) -> float | None:
+        """Creates the Job that is due. Returns the time of the next reconcile in Unix seconds, or None if there is none.
+
+        `stored_active` is status.active as it was before this reconcile.
+        """
         spec, status = cron_job["spec"], cron_job["status"]
         now_s = self._clock.now_s()
+        schedule = self._parse_schedule(cron_job)
+        if schedule is None:
+            return None
         try:
-            schedule = parse_schedule(spec["schedule"], spec.get("timeZone") or "")
-        except CronError as error:
-            reason, message = "UnparseableSchedule", f"invalid schedule: {spec['schedule']} : {error}"
-            if spec.get("timeZone") and "location" in str(error):
-                reason, message = "UnknownTimeZone", f"invalid timeZone: {spec['timeZone']}: {error}"
-            self._recorder.event(cron_job, "Warning", reason, message)
+            missed = find_missed(cron_job, schedule, now_s)
+        except NeverFiresError as error:
+            message = f"invalid schedule: {spec['schedule']} : {error}"
+            self._recorder.event(cron_job, "Warning", "InvalidSchedule", message)
             return None
-        due_s = self._latest_due_time(cron_job, schedule, now_s)
-        next_s = schedule.next_after(now_s)
-        if next_s is None:
-            # This is upstream's message for a schedule that never fires.
-            detail = "time difference between two schedules is less than 1 second"
-            self._recorder.event(
-                cron_job, "Warning", "InvalidSchedule", f"invalid schedule: {spec['schedule']} : {detail}"
-            )
-        wait_s = None if next_s is None else next_s - now_s
-        if due_s is None:
-            return wait_s
-        deadline_s = spec.get("startingDeadlineSeconds")
-        if deadline_s is not None and due_s + deadline_s < now_s:
-            when = datetime.fromtimestamp(due_s, UTC).strftime("%a, %d %b %Y %H:%M:%S +0000")
-            self._recorder.event(cron_job, "Warning", "MissSchedule", f"Missed scheduled time to start a job: {when}")
-            return wait_s
-        name = f"{cron_job['metadata']['name']}-{int(due_s) // 60}"
-        last = status.get("lastScheduleTime")
-        if last and parse_time(last) >= due_s:
-            return wait_s
-        if any(job["metadata"]["name"] == name for job in jobs):  # it was created, but the status write was lost
-            status["lastScheduleTime"] = format_time(due_s)
-            return wait_s
-        if spec.get("concurrencyPolicy") == "Forbid" and status.get("active"):
-            message = "Not starting job because prior execution is running and concurrency policy is Forbid"
-            self._recorder.event(cron_job, "Normal", "JobAlreadyActive", message)
-            return wait_s
-        if spec.get("concurrencyPolicy") == "Replace":
-            running = {reference["uid"] for reference in status.get("active") or ()}
-            for job in jobs:
-                if job["metadata"]["uid"] in running:
-                    await self._delete(cron_job, job)
-            _set_or_remove(status, "active", [])
-        await self._create(cron_job, name, due_s)
-        return wait_s
-
-    def _latest_due_time(self, cron_job: Object, schedule: Schedule, now_s: float) -> float | None:
-        """Returns the latest scheduled time since the last run or the CronJob's creation, or None."""
-        status, spec = cron_job["status"], cron_job["spec"]
-        earliest_s = parse_time(status.get("lastScheduleTime") or cron_job["metadata"]["creationTimestamp"])
-        if spec.get("startingDeadlineSeconds") is not None:
-            earliest_s = max(earliest_s, now_s - spec["startingDeadlineSeconds"])
-        following = schedule.next_after(earliest_s)
-        if following is None or following > now_s:
-            return None
-        due_s, missed = following, 0
-        while following is not None and following <= now_s:
-            due_s, missed = following, missed + 1
-            if missed == MAX_COUNTED:
-                # There are too many missed times to count, so skip ahead to near the present.
-                interval_s = max((due_s - earliest_s) / missed, 60.0)
-                due_s = max(due_s, now_s - 2 * interval_s)
-            following = schedule.next_after(due_s)
-        if missed > MANY_MISSED:
+        if missed.needs_warning:
             message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew"
             self._recorder.event(cron_job, "Warning", "TooManyMissedTimes", message)
-        return due_s
+        due_s = missed.latest_s
+        if due_s is None:
+            return next_time_s(cron_job, schedule, now_s)
+
+        name = f"{cron_job['metadata']['name']}-{int(due_s) // 60}"
+        if any(job["metadata"]["name"] == name for job in jobs):
+            # Either the status write was lost, or `@every` fires again within the minute that the name stands for.
+            is_known = any(reference.get("name") == name for reference in stored_active)
+            if not is_known:
+                status["lastScheduleTime"] = format_time(due_s)
+        elif spec.get("concurrencyPolicy") == "Forbid" and status.get("active"):
+            message = "Not starting job because prior execution is running and concurrency policy is Forbid"
+            self._recorder.event(cron_job, "Normal", "JobAlreadyActive", message)
+        else:
+            if spec.get("concurrencyPolicy") == "Replace":
+                await self._delete_active_jobs(cron_job, jobs)
+            if not await self._create(cron_job, name, due_s):
+                return now_s + RESYNC_S
+        return next_time_s(cron_job, schedule, now_s)
+
+    def _parse_schedule(self, cron_job: Object) -> Schedule | None:
+        """Returns the schedule. If it is invalid, records an Event and returns None."""
+        spec = cron_job["spec"]
+        try:
+            return parse_schedule(spec["schedule"], spec.get("timeZone") or "")
+        except CronError as error:
+            reason, message = "UnparseableSchedule", f'unparseable schedule: "{spec["schedule"]}" : {error}'
+            if spec.get("timeZone") and "location" in str(error):
+                zone = spec["timeZone"]
+                reason, message = "UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}'
+            self._recorder.event(cron_job, "Warning", reason, message)
+            return None
 
     # ------------------------------------------------------------------------------------------------ writes
 
-    async def _create(self, cron_job: Object, name: str, due_s: float) -> None:
+    async def _create(self, cron_job: Object, name: str, due_s: float) -> bool:
+        """Creates a Job and records it in the status. Returns False if its name is taken, or the namespace is terminating."""
         built = build_job(cron_job, name, due_s)
         try:
             job = await self._client.create(JOBS, built)
         except StatusError as error:
             if is_namespace_terminating(error):
-                return
+                return False
             if error.reason != "AlreadyExists":
                 self._recorder.event(cron_job, "Warning", "FailedCreate", f"Error creating job: {error.message}")
                 raise
             job = await self._client.get(JOBS, name, cron_job["metadata"]["namespace"])
             if (controller_of(job) or {}).get("uid") != cron_job["metadata"]["uid"]:
-                raise
+                return False
         else:
             self._recorder.event(cron_job, "Normal", "SuccessfulCreate", f"Created job {name}")
         status = cron_job["status"]
         others = [r for r in status.get("active") or () if r["uid"] != job["metadata"]["uid"]]
         status["active"] = others if is_finished(job) else [*others, reference_to(job)]
         status["lastScheduleTime"] = format_time(due_s)
+        return True
+
+    async def _delete_active_jobs(self, cron_job: Object, jobs: Objects) -> None:
+        status = cron_job["status"]
+        running = {reference["uid"] for reference in status.get("active") or ()}
+        for job in jobs:
+            if job["metadata"]["uid"] in running:
+                await self._delete(cron_job, job)
+        _set_or_remove(status, "active", [])
 
     async def _delete(self, cron_job: Object, job: Object) -> None:
         metadata = job["metadata"]

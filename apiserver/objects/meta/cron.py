@@ -6,7 +6,11 @@
     TZ=Zone or CRON_TZ=Zone before any of these
 
 If both the day of the month and the day of the week are restricted, one of them has to match. Times that a clock change skips are
-skipped, and times that it repeats occur twice.
+skipped, and times that it repeats occur twice. Upstream's search has two quirks, which this one shares:
+
+- If a clock change skips midnight, as in Santiago, a schedule for the day before also fires on the day of the change. In
+  Cairo, a schedule for that day can lose it.
+- A change by half an hour, as on Lord Howe Island, can lose a later time of that day, or add one in the wrong hour.
 
 croniter and cronsim support neither `@every` nor `TZ=`, and both accept forms that Kubernetes rejects, such as `L` and `5#2`.
 
@@ -15,11 +19,15 @@ Upstream: github.com/robfig/cron/v3 (parser.go, spec.go), which Kubernetes uses.
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta, tzinfo
+import math
+import re
+from calendar import monthrange
+from datetime import MAXYEAR, UTC, datetime, timedelta, tzinfo
+from enum import IntEnum
 from typing import NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from apiserver.objects.meta.times import parse_duration
+from apiserver.objects.meta.times import UNITS_NS, parse_duration
 
 MAX_YEARS = 5
 """The search horizon for the next activation.
@@ -27,6 +35,11 @@ MAX_YEARS = 5
 Some schedules have none, such as February 30. It is that of robfig/cron, which upstream uses.
 """
 
+# The search stays within the years that `datetime` has in every time zone.
+_FIRST_S = int(datetime(2, 1, 1, tzinfo=UTC).timestamp())
+_LAST_S = int(datetime(MAXYEAR, 2, 1, tzinfo=UTC).timestamp())
+_INTEGER = re.compile(r"[+-]?[0-9]+")
+_MAX_INT = 2**63 - 1
 _MONTHS = {
     name: n
     for n, name in enumerate(["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"], 1)
@@ -54,6 +67,14 @@ class CronError(ValueError):
     """An invalid schedule. For the most common errors, the message is the same as in robfig/cron."""
 
 
+class _Unit(IntEnum):
+    MONTH = 0
+    DAY = 1
+    HOUR = 2
+    MINUTE = 3
+    SECOND = 4
+
+
 class Schedule(NamedTuple):
     """A parsed schedule.
 
@@ -74,32 +95,111 @@ class Schedule(NamedTuple):
     def next_after(self, now_s: float) -> float | None:
         """Returns the first activation after `now_s`, in Unix seconds, or None if there is none in five years."""
         if self.every_s:
-            return float(int(now_s) + max(int(self.every_s), 1))
-        at = datetime.fromtimestamp((int(now_s) // 60 + 1) * 60, UTC)
-        last_year = at.astimezone(self.zone).year + MAX_YEARS
-        while True:
-            local = at.astimezone(self.zone)
-            if local.year > last_year:
-                return None
-            if local.month not in self.months:
-                at = self._local_midnight(local.year + local.month // 12, local.month % 12 + 1, 1)
-            elif not self._matches_day(local):
-                tomorrow = local.date() + timedelta(days=1)
-                at = self._local_midnight(tomorrow.year, tomorrow.month, tomorrow.day)
-            elif local.hour not in self.hours:
-                # The step is in UTC, so that a clock change neither skips nor adds an hour.
-                at += timedelta(minutes=60 - local.minute)
-            elif local.minute not in self.minutes:
-                at += timedelta(minutes=1)
+            return float(math.floor(now_s) + int(self.every_s))
+        if not self.minutes or not self.hours:  # the field is ","; the search would visit each hour of five years
+            return None
+        start_s = min(max(math.floor(now_s) + 1, _FIRST_S), _LAST_S)
+        at = datetime.fromtimestamp(start_s, self.zone)
+        last_year = min(at.year + MAX_YEARS, MAXYEAR - 1)
+
+        # The units are settled from the month down. The larger ones are checked again only when a step arrives at the
+        # first value of its unit, which a clock change may skip. That is the cause of upstream's quirks.
+        unit = _Unit.MONTH
+        has_moved = False
+        while at.year <= last_year:
+            if not self._matches(unit, at):
+                if not has_moved:
+                    at = _truncate(at, unit)
+                    has_moved = True
+                at = _step(at, unit)
+                if _is_first(at, unit):
+                    unit = _Unit.MONTH
+            elif unit is not _Unit.SECOND:
+                unit = _Unit(unit + 1)
+            elif at.timestamp() <= now_s:  # `_truncate` went back across a clock change
+                at = _add(at, 60)
+                unit = _Unit.MONTH
             else:
                 return at.timestamp()
+        return None
 
-    def _local_midnight(self, year: int, month: int, day: int) -> datetime:
-        return datetime(year, month, day, tzinfo=self.zone).astimezone(UTC)
+    def _matches(self, unit: _Unit, at: datetime) -> bool:
+        if unit is _Unit.MINUTE:
+            return at.minute in self.minutes
+        if unit is _Unit.HOUR:
+            return at.hour in self.hours
+        if unit is _Unit.DAY:
+            return self._matches_day(at)
+        if unit is _Unit.MONTH:
+            return at.month in self.months
+        return at.second == 0
 
     def _matches_day(self, local: datetime) -> bool:
         of_month, of_week = local.day in self.days, local.isoweekday() % 7 in self.weekdays
         return (of_month or of_week) if self.either_day else (of_month and of_week)
+
+
+def _truncate(at: datetime, unit: _Unit) -> datetime:
+    """Returns the start of the month, day, hour, minute or second."""
+    if unit is _Unit.MONTH:
+        return _resolve(at.replace(day=1, hour=0, minute=0, second=0))
+    if unit is _Unit.DAY:
+        return _resolve(at.replace(hour=0, minute=0, second=0))
+    if unit is _Unit.HOUR:
+        return _resolve(at.replace(minute=0, second=0))
+    if unit is _Unit.MINUTE:
+        return _add(at, -at.second)
+    return at
+
+
+def _step(at: datetime, unit: _Unit) -> datetime:
+    """Returns the next candidate. Months and days are added to the local date, and smaller units as elapsed time."""
+    if unit is _Unit.MINUTE:
+        return _add(at, 60)
+    if unit is _Unit.HOUR:
+        return _add(at, 3600)
+    if unit is _Unit.SECOND:
+        return _add(at, 60 - at.second)
+    if unit is _Unit.MONTH:
+        _, days = monthrange(at.year, at.month)
+        return _resolve(at + timedelta(days=days))
+    tomorrow = _resolve(at + timedelta(days=1))
+    # After a clock change, the search returns to the nearest midnight.
+    if tomorrow.hour > 12:
+        tomorrow = _add(tomorrow, (24 - tomorrow.hour) * 3600)
+    else:
+        tomorrow = _add(tomorrow, -tomorrow.hour * 3600)
+    if tomorrow.timestamp() <= at.timestamp():  # the zone skipped a whole day, as Samoa did in 2011
+        return _add(at, 24 * 3600)
+    return tomorrow
+
+
+def _is_first(at: datetime, unit: _Unit) -> bool:
+    """Returns whether the unit has its lowest value."""
+    if unit is _Unit.MINUTE:
+        return at.minute == 0
+    if unit is _Unit.HOUR:
+        return at.hour == 0
+    if unit is _Unit.DAY:
+        return at.day == 1
+    if unit is _Unit.MONTH:
+        return at.month == 1
+    return at.second == 0
+
+
+def _add(at: datetime, elapsed_s: int) -> datetime:
+    return datetime.fromtimestamp(at.timestamp() + elapsed_s, at.tzinfo)
+
+
+def _resolve(local: datetime) -> datetime:
+    """Returns the instant that Go's time.Date chooses for a local time, which a clock change may skip or repeat."""
+    as_utc_s = local.replace(tzinfo=UTC).timestamp()
+    instant_s = as_utc_s
+    for _ in range(2):  # the first offset is a guess
+        offset = datetime.fromtimestamp(instant_s, local.tzinfo).utcoffset()
+        assert offset is not None
+        instant_s = as_utc_s - offset.total_seconds()
+    return datetime.fromtimestamp(instant_s, local.tzinfo)
 
 
 def parse_schedule(text: str, time_zone: str = "") -> Schedule:
@@ -140,6 +240,8 @@ def _parse_field(text: str, low: int, high: int, names: dict[str, int]) -> tuple
     values: set[int] = set()
     star = False
     for spec in text.split(","):
+        if not spec:
+            continue
         range_values, is_star = _parse_range(spec, low, high, names)
         values |= range_values
         star = star or is_star
@@ -149,19 +251,21 @@ def _parse_field(text: str, low: int, high: int, names: dict[str, int]) -> tuple
 def _parse_range(text: str, low: int, high: int, names: dict[str, int]) -> tuple[set[int], bool]:
     span, slash, step_text = text.partition("/")
     first, dash, last = span.partition("-")
-    if "/" in step_text:
-        raise CronError(f"too many slashes: {text}")
-    star = first in ("*", "?") and not dash
+    star = first in ("*", "?")
     if star:
-        start, end = low, high
+        start, end = low, high  # the rest of "*-5" is ignored
     else:
-        start = _number(first, names, text)
-        end = _number(last, names, text) if dash else start
+        start = _number(first, names)
+        if "-" in last:
+            raise CronError(f"too many hyphens: {text}")
+        end = _number(last, names) if dash else start
         if slash and not dash:
             end = high  # "N/step" means from N to the maximum
+    if "/" in step_text:
+        raise CronError(f"too many slashes: {text}")
     step = 1
     if slash:
-        step = _number(step_text, {}, text)
+        step = _number(step_text, {})
         if step > 1:
             star = False
     if start < low:
@@ -175,17 +279,33 @@ def _parse_range(text: str, low: int, high: int, names: dict[str, int]) -> tuple
     return set(range(start, end + 1, step)), star
 
 
-def _number(text: str, names: dict[str, int], where: str) -> int:
+def _number(text: str, names: dict[str, int]) -> int:
     if text.lower() in names:
         return names[text.lower()]
-    if not (text.isascii() and text.isdigit()) or len(text) > 9:
-        why = f'strconv.Atoi: parsing "{text}": invalid syntax'
-        raise CronError(f"failed to parse int from {text}: {why}")
-    return int(text)
+    failure = f'failed to parse int from {text}: strconv.Atoi: parsing "{text}"'
+    if not _INTEGER.fullmatch(text):
+        raise CronError(f"{failure}: invalid syntax")
+    digits = text.lstrip("+-0") or "0"
+    if len(digits) > len(str(_MAX_INT)) or int(digits) > _MAX_INT:
+        raise CronError(f"{failure}: value out of range")
+    if text.startswith("-") and digits != "0":
+        raise CronError(f"negative number (-{digits}) not allowed: {text}")
+    return int(digits)
 
 
 def _duration_s(text: str) -> float:
     seconds = parse_duration(text)
     if seconds is None:
-        raise CronError(f'failed to parse duration @every {text}: time: invalid duration "{text}"')
+        raise CronError(f"failed to parse duration @every {text}: time: {_duration_error(text)}")
     return max(seconds, 1.0)
+
+
+def _duration_error(text: str) -> str:
+    """Returns Go's reason for rejecting a duration, such as "1d"."""
+    if re.match(r"[+-]?\.?[0-9]", text):
+        for unit in re.findall(r"[0-9.]+([^0-9.]*)", text):
+            if not unit:
+                return f'missing unit in duration "{text}"'
+            if unit not in UNITS_NS:
+                return f'unknown unit "{unit}" in duration "{text}"'
+    return f'invalid duration "{text}"'

@@ -126,6 +126,48 @@ async def test_a_year_of_missed_times_creates_one_job_and_a_warning(crons):
     assert "TooManyMissedTimes" in {reason for reason, _ in await crons.events()}
 
 
+async def test_an_uneven_schedule_loses_its_missed_times_and_then_continues(crons):
+    await crons.client.create(CRON_JOBS, cron_job("* 12 * * *", suspend=True))
+    await advance(crons, 30 * 86400.0)
+    await crons.client.patch(CRON_JOBS, "tick", {"spec": {"suspend": False}}, "default")
+    await crons.settle()
+    assert not await crons.names(JOBS) and not await crons.events()
+    await advance(crons, 13 * 3600 + 46 * 60 + 41.0)
+    assert (await status(crons))["lastScheduleTime"] == "2023-12-15T12:00:00Z"
+
+
+async def test_an_interval_keeps_its_phase_when_the_cron_job_is_resumed(crons):
+    await crons.client.create(CRON_JOBS, cron_job("@every 1h", suspend=True))
+    await advance(crons, 1800.0)
+    await crons.client.patch(CRON_JOBS, "tick", {"spec": {"suspend": False}}, "default")
+    await crons.settle()
+    await advance(crons, 1801.0)
+    assert (await status(crons))["lastScheduleTime"] == "2023-11-14T23:13:20Z"
+
+
+async def test_a_new_schedule_starts_at_its_next_time(crons):
+    await crons.client.create(CRON_JOBS, cron_job("@yearly"))
+    await crons.settle()
+    await advance(crons, 3600.0)
+    await crons.client.patch(CRON_JOBS, "tick", {"spec": {"schedule": "@hourly"}}, "default")
+    await crons.settle()
+    assert not await crons.names(JOBS)
+    await advance(crons, 2801.0)
+    assert (await status(crons))["lastScheduleTime"] == "2023-11-15T00:00:00Z"
+
+
+async def test_a_foreign_job_with_the_due_name_stalls_the_cron_job_until_a_resync(crons):
+    taken = {"metadata": {"name": f"tick-{1_700_000_100 // 60}"}, "spec": cron_job()["spec"]["jobTemplate"]["spec"]}
+    await crons.client.create(JOBS, taken, "default")
+    await crons.client.create(CRON_JOBS, cron_job())
+    await crons.settle()
+    await advance(crons, 101.0)
+    await advance(crons, 3600.0)
+    assert len(await crons.names(JOBS)) == 1
+    await advance(crons, 12 * 3600.0)
+    assert len(await crons.names(JOBS)) == 2
+
+
 async def test_an_event_reports_a_schedule_that_never_fires(crons):
     await crons.client.create(CRON_JOBS, cron_job("0 0 31 2 *"))
     await crons.settle()

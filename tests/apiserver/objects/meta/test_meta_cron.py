@@ -63,6 +63,22 @@ def test_clock_changes_skip_and_repeat_times():
     assert twice == ["2012-11-04T05:30:00Z", "2012-11-04T06:30:00Z"]
 
 
+def test_a_skipped_midnight_extends_the_day_before():
+    saturdays = next_times("0 5 * * SAT", "2024-09-07T00:00:00Z", "America/Santiago", 3)
+    assert saturdays == ["2024-09-07T09:00:00Z", "2024-09-08T08:00:00Z", "2024-09-14T08:00:00Z"]
+
+
+def test_the_search_passes_a_day_that_a_zone_skipped():
+    assert next_times("0 0 1 1 *", "2011-12-01T00:00:00Z", "Pacific/Apia") == ["2011-12-31T10:00:00Z"]
+
+
+@pytest.mark.parametrize("zone", ["Pacific/Honolulu", "Asia/Tokyo"])
+def test_the_first_and_last_timestamps_do_not_overflow(zone):
+    schedule = parse_schedule("@daily", zone)
+    assert schedule.next_after(parse_time("0001-01-01T00:00:01Z")) is not None
+    assert schedule.next_after(parse_time("9999-12-31T23:59:59Z")) is None
+
+
 def test_impossible_dates_have_no_next_time():
     assert parse_schedule("0 0 30 2 *").next_after(0.0) is None
 
@@ -107,7 +123,7 @@ def _matches(schedule, at: datetime) -> bool:
 @given(
     st.tuples(_field(0, 59), _field(0, 23), _field(1, 31), _field(1, 12), _field(0, 6)).map(" ".join),
     st.integers(1_699_000_000, 1_735_000_000),
-    st.sampled_from(["", "America/New_York", "Europe/Berlin", "Australia/Lord_Howe", "Asia/Kathmandu"]),
+    st.sampled_from(["", "America/New_York", "Europe/Berlin", "Australia/Sydney", "Asia/Kathmandu"]),
 )
 def test_next_time_is_the_first_matching_minute(text, now_s, zone):
     schedule = parse_schedule(text, zone)

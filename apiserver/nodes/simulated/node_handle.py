@@ -1,8 +1,8 @@
 """Fault injection for simulated nodes: fail, pressure, recover, cordon and drain.
 
     node = fleet.node("node-0")
-    node.fail()              # its kubelet stops responding: no lease renewals, no pod status, no logs
     node.pressure("memory")  # it reports MemoryPressure, and rejects some new pods
+    node.fail()              # its kubelet stops responding: no lease renewals, no pod status, no logs
     node.recover()
     await node.drain()       # as `kubectl drain` does
 

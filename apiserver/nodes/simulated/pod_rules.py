@@ -397,9 +397,7 @@ class PodRules:
         self._callbacks: list[PodRule] = []
         self._shares: dict[PodRule, int] = {}  # `count_shares` of the rules whose total exceeds a memory limit
         self._victims: dict[PodRule, set[str]] = {}  # after a rule's first eviction: the UIDs of the pods that are left
-        self._takers: dict[
-            PodRule, set[str]
-        ] = {}  # for each rule with `times`: the UIDs of the pods that have taken it
+        self._takers: dict[PodRule, set[str]] = {}  # the UIDs of the pods that have taken each rule with `times`
 
     def add(
         self,

@@ -74,3 +74,56 @@ def test_a_pod_waits_for_a_volume(kube, api, explain_wait):
     api.create_namespaced_pod("default", pod("task", containers=[main], volumes=[volume]))
     kube.advance(5)
     assert "/mnt/data is not a directory" in explain_wait(api, "task")
+
+
+# -- skypilot-org/skypilot#10801: after the init containers, a pull has the reason PodInitializing ----------------------
+
+
+def is_progressing_by_reason(api: client.CoreV1Api, name: str) -> bool:
+    status = api.read_namespaced_pod(name, "default").status
+    if any(each.state.terminated is None for each in status.init_container_statuses or ()):
+        return True  # An init container may take any time, and so may a pull.
+    return status.container_statuses[0].state.waiting.reason == "ContainerCreating"
+
+
+def is_progressing_by_either_reason(api: client.CoreV1Api, name: str) -> bool:
+    waiting = api.read_namespaced_pod(name, "default").status.container_statuses[0].state.waiting
+    return is_progressing_by_reason(api, name) or waiting.reason == "PodInitializing"
+
+
+@twins("is_progressing", is_progressing_by_reason, is_progressing_by_either_reason)
+def test_a_slow_pull_after_an_init_container_is_no_stall(kube, api, is_progressing):
+    kube.pods(container="main").slow_start(90)
+    init = container("init", command=["true"])
+    api.create_namespaced_pod("default", pod("task", initContainers=[init], containers=[container("main")]))
+    kube.advance(60)
+    assert is_progressing(api, "task")
+    kube.advance(40)
+    assert api.read_namespaced_pod("task", "default").status.phase == "Running"
+
+
+# -- dagster-io/dagster#6236: a failed pod is not a failed Job ----------------------------------------------------------
+
+
+def judge_by_pods(batch: client.BatchV1Api, name: str) -> str:
+    status = batch.read_namespaced_job(name, "default").status
+    if status.failed:
+        return "Failed"
+    return "Complete" if status.succeeded else "Running"
+
+
+def judge_by_conditions(batch: client.BatchV1Api, name: str) -> str:
+    conditions = batch.read_namespaced_job(name, "default").status.conditions or ()
+    true = {condition.type for condition in conditions if condition.status == "True"}
+    return next(iter(true & {"Complete", "Failed"}), "Running")
+
+
+@twins("judge", judge_by_pods, judge_by_conditions)
+def test_a_job_succeeds_with_its_second_pod(kube, api, judge):
+    batch = client.BatchV1Api(api.api_client)
+    kube.pods("job-name=step").fail(times=1)
+    template = {"spec": {"restartPolicy": "Never", "containers": [container(command=["true"])]}}
+    job = {"metadata": {"name": "step"}, "spec": {"backoffLimit": 1, "template": template}}
+    batch.create_namespaced_job("default", job)
+    kube.advance(30)
+    assert judge(batch, "step") == "Complete"

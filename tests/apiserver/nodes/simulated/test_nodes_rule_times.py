@@ -55,6 +55,14 @@ def test_only_the_first_pods_take_a_rule(kube, method):
     assert list_unready(kube) == ["b", "c"]
 
 
+@pytest.mark.parametrize("reason", ["FailedMount", "FailedCreatePodSandBox"])
+def test_only_a_new_pod_takes_a_failure_of_the_setup(kube, reason):
+    launch(kube, "old")
+    kube.pods().hold(reason, times=1)
+    launch(kube, "first", "second")
+    assert list_unready(kube) == ["first"]
+
+
 def test_present_pods_take_a_rule_by_age_and_then_by_name(kube):
     launch(kube, "z")
     launch(kube, "c", "a", "b")

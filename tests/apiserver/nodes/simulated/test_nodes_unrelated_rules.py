@@ -93,6 +93,7 @@ def generate_unrelated_call(random: Random) -> Call:
         # for a step that is over, or for what the container does anyway
         Call(random.choice(["hold", "slow_start", "keep_running"]), {**pods, "container": "other"}, {}),
         Call("image_pull_error", {**pods, "container": "other"}, {}),
+        Call("hold", {"name": "crashes*"}, {"reason": random.choice(["FailedMount", "FailedCreatePodSandBox"])}),
         # for something that does not happen in this run
         Call(random.choice(["handle_term", "use", *HANDLERS]), pods, {}),
         Call("evict", pods, {"seconds": 3000}),

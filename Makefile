@@ -200,7 +200,7 @@ build/mutants/bin/cosmic-ray:
 	$(PYTHON) -m venv build/mutants
 	build/mutants/bin/python -m pip install --quiet --disable-pip-version-check cosmic-ray==8.9.0
 
-mutants: $(INTEGRATION_STAMP) build/mutants/bin/cosmic-ray  ## Run the nearest tests on 60 random mutants of the newest code (ARGS='--seed 2')
+mutants: $(INTEGRATION_STAMP) build/mutants/bin/cosmic-ray  ## Run the nearest tests on 60 random mutants of the newest code (ARGS='--path kvcluster/raft --guards --seed 2')
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/mutants.py build/mutants/bin/cosmic-ray $(ARGS)
 
 # Every comparison runs, even after another one has found a difference.

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from types import MappingProxyType
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.applications import load_hook
 from apiserver.client import Client, Informer, ResourceName, TimerClock
@@ -66,7 +66,7 @@ MAX_DORMANT_NODES = 20
 class ComponentSettings(NamedTuple):
     """The validated arguments of LocalBackend that configure its components."""
 
-    controllers: Sequence[str | type[Controller]] | None
+    controllers: Sequence[str | type[Controller[Any]]] | None
     scheduler: SchedulerConfig | None
     nodes: int
     runtime: str

@@ -70,7 +70,7 @@ async def wait_unless_failed(
 async def wait_nodes(
     client: Client,
     count: int,
-    controllers: Iterable[str | type[Controller]],
+    controllers: Iterable[str | type[Controller[Any]]],
     *,
     names: Sequence[str] = (),
     stall_s: float = STALL_S,

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from importlib import import_module
+from typing import Any
 
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from kvcluster.support.predicates import check_callback
 
-Factory = Callable[[ControllerContext], Controller]
+Factory = Callable[[ControllerContext], Controller[Any]]
 CLOUD_AGENT = "cloud-controller-manager/kvcluster"
 """The user agent of the simulated cloud provider (clouds/simulated.py)."""
 
@@ -20,7 +21,7 @@ CLOUD_AGENT = "cloud-controller-manager/kvcluster"
 def _load(module: str, name: str) -> Factory:
     """Returns a factory for the class `name` of a module of this package."""
 
-    def build(context: ControllerContext) -> Controller:
+    def build(context: ControllerContext) -> Controller[Any]:
         factory: Factory = getattr(import_module(f"apiserver.controllers.{module}"), name)
         return factory(context)
 
@@ -90,7 +91,7 @@ NOT_IMPLEMENTED = frozenset((
 """The controllers of kube-controller-manager that are not implemented. "-name" is accepted for them."""
 
 
-def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Factory]:
+def choose_controllers(names: Iterable[str | type[Controller[Any]]]) -> dict[str, Factory]:
     """Resolves a `--controllers` list. Use it to validate the list before a cluster starts.
 
     Args:
@@ -131,5 +132,5 @@ def as_restarted(factories: Mapping[str, Factory]) -> dict[str, Factory]:
     return {name: partial(_build_restarted, build) for name, build in factories.items()}
 
 
-def _build_restarted(build: Factory, context: ControllerContext) -> Controller:
+def _build_restarted(build: Factory, context: ControllerContext) -> Controller[Any]:
     return build(context._replace(resumption=Resumption(context.clock.monotonic_s(), ())))

@@ -10,9 +10,9 @@ Upstream: the `Reconciler` of controller-runtime.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Never, TypeVar
 
 from apiserver.client import (
     Client,
@@ -29,6 +29,13 @@ from apiserver.errors import ignoring
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from apiserver.objects.meta import build_conditions_patch, format_time
 from kvcluster.support.predicates import check_callback
+
+if TYPE_CHECKING:
+    import typing_extensions  # type checkers include it; `typing` has defaults only since Python 3.13
+
+    OtherKey = typing_extensions.TypeVar("OtherKey", bound=Hashable, default=Never)
+else:
+    OtherKey = TypeVar("OtherKey", bound=Hashable)
 
 
 class Resumption(NamedTuple):
@@ -70,11 +77,15 @@ class ControllerContext(NamedTuple):
         return self._replace(client=client, recorder=partial(self.recorder, client=client))
 
 
-class Controller(ABC):
+class Controller(ABC, Generic[OtherKey]):
     """The base class of a controller: a work queue, and a `reconcile` method that processes its keys.
 
     Subclass it to run your own control loop in the controller manager. Register informer handlers that call `enqueue`
     in `__init__`, and implement `reconcile`. Cached objects are shared: copy them before changing them.
+
+    A key that is a string identifies an object of the controller's main resource. Give any other work a type of its own,
+    so that no name can be mistaken for it: an enum for a periodic task, or a NamedTuple for the objects of a second
+    resource. Declare that type as in `class Sweeper(Controller[Task])`.
 
     Args:
         context: The client, informers and clock, supplied by the manager.
@@ -106,14 +117,14 @@ class Controller(ABC):
 
     def __init__(self, context: ControllerContext, **delays_s: float) -> None:
         check_callback(f"{type(self).__name__}.reconcile", self.reconcile, ["key"], is_awaited=True)
-        self.queue: WorkQueue[str] = WorkQueue(context.clock, **delays_s)
+        self.queue: WorkQueue[str | OtherKey] = WorkQueue(context.clock, **delays_s)
         self._client = context.client
         self._clock = context.clock
         self._delays = DELAY_TABLES[context.delays]
         self._gate = context.gate
 
     @abstractmethod
-    async def reconcile(self, key: str) -> None:
+    async def reconcile(self, key: str | OtherKey) -> None:
         """Moves the actual state of one object towards its desired state. It must be idempotent.
 
         If it raises, the key is retried with exponential backoff. One key is never reconciled concurrently.
@@ -126,7 +137,7 @@ class Controller(ABC):
         """Adds the key of an object to the queue. It can be registered as an informer handler."""
         self.queue.add(key_of(obj))
 
-    def reconcile_after(self, key: str, *delays_s: float | None) -> None:
+    def reconcile_after(self, key: str | OtherKey, *delays_s: float | None) -> None:
         """Requeues a key after a delay.
 
         Args:

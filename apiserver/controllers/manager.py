@@ -18,6 +18,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext
 from functools import partial
+from typing import Any
 
 from apiserver.client import (
     Client,
@@ -82,12 +83,12 @@ class ControllerManager:
         self,
         client: Client,
         clock: TimerClock | None = None,
-        names: Iterable[str | type[Controller]] = ("*",),
+        names: Iterable[str | type[Controller[Any]]] = ("*",),
         *,
         root_ca: str = "",
         signing: Callable[[], tuple[bytes, bytes]] | None = None,
         sign_account_token: Callable[[Object, str], str] | None = None,
-        others: Mapping[str, Callable[[ControllerContext], Controller]] = {},
+        others: Mapping[str, Callable[[ControllerContext], Controller[Any]]] = {},
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
@@ -111,7 +112,7 @@ class ControllerManager:
         )  # fmt: skip
         self._added: asyncio.Queue[tuple[str, list[Informer]]] = asyncio.Queue()
         chosen = {**choose_controllers(names), **others}
-        self.controllers: dict[str, Controller] = {}
+        self.controllers: dict[str, Controller[Any]] = {}
         self.inputs: dict[str, set[ResourceName]] = {}
         """The resources for which the constructor of each of these first controllers has requested informers."""
         for name, build in chosen.items():
@@ -120,7 +121,7 @@ class ControllerManager:
             self.inputs[name] = {informer.resource for informer in informers}
             self._added.put_nowait((name, []))
 
-    def _build(self, name: str, build: Factory, resumption: Resumption | None) -> Controller:
+    def _build(self, name: str, build: Factory, resumption: Resumption | None) -> Controller[Any]:
         context, agent = self._context._replace(resumption=resumption), self._client.user_agent
         with using_features(self._features):
             # As upstream, each controller's user agent is the manager's, followed by the controller's name.
@@ -173,7 +174,7 @@ class ControllerManager:
         return all(controller.queue.is_idle() for controller in self.controllers.values())
 
 
-def _log_error(name: str, is_built_in: bool, key: str, error: Exception) -> None:
+def _log_error(name: str, is_built_in: bool, key: object, error: Exception) -> None:
     if isinstance(error, StatusError) and error.reason in ("AlreadyExists", "Conflict", "NotFound"):
         log.debug("%s %s: %s", name, key, error)
     elif isinstance(error, StatusError | ServerUnreachableError):

@@ -13,10 +13,10 @@ has made (kvcluster/support/timing/skipping.py). The controller only says how lo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 from apiserver.client import WorkQueue
 from apiserver.controllers.controller import ControllerContext
@@ -25,6 +25,8 @@ from kvcluster.support.timing.skipping import PeriodicWork, find_skipper
 DISCOVERY = ("/apis", "/api")
 """The paths that `discover` reads."""
 
+Key = TypeVar("Key", bound=Hashable)
+
 
 class _IdlePoll(NamedTuple):
     work: PeriodicWork
@@ -32,19 +34,19 @@ class _IdlePoll(NamedTuple):
     on_skipped: Callable[[int], object] | None
 
 
-class Polls:
+class Polls(Generic[Key]):
     """The periodic checks of one controller, by their keys in its queue."""
 
-    def __init__(self, context: ControllerContext, queue: WorkQueue[str]) -> None:
+    def __init__(self, context: ControllerContext, queue: WorkQueue[Key]) -> None:
         self._skipper = find_skipper()
         self._clock = context.clock
         self._user_agent = context.client.user_agent
         self._queue = queue
-        self._idle: dict[str, _IdlePoll] = {}
+        self._idle: dict[Key, _IdlePoll] = {}
 
     def mark_idle(
         self,
-        key: str,
+        key: Key,
         period_s: float,
         paths: Iterable[str] = (),
         *,
@@ -64,7 +66,7 @@ class Polls:
             work = PeriodicWork(period_s, self._user_agent, tuple(("GET", path) for path in paths))
             self._idle[key] = _IdlePoll(work, until_s, on_skipped)
 
-    def skip(self, key: str) -> bool:
+    def skip(self, key: Key) -> bool:
         """Returns whether the check that is due is skipped. If so, the key is queued again when a check is needed."""
         poll = self._idle.pop(key, None)
         if poll is None:
@@ -72,7 +74,7 @@ class Polls:
         resume = partial(self._resume, key, poll, self._clock.monotonic_s())
         return self._skipper.skip_polls((self, key), poll.work, resume, until_s=poll.until_s)
 
-    def _resume(self, key: str, poll: _IdlePoll, first_s: float, last_s: float, is_early: bool) -> None:
+    def _resume(self, key: Key, poll: _IdlePoll, first_s: float, last_s: float, is_early: bool) -> None:
         period_s = poll.work.period_s
         if poll.on_skipped is not None:
             poll.on_skipped(round((last_s - first_s) / period_s) + 1)

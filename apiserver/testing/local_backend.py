@@ -171,7 +171,7 @@ class LocalBackend:
         snapshot: str | Path | None = None,
         etcd_servers: Sequence[str] = (),
         scheduler: SchedulerConfig | None = SchedulerConfig(),
-        controllers: Iterable[str | type[Controller]] | None = ("*",),
+        controllers: Iterable[str | type[Controller[Any]]] | None = ("*",),
         cloud: Cloud = "simulated",
         tls: bool = False,
         authorization: Literal["", AuthorizationMode, "Node,RBAC"] = "",

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.controllers.clouds.interface import METHOD_ARGUMENTS, Cloud, CloudRoute, Instance
@@ -32,7 +33,7 @@ from kvcluster.support.predicates import check_callback
 __all__ = ["Cloud", "CloudRoute", "Instance", "cloud_controllers"]
 
 
-def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[ControllerContext], Controller]]:
+def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[ControllerContext], Controller[Any]]]:
     """Returns the cloud-controller-manager's controllers by their upstream names, for `ControllerManager`.
 
     Raises:

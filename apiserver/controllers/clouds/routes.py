@@ -5,6 +5,8 @@ Upstream: k8s.io/cloud-provider, controllers/route.
 
 from __future__ import annotations
 
+from enum import Enum, auto
+
 from apiserver.client import Object, find_condition
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.controllers.clouds.interface import Cloud, CloudRoute
@@ -12,13 +14,18 @@ from apiserver.errors import ignoring
 from apiserver.objects.meta import format_time
 
 NODES = "nodes"
-ALL = "*"
 CHECK_S = 10.0
 """cloud-controller-manager's --route-reconciliation-period. A lost route is restored within it."""
 
 
-class RouteController(Controller):
-    """Syncs all routes every CHECK_S, and when a node is added or deleted. The only queue key is ALL."""
+class Task(Enum):
+    """The only queue key."""
+
+    SYNC_ALL = auto()
+
+
+class RouteController(Controller[Task]):
+    """Syncs all routes every CHECK_S, and when a node is added or deleted."""
 
     workers = 1
 
@@ -28,13 +35,13 @@ class RouteController(Controller):
         self._nodes = context.informers.informer(NODES)
         if cloud.has_routes:
             self._nodes.add_handler(on_add=self._enqueue_sync, on_delete=self._enqueue_sync)
-            self.queue.add(ALL)
+            self.queue.add(Task.SYNC_ALL)
 
     def _enqueue_sync(self, node: Object) -> None:
-        self.queue.add(ALL)
+        self.queue.add(Task.SYNC_ALL)
 
-    async def reconcile(self, key: str) -> None:
-        self.queue.add_after(ALL, CHECK_S, is_routine=True)
+    async def reconcile(self, key: str | Task) -> None:
+        self.queue.add_after(Task.SYNC_ALL, CHECK_S, is_routine=True)
         nodes = self._nodes.list()
         wanted = {
             CloudRoute(node["metadata"]["name"], pods) for node in nodes for pods in node["spec"].get("podCIDRs") or ()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from ipaddress import IPv4Network
+from typing import Any
 
 from apiserver.client import Client, Object, key_of
 from apiserver.controllers import Controller, ControllerContext
@@ -20,7 +21,7 @@ ADDRESSES = IPv4Network("192.0.2.0/24")
 """The address pool. It is reserved for documentation (RFC 5737), so no real host uses it."""
 
 
-def simulated_cloud() -> dict[str, Callable[[ControllerContext], Controller]]:
+def simulated_cloud() -> dict[str, Callable[[ControllerContext], Controller[Any]]]:
     """Returns the provider's controllers by name, for `ControllerManager`."""
 
     def build(context: ControllerContext) -> Controller:

@@ -12,6 +12,7 @@ Upstream: pkg/controller/resourceclaim.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from apiserver.client import Object, controller_of, is_deleting, is_finished, key_of
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
@@ -34,16 +35,20 @@ PODS = "pods"
 CLAIMS = "resource.k8s.io/v1/resourceclaims"
 TEMPLATES = "resource.k8s.io/v1/resourceclaimtemplates"
 
-_POD = "pod:"
-_CLAIM = "claim:"
-_TEMPLATE = "template:"
-_USES = "resource-claims"
+_BY_CLAIM = "resource-claims"
+_BY_TEMPLATE = "resource-claim-templates"
 _MAX_PREFIX = 57
 """The maximum length of a generateName prefix, so that 5 random characters and a hyphen still fit into a label."""
 
 
-class ResourceClaimController(Controller):
-    """Generates and deallocates ResourceClaims. Queue keys are "pod:NAMESPACE/NAME" and "claim:NAMESPACE/NAME"."""
+class ClaimKey(NamedTuple):
+    """The queue key of a ResourceClaim."""
+
+    key: str
+
+
+class ResourceClaimController(Controller[ClaimKey]):
+    """Generates and deallocates ResourceClaims. Queue keys are pods, and ClaimKeys."""
 
     workers = 10
 
@@ -55,11 +60,12 @@ class ResourceClaimController(Controller):
         self._templates = context.informers.informer(TEMPLATES)
         # The claims that were created here and that the informer has not observed yet, by key.
         self._created: dict[str, Object] = {}
-        self._pods.store.add_index(_USES, _index_keys)
+        self._pods.store.add_index(_BY_CLAIM, _claims_of)
+        self._pods.store.add_index(_BY_TEMPLATE, _templates_of)
         self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._enqueue_claims)
         self._claims.add_handler(on_change=self._on_claim_event, on_delete=self._claim_deleted)
         self._templates.add_handler(
-            on_change=lambda template: self._enqueue_dependent_pods(_TEMPLATE + key_of(template))
+            on_change=lambda template: self._enqueue_dependent_pods(_BY_TEMPLATE, key_of(template))
         )
 
     def _on_pod_event(self, pod: Object) -> None:
@@ -68,36 +74,36 @@ class ResourceClaimController(Controller):
         if _is_done(pod):
             self._enqueue_claims(pod)
         elif pod["spec"].get("resourceClaims") and not is_deleting(pod):
-            self.queue.add(_POD + key_of(pod))
+            self.enqueue(pod)
 
     def _enqueue_claims(self, pod: Object) -> None:
         for name in claim_names(pod):
-            self.queue.add(f"{_CLAIM}{pod['metadata']['namespace']}/{name}")
+            self.queue.add(ClaimKey(f"{pod['metadata']['namespace']}/{name}"))
         # A create that has failed may still have been applied. The pod's status does not name that claim.
         for claim in self._claims.owned_by(pod["metadata"]["uid"]):
-            self.queue.add(_CLAIM + key_of(claim))
+            self.queue.add(ClaimKey(key_of(claim)))
 
     def _on_claim_event(self, claim: Object) -> None:
         key = key_of(claim)
         self._created.pop(key, None)
-        self.queue.add(_CLAIM + key)
-        self._enqueue_dependent_pods(_CLAIM + key)
+        self.queue.add(ClaimKey(key))
+        self._enqueue_dependent_pods(_BY_CLAIM, key)
 
     def _claim_deleted(self, claim: Object) -> None:
         self._created.pop(key_of(claim), None)
-        self._enqueue_dependent_pods(_CLAIM + key_of(claim))
+        self._enqueue_dependent_pods(_BY_CLAIM, key_of(claim))
 
-    def _enqueue_dependent_pods(self, use: str) -> None:
-        for pod in self._pods.store.by_index(_USES, use):
+    def _enqueue_dependent_pods(self, index: str, key: str) -> None:
+        for pod in self._pods.store.by_index(index, key):
             self._on_pod_event(pod)
 
-    async def reconcile(self, key: str) -> None:
-        if key.startswith(_POD):
-            pod = self._pods.store.find(key.removeprefix(_POD))
+    async def reconcile(self, key: str | ClaimKey) -> None:
+        if isinstance(key, str):
+            pod = self._pods.store.find(key)
             if pod is not None and not is_deleting(pod) and not is_finished(pod):
                 await self._sync_pod(pod)
         else:
-            claim = self._claims.store.find(key.removeprefix(_CLAIM))
+            claim = self._claims.store.find(key.key)
             if claim is not None:
                 await self._sync_claim(claim)
 
@@ -237,13 +243,20 @@ def _is_done(pod: Object) -> bool:
     return is_finished(pod) or (is_deleting(pod) and not node_name_of(pod))
 
 
-def _index_keys(pod: Object) -> Iterable[str]:
-    """Returns the pod's index keys: its claims, and the templates that it needs."""
+def _claims_of(pod: Object) -> Iterable[str]:
+    """Returns the keys of the pod's claims, as far as their names are known."""
     if not uses_claims(pod):
         return ()
-    namespace, claims = pod["metadata"]["namespace"], pod_claims(pod)
-    generated = [f"{_CLAIM}{namespace}/{claim.claim_name}" for claim in claims if claim.claim_name]
-    return generated + [f"{_TEMPLATE}{namespace}/{claim.template_name}" for claim in claims if claim.template_name]
+    namespace = pod["metadata"]["namespace"]
+    return [f"{namespace}/{claim.claim_name}" for claim in pod_claims(pod) if claim.claim_name]
+
+
+def _templates_of(pod: Object) -> Iterable[str]:
+    """Returns the keys of the templates that the pod needs."""
+    if not uses_claims(pod):
+        return ()
+    namespace = pod["metadata"]["namespace"]
+    return [f"{namespace}/{claim.template_name}" for claim in pod_claims(pod) if claim.template_name]
 
 
 def _build_claim(pod: Object, name: str, template: Object) -> Object:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain
+from typing import NamedTuple
 
 from apiserver.client import Indexer, Object, Objects, find_condition, is_deleting, key_of, split_key
 from apiserver.controllers.controller import ControllerContext
@@ -33,8 +34,14 @@ _IN_PROGRESS = "EvictionInProgress"
 _POOL = "device-pool"
 
 
-class DeviceTaintEvictionController(PodEviction):
-    """Evicts the pods of tainted devices. Queue keys are pods (NAMESPACE/NAME) and DeviceTaintRules (NAME)."""
+class RuleKey(NamedTuple):
+    """The queue key of a DeviceTaintRule."""
+
+    name: str
+
+
+class DeviceTaintEvictionController(PodEviction[RuleKey]):
+    """Evicts the pods of tainted devices. Queue keys are pods, and RuleKeys."""
 
     component = "device-taint-eviction-controller"
     event_reason = "DeviceTaintManagerEviction"
@@ -89,7 +96,7 @@ class DeviceTaintEvictionController(PodEviction):
                 self._enqueue_consumers(claim)
 
     def _on_rule_event(self, rule: Object) -> None:
-        self.enqueue(rule)
+        self.queue.add(RuleKey(key_of(rule)))
         if _is_evicting(rule["spec"]["taint"]):
             for claim in self._claims.list():
                 self._enqueue_consumers(claim)
@@ -105,10 +112,10 @@ class DeviceTaintEvictionController(PodEviction):
 
     # ---- pods
 
-    async def reconcile(self, key: str) -> None:
-        if split_key(key)[0]:
-            await super().reconcile(key)
-        elif (rule := self._rules.find(key)) is not None:
+    async def reconcile(self, key: str | RuleKey) -> None:
+        if isinstance(key, str):
+            await self._reconcile_pod(key)
+        elif (rule := self._rules.find(key.name)) is not None:
             await self._update_rule_status(rule)
 
     def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
@@ -125,7 +132,7 @@ class DeviceTaintEvictionController(PodEviction):
     def _requeue_rules(self, evictions: list[tuple[float, Object | None]]) -> None:
         for _, rule in evictions:
             if rule is not None:
-                self.queue.add_after(key_of(rule), STATUS_S)
+                self.queue.add_after(RuleKey(key_of(rule)), STATUS_S)
 
     def _evicting_rules(self) -> Objects:
         return [rule for rule in self._rules.objects() if _is_evicting(rule["spec"]["taint"])]
@@ -175,7 +182,7 @@ class DeviceTaintEvictionController(PodEviction):
         if old.get("observedGeneration") == metadata["generation"]:
             remaining_s = parse_time(old["lastTransitionTime"]) + STATUS_S - now_s
             if remaining_s > 0:
-                self.queue.add_after(key_of(rule), remaining_s)
+                self.queue.add_after(RuleKey(key_of(rule)), remaining_s)
                 return
         status, reason, message = self._describe_rule(rule)
         evicted = self._evicted[metadata["uid"]]

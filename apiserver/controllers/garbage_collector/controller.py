@@ -15,6 +15,8 @@ Upstream: pkg/controller/garbagecollector.
 
 from __future__ import annotations
 
+from enum import Enum, auto
+
 from apiserver.client import Object, Objects, PropagationPolicy, is_deleting, key_of
 from apiserver.controllers.controller import (
     Controller,
@@ -35,7 +37,6 @@ from apiserver.errors import StatusError
 
 ORPHAN = "orphan"
 
-REDISCOVER = "*"
 REDISCOVER_S = 30.0
 """The period of upstream's discovery. A new resource that is no CRD is noticed up to this much later."""
 REDISCOVER_SOON_S = 0.3
@@ -58,7 +59,15 @@ class _InvalidOwnerNamespaceError(Exception):
     """An owner reference crosses namespaces. Retrying does not help."""
 
 
-class GarbageCollector(Controller):
+class Task(Enum):
+    """The queue key that triggers a discovery of the resources."""
+
+    REDISCOVER = auto()
+
+
+class GarbageCollector(Controller[Task]):
+    """Deletes or orphans the dependents of deleted owners. Queue keys are the UIDs of objects, and a Task."""
+
     workers = 10
 
     def __init__(self, context: ControllerContext) -> None:
@@ -70,16 +79,16 @@ class GarbageCollector(Controller):
         self._deletable_from_s: dict[str, dict[str, float]] = {}
         # In a fake cluster, the first deletion starts this controller. Discovery keeps the event loop busy for so long that
         # the client's next request would otherwise come after the reaction to that deletion.
-        self.queue.add_after(REDISCOVER, self._delays.controller_reaction_s)
+        self.queue.add_after(Task.REDISCOVER, self._delays.controller_reaction_s)
 
     def _crd_changed(self, crd: Object) -> None:
-        self.queue.add_after(REDISCOVER, REDISCOVER_SOON_S)
+        self.queue.add_after(Task.REDISCOVER, REDISCOVER_SOON_S)
 
-    async def reconcile(self, key: str) -> None:
-        if key == REDISCOVER:
+    async def reconcile(self, key: str | Task) -> None:
+        if key is Task.REDISCOVER:
             if self._polls.skip(key):
                 return
-            self.queue.add_after(REDISCOVER, REDISCOVER_S, is_routine=True)
+            self.queue.add_after(Task.REDISCOVER, REDISCOVER_S, is_routine=True)
             await self._graph.discover_resources()
             self._polls.mark_idle(key, REDISCOVER_S, DISCOVERY)
             return

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable
+from typing import NamedTuple
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
 from apiserver.client import is_finished as is_pod_finished
@@ -50,7 +51,13 @@ _POINTERS = ("ready", "terminating", "uncountedTerminatedPods", "failedIndexes")
 """Status fields that are written even if empty, because they are pointers in Kubernetes' Go type."""
 
 
-class JobController(PodOwnerController):
+class OrphanedPod(NamedTuple):
+    """The queue key of a pod that still has the finalizer, although its Job seems to be gone."""
+
+    key: str
+
+
+class JobController(PodOwnerController[OrphanedPod]):
     resource = JOBS
     kind = "Job"
     component = "job-controller"
@@ -121,13 +128,13 @@ class JobController(PodOwnerController):
     def _release_orphan(self, pod: Object) -> None:
         """Removes the finalizer from a pod whose Job is gone, since nothing will count it."""
         if _is_tracked(pod) and owner_of(pod, "Job", self._owners) is None:
-            self.queue.add(f"{key_of(pod)}/orphan")
+            self.queue.add(OrphanedPod(key_of(pod)))
 
     # ------------------------------------------------------------------------------------------------ reconcile
 
-    async def reconcile(self, key: str) -> None:
-        if key.endswith("/orphan"):
-            await self._release_if_orphaned(key.removesuffix("/orphan"))
+    async def reconcile(self, key: str | OrphanedPod) -> None:
+        if isinstance(key, OrphanedPod):
+            await self._release_if_orphaned(key.key)
             return
         if key in self._batch_ends_s:
             remaining_s = self._batch_ends_s[key] - self._clock.monotonic_s()

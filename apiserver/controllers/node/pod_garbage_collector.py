@@ -10,6 +10,8 @@ Upstream: pkg/controller/podgc.
 
 from __future__ import annotations
 
+from enum import Enum, auto
+
 from apiserver.client import Object, is_deleting, is_finished, key_of
 from apiserver.controllers.controller import (
     Controller,
@@ -30,13 +32,17 @@ THRESHOLD = 12_500
 """The default of kube-controller-manager's --terminated-pod-gc-threshold."""
 CHECK_S = 20.0
 """Upstream's gcCheckPeriod."""
-FINISHED = "*"
-"""The queue key that triggers a count of the finished pods, every CHECK_S."""
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 
 
-class PodGarbageCollector(Controller):
-    """Deletes orphaned and surplus finished pods. Queue keys are pods, and FINISHED."""
+class Task(Enum):
+    """The queue key that triggers a count of the finished pods, every CHECK_S."""
+
+    COUNT_FINISHED = auto()
+
+
+class PodGarbageCollector(Controller[Task]):
+    """Deletes orphaned and surplus finished pods. Queue keys are pods, and a Task."""
 
     workers = 4
 
@@ -53,7 +59,7 @@ class PodGarbageCollector(Controller):
             on_update=self._node_updated,
             on_delete=self._node_deleted,
         )
-        self.queue.add_after(FINISHED, CHECK_S, is_routine=True)
+        self.queue.add_after(Task.COUNT_FINISHED, CHECK_S, is_routine=True)
 
     def _on_pod_event(self, pod: Object) -> None:
         name = node_name_of(pod)
@@ -77,8 +83,8 @@ class PodGarbageCollector(Controller):
         for pod in pods_on(node["metadata"]["name"], self._pods):
             self._enqueue_at_resync(key_of(pod), self._delays.pod_collection_s)
 
-    async def reconcile(self, key: str) -> None:
-        if key == FINISHED:
+    async def reconcile(self, key: str | Task) -> None:
+        if key is Task.COUNT_FINISHED:
             await self._collect_terminated()
             return
         pod = self._pods.store.find(key)
@@ -104,14 +110,14 @@ class PodGarbageCollector(Controller):
             await self._fail_and_delete(pod, "PodGC: node no longer exists")
 
     async def _collect_terminated(self) -> None:
-        if self._polls.skip(FINISHED):
+        if self._polls.skip(Task.COUNT_FINISHED):
             return
-        self.queue.add_after(FINISHED, CHECK_S, is_routine=True)
+        self.queue.add_after(Task.COUNT_FINISHED, CHECK_S, is_routine=True)
         if len(self._pods.store) > THRESHOLD:
             finished = [pod for pod in self._pods.list() if is_finished(pod)]
             for pod in oldest_first(finished)[: max(len(finished) - THRESHOLD, 0)]:
                 await self._delete(pod)
-        self._polls.mark_idle(FINISHED, CHECK_S)
+        self._polls.mark_idle(Task.COUNT_FINISHED, CHECK_S)
 
     async def _fail_and_delete(self, pod: Object, message: str) -> None:
         if not is_finished(pod):

@@ -15,7 +15,14 @@ from __future__ import annotations
 from abc import abstractmethod
 
 from apiserver.client import Object, Objects, find_condition, is_deleting, key_of
-from apiserver.controllers.controller import Controller, ControllerContext, delete_object, if_changed, mark_disrupted
+from apiserver.controllers.controller import (
+    Controller,
+    ControllerContext,
+    OtherKey,
+    delete_object,
+    if_changed,
+    mark_disrupted,
+)
 from apiserver.controllers.workload.pods import index_by_node, node_name_of, pods_on
 from apiserver.objects.placement.nodes import toleration_matches
 
@@ -32,7 +39,7 @@ again. The delay is shorter than the waits that a manual clock skips by itself.
 """
 
 
-class PodEviction(Controller):
+class PodEviction(Controller[OtherKey]):
     """The base of the eviction controllers: deletes each pod when its toleration expires. Queue keys are pods."""
 
     workers = 8
@@ -63,7 +70,7 @@ class PodEviction(Controller):
         """Returns the Event message for an action on the pod."""
         return action
 
-    async def reconcile(self, key: str) -> None:
+    async def _reconcile_pod(self, key: str) -> None:
         pod = self._pods.store.find(key)
         if pod is None or is_deleting(pod):
             return
@@ -124,6 +131,9 @@ class TaintEvictionController(PodEviction):
         before, now = old.get("spec") or {}, pod.get("spec") or {}
         if (before.get("nodeName"), before.get("tolerations")) != (now.get("nodeName"), now.get("tolerations")):
             self._on_pod_event(pod)
+
+    async def reconcile(self, key: str) -> None:
+        await self._reconcile_pod(key)
 
     def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
         node = self._nodes.get(node_name_of(pod))

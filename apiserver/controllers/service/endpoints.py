@@ -11,6 +11,8 @@ Upstream: pkg/controller/endpoint.
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from apiserver.client import Object, Objects, is_deleting, key_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.service.backends import (
@@ -34,11 +36,15 @@ MANAGER = "endpoint-controller"
 OVER_CAPACITY = "endpoints.kubernetes.io/over-capacity"
 MAX_ADDRESSES = 1000
 """maxCapacity of upstream's controller."""
-_ORPHAN = "orphan:"
-"""The prefix of the queue key for Endpoints that have appeared without a Service."""
 
 
-class EndpointsController(Controller):
+class OrphanedEndpoints(NamedTuple):
+    """The queue key of Endpoints that have appeared without a Service."""
+
+    key: str
+
+
+class EndpointsController(Controller[OrphanedEndpoints]):
     """Maintains the Endpoints of Services. Queue keys are Services, whose Endpoints have the same names."""
 
     def __init__(self, context: ControllerContext) -> None:
@@ -58,7 +64,7 @@ class EndpointsController(Controller):
     def _endpoints_added(self, endpoints: Object) -> None:
         key = key_of(endpoints)
         if key not in self._services.store and _is_managed(endpoints):
-            self.queue.add(_ORPHAN + key)
+            self.queue.add(OrphanedEndpoints(key))
 
     def _endpoints_updated(self, old: Object, endpoints: Object) -> None:
         """As in Kubernetes, a change by another client normally stays until the Service or one of its pods changes."""
@@ -69,9 +75,9 @@ class EndpointsController(Controller):
         self._unconfirmed.discard(key_of(endpoints))
         self.enqueue(endpoints)
 
-    async def reconcile(self, key: str) -> None:
-        if key.startswith(_ORPHAN):
-            await self._delete_if_orphaned(key.removeprefix(_ORPHAN))
+    async def reconcile(self, key: str | OrphanedEndpoints) -> None:
+        if isinstance(key, OrphanedEndpoints):
+            await self._delete_if_orphaned(key.key)
             return
         namespace, name = split_key(key)
         service = self._services.get(name, namespace)

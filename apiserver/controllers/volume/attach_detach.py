@@ -68,7 +68,9 @@ class AttachDetachController(ObjectController):
                 self._on_claim_event(claim)
 
     def _on_attachment_event(self, attachment: Object) -> None:
-        self.queue.add(attachment["spec"]["source"].get("persistentVolumeName") or "")
+        volume_name = attachment["spec"]["source"].get("persistentVolumeName")
+        if volume_name:
+            self.queue.add(volume_name)
 
     def _attachment_deleted(self, attachment: Object) -> None:
         self._requested.pop(attachment["metadata"]["name"], None)

@@ -15,6 +15,7 @@ Upstream: pkg/controller/volume/persistentvolume.
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import NamedTuple
 
 from apiserver.client import Object, is_deleting, is_finished, key_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
@@ -133,8 +134,14 @@ def _bound_status(claim: Object, volume: Object) -> Object:
     return status
 
 
-class VolumeBinder(Controller):
-    """Binds PVCs to PVs. Queue keys are PVCs (NAMESPACE/NAME) and PVs (NAME)."""
+class VolumeKey(NamedTuple):
+    """The queue key of a PV, in a queue whose strings are PVCs."""
+
+    name: str
+
+
+class VolumeBinder(Controller[VolumeKey]):
+    """Binds PVCs to PVs. Queue keys are PVCs, and VolumeKeys."""
 
     workers = 1  # two PVCs that are bound concurrently would choose the same PV
 
@@ -165,11 +172,12 @@ class VolumeBinder(Controller):
             self._enqueue_at_resync(key_of(claim), self._delays.volume_resync_s)
 
     def _claim_changed(self, claim: Object) -> None:
-        for obj in (claim, *self._volumes.store.by_index(_REFERENCE_INDEX, key_of(claim))):
-            self.enqueue(obj)
+        self.enqueue(claim)
+        for volume in self._volumes.store.by_index(_REFERENCE_INDEX, key_of(claim)):
+            self.queue.add(VolumeKey(key_of(volume)))
 
     def _volume_changed(self, volume: Object) -> None:
-        self.enqueue(volume)
+        self.queue.add(VolumeKey(key_of(volume)))
         self._enqueue_claims_of(volume)
         if is_free_volume(volume):
             self._enqueue_unbound(storage_class_of(volume))
@@ -201,11 +209,11 @@ class VolumeBinder(Controller):
             if claim is not None and self._is_delayed(claim) and not claim["spec"].get("volumeName"):
                 self.reconcile_after(key, RESYNC_S)
 
-    async def reconcile(self, key: str) -> None:
-        if split_key(key)[0]:
+    async def reconcile(self, key: str | VolumeKey) -> None:
+        if isinstance(key, str):
             if (claim := self._claims.store.find(key)) is not None:
                 await self._reconcile_claim(claim)
-        elif (volume := self._volumes.get(key)) is not None:
+        elif (volume := self._volumes.get(key.name)) is not None:
             await self._reconcile_volume(volume)
 
     async def _patch(self, resource: str, obj: Object, patch: Object) -> Object:

@@ -15,12 +15,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from enum import Enum, auto
 from pathlib import Path
 
-from apiserver.client import Object, is_deleting, split_key
+from apiserver.client import Object, is_deleting, key_of
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
 from apiserver.controllers.initial_objects import CLASSES, IS_PROVISIONED_LOCALLY, KIND_PROVISIONER, build_default_class
-from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
+from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS, VolumeKey
 from apiserver.controllers.volume.expander import needs_expansion
 from apiserver.controllers.volume.protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
@@ -38,7 +39,6 @@ from kvcluster.support.process.private_dir import remove_dir
 
 RETRY_S = 15.0
 """The backoff after a directory could not be created. It equals the resync period of PVCs (binder.py)."""
-_CLASS_KEY = ""
 _SIMULATED_DIR = Path("/simulated")
 _EXTERNAL_NODE_DIR = Path("/var/lib/kvcluster/volumes")
 HOSTNAME = "kubernetes.io/hostname"
@@ -48,8 +48,14 @@ async def _remove_dir(path: str) -> None:
     await asyncio.to_thread(remove_dir, path)
 
 
-class LocalVolumeController(Controller):
-    """Provisions volumes for the default StorageClass. Queue keys are PVCs (NAMESPACE/NAME) and PVs (NAME).
+class Task(Enum):
+    """The queue key that creates the default StorageClass at the first start."""
+
+    CREATE_CLASS = auto()
+
+
+class LocalVolumeController(Controller[VolumeKey | Task]):
+    """Provisions volumes for the default StorageClass. Queue keys are PVCs, VolumeKeys and a Task.
 
     Args:
         context: The client, informers and clock.
@@ -76,9 +82,9 @@ class LocalVolumeController(Controller):
         self._provisioners = {LOCAL_PROVISIONER}
         self._classes.add_handler(on_change=self._class_changed)
         self._claims.add_handler(on_change=self._claim_changed)
-        self._volumes.add_handler(on_change=self.enqueue)
+        self._volumes.add_handler(on_change=self._volume_changed)
         if context.resumption is None:
-            self.queue.add(_CLASS_KEY)
+            self.queue.add(Task.CREATE_CLASS)
 
     def _class_changed(self, storage_class: Object) -> None:
         """Takes the place of another provisioner, such as that of kind, for all StorageClasses that name it."""
@@ -88,20 +94,23 @@ class LocalVolumeController(Controller):
             for claim in self._claims.list():
                 self._claim_changed(claim)
             for volume in self._volumes.list():
-                self.enqueue(volume)
+                self._volume_changed(volume)
+
+    def _volume_changed(self, volume: Object) -> None:
+        self.queue.add(VolumeKey(key_of(volume)))
 
     def _claim_changed(self, claim: Object) -> None:
         if (claim["metadata"].get("annotations") or {}).get(STORAGE_PROVISIONERS[0]) in self._provisioners:
             self.enqueue(claim)
 
-    async def reconcile(self, key: str) -> None:
-        if key == _CLASS_KEY:
+    async def reconcile(self, key: str | VolumeKey | Task) -> None:
+        if key is Task.CREATE_CLASS:
             with ignoring("AlreadyExists"):
                 await self._client.create(CLASSES, build_default_class())
-        elif split_key(key)[0]:
-            await self._provision(key)
+        elif isinstance(key, VolumeKey):
+            await self._reclaim(key.name)
         else:
-            await self._reclaim(key)
+            await self._provision(key)
 
     async def _provision(self, key: str) -> None:
         claim = self._claims.store.find(key)

@@ -12,13 +12,13 @@ from abc import abstractmethod
 from collections.abc import Callable
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
-from apiserver.controllers.controller import Controller, ControllerContext
+from apiserver.controllers.controller import Controller, ControllerContext, OtherKey
 from apiserver.controllers.workload.ownership import index_orphans, owner_of, selector_matches
 from apiserver.controllers.workload.pod_control import EXPIRY_S, Expectations, PodControl
 from apiserver.controllers.workload.pods import is_relevant_change, next_available_s
 
 
-class PodOwnerController(Controller):
+class PodOwnerController(Controller[OtherKey]):
     """A controller of pod owners. Subclasses set `resource`, `kind`, and the `component` that records Events."""
 
     resource: str

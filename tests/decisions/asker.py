@@ -3,6 +3,7 @@
     NAME    may contain `*`: the first object is meant, and `show` shows all
     {ns}    the namespace                     {uid}       the uid of the first object that was created
     {-5h}   the time five hours ago           {-5h %H}    its hour
+    {a*60}  60 times the letter a, also in responses
 
 Objects get what each of their kind needs, such as a container. Generated names, times and addresses do not count.
 """
@@ -38,6 +39,9 @@ _GENERATED = "[bcdfghjklmnpqrstvwxz2456789]"
 PLACEHOLDERS = tuple(
     (re.compile(pattern), placeholder)
     for pattern, placeholder in (
+        (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "UUID"),
+        (r"\.[0-9a-f]{16}\b", ".NANOSECONDS"),
+        (rf"(\d\}}\.?){_GENERATED}{{5}}\b", r"\1*"),
         (r"-\d{8}\b", "-MINUTE"),
         (rf"-{_GENERATED}{{8,10}}-{_GENERATED}{{5}}\b", "-HASH-*"),
         (rf"-{_GENERATED}{{5}}\b", "-*"),
@@ -47,6 +51,8 @@ PLACEHOLDERS = tuple(
         (r"\d{4}-\d\d-\d\dT[\d:]+", "TIME"),
     )
 )
+_REPETITION = re.compile(r"\{a\*(\d+)\}")
+_LONG_RUN = re.compile("a{20,}")
 _TIME = re.compile(r"\{-(\d+)h ?(%\w)?\}")
 
 
@@ -92,10 +98,12 @@ class Asker:
         def time(found: re.Match[str]) -> str:
             return (self._started - timedelta(hours=int(found[1]))).strftime(found[2] or "%Y-%m-%dT%H:00:00Z")
 
+        command = _REPETITION.sub(lambda found: "a" * int(found[1]), command)
         return _TIME.sub(time, command).replace("{ns}", self._namespace).replace("{uid}", self._first_uid)
 
     def _say(self, text: str) -> None:
         text = text.partition("\n")[0].replace(self._namespace, "NAMESPACE")
+        text = _LONG_RUN.sub(lambda found: f"{{a*{len(found[0])}}}", text)
         for pattern, placeholder in PLACEHOLDERS:
             text = pattern.sub(placeholder, text)
         self._response = sorted([*self._response, text])
@@ -180,6 +188,14 @@ class Asker:
         ready = {"type": "Ready", "status": "True", "reason": "x", "message": "x", "lastHeartbeatTime": now}
         status = {"allocatable": ALLOCATABLE, "capacity": ALLOCATABLE, "conditions": [ready]}
         await self._client.patch_status("nodes", name, {"status": status})
+
+    async def backends(self, prefix: str, count: str, labels: Object) -> None:
+        """Creates pods that have an address, but no node."""
+        for number in range(1, int(count) + 1):
+            name = f"{prefix}-{number}"
+            gates = [{"name": "example.com/wait"}]
+            await self.create("pods", name, {"metadata": {"labels": labels}, "spec": {"schedulingGates": gates}})
+            await self.patch("pods/status", name, {"status": {"podIPs": [{"ip": f"10.1.1.{number}"}]}})
 
     async def volume(self, name: str, content: Object | None = None) -> None:
         """Creates a PersistentVolume that fits the PVCs of `claim`. It is a CSI volume unless it has another source."""
@@ -274,7 +290,9 @@ def _version(name: str, content: Object, is_stored: bool) -> Object:
 
 
 def _pick(value: Any, path: list[str]) -> Any:
-    """The field at the path; of a list, that of each item."""
+    """The field at the path; of a list, that of each item. The path "#" stands for the length of a list."""
+    if path == ["#"]:
+        return len(value or ())
     if isinstance(value, list):
         return [_pick(item, path) for item in value]
     if not path or value is None:

@@ -1,20 +1,23 @@
 """The EndpointSlice mirroring controller: mirrors custom Endpoints to EndpointSlices, which proxies read.
 
 Users write Endpoints for Services without a selector, such as a database outside the cluster. There is one slice for each address
-family and each list of ports.
+family and each set of ports.
 
 Upstream: pkg/controller/endpointslicemirroring.
 """
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+
 from apiserver.client import Object, Objects, is_deleting
-from apiserver.controllers.controller import ControllerContext, ObjectController
-from apiserver.controllers.deployment.rollout import template_hash
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.service.backends import has_selector
-from apiserver.controllers.service.endpoint_slice import MANAGED_BY, SERVICE_NAME, SLICES, replace_slices, watch_slices
 from apiserver.controllers.service.endpoints import ENDPOINTS
+from apiserver.controllers.service.managed_slices import MANAGED_BY, ManagedSlices
+from apiserver.controllers.service.slice_plan import group_key
 from apiserver.controllers.workload.ownership import controller_reference
+from apiserver.objects.placement.services import SERVICE_NAME
 
 MANAGER = "endpointslicemirroring-controller.k8s.io"
 SKIP = "endpointslice.kubernetes.io/skip-mirror"
@@ -28,29 +31,34 @@ Upstream: --mirroring-max-endpoints-per-subset.
 """
 
 
-class EndpointSliceMirroringController(ObjectController):
-    """Mirrors Endpoints, which have the names of their Services. Slices are deleted with their owner."""
+class EndpointSliceMirroringController(Controller):
+    """Mirrors Endpoints. Queue keys are Services, whose Endpoints have the same names.
 
-    resource = ENDPOINTS
+    Slices are deleted with their Endpoints, through owner references.
+    """
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("endpoint-slice-mirroring-controller")
+        self._endpoints = context.informers.informer(ENDPOINTS)
         self._services = context.informers.informer("services")
-        self._slices = context.informers.informer(SLICES)
-        self._services.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
-        watch_slices(self._slices, MANAGER, self.queue, self._delays.endpoint_slice_batch_s)
+        self._slices = ManagedSlices(context, self.queue, MANAGER, MAX_ADDRESSES)
+        for informer in (self._endpoints, self._services):
+            informer.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
 
-    async def reconcile_object(self, key: str, endpoints: Object) -> None:
-        if is_deleting(endpoints):
+    async def reconcile(self, key: str) -> None:
+        endpoints = self._endpoints.store.find(key)
+        if endpoints is None or is_deleting(endpoints):
+            self._slices.forget(key)
             return
+        existing = await self._slices.read(endpoints)
         service = self._services.store.find(key)
         is_wanted = service is not None and not has_selector(service) and _is_mirrored(endpoints)
-        wanted = self._build(endpoints) if is_wanted else []
-        await replace_slices(self._client, self._slices, MANAGER, endpoints, wanted)
+        groups = self._build_groups(endpoints) if is_wanted else []
+        await self._slices.write(endpoints, existing, groups, trigger_time={})
 
-    def _build(self, endpoints: Object) -> Objects:
-        groups: dict[str, Object] = {}
+    def _build_groups(self, endpoints: Object) -> Objects:
+        groups: dict[Hashable, Object] = {}
         skipped = 0
         for subset in endpoints.get("subsets") or ():
             ports = [{**port, "name": port.get("name") or ""} for port in subset.get("ports") or ()]
@@ -61,9 +69,10 @@ class EndpointSliceMirroringController(ObjectController):
             skipped += len(mirrored[MAX_ADDRESSES:])
             for endpoint in mirrored[:MAX_ADDRESSES]:
                 family = "IPv6" if ":" in endpoint["addresses"][0] else "IPv4"
-                key = template_hash({"family": family, "ports": ports})
-                group = groups.setdefault(key, {"addressType": family, "ports": ports, "endpoints": []})
-                group["endpoints"].append(endpoint)
+                empty = {"addressType": family, "ports": ports, "endpoints": []}
+                group = groups.setdefault(group_key(empty), empty)
+                if len(group["endpoints"]) < MAX_ADDRESSES:  # as upstream, subsets with equal ports share one slice
+                    group["endpoints"].append(endpoint)
         if skipped:
             limit = f"A max of {MAX_ADDRESSES} addresses can be mirrored to EndpointSlices per Endpoints subset."
             message = f"{limit} {skipped} addresses were skipped"
@@ -81,7 +90,7 @@ def _metadata(endpoints: Object) -> Object:
     annotations = {key: value for key, value in (metadata.get("annotations") or {}).items() if key not in NOT_COPIED}
     return {
         "labels": {**(metadata.get("labels") or {}), SERVICE_NAME: metadata["name"], MANAGED_BY: MANAGER},
-        **({"annotations": annotations} if annotations else {}),
+        "annotations": annotations,
         "ownerReferences": [controller_reference(endpoints)],
     }
 

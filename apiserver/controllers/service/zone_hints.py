@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from collections.abc import Hashable
 
 from apiserver.client import EventRecorder, Informer, Object, Objects, WorkQueue, is_ready, key_of
+from apiserver.controllers.service.slice_plan import endpoint_key
 from apiserver.objects.meta import milli_value
 
 ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
@@ -49,8 +51,8 @@ class ZoneHints:
         self._shares: dict[str, float] | None = None
         nodes.add_handler(on_add=self._node_changed, on_update=self._node_updated, on_delete=self._node_changed)
 
-    def add(self, service: Object, slices: Objects) -> None:
-        """Adds hints in place to `slices`, which must be all slices of the Service."""
+    def add(self, service: Object, slices: Objects, existing: Objects) -> None:
+        """Adds hints in place to `slices`, which have all endpoints of the Service. `existing` has the earlier hints."""
         key, family = key_of(service), slices[0]["addressType"]
         if not wants_zone_hints(service):
             if self._has_hints.pop(key, False):
@@ -67,7 +69,7 @@ class ZoneHints:
             message = f"{error}, addressType: {family}"
             self._recorder.event(service, "Warning", "TopologyAwareHintsDisabled", message)
             return
-        for endpoint, zone in zip(ready, chosen, strict=True):
+        for endpoint, zone in zip(ready, keep_hints(ready, chosen, existing), strict=True):
             endpoint["hints"] = {"forZones": [{"name": zone}]}
         self._has_hints[key] = True
         if not had_hints:
@@ -134,6 +136,32 @@ def choose_zones(zones: list[str], shares: dict[str, float]) -> list[str]:
         givers[zone] -= is_given
         chosen.append(receivers.pop(0) if is_given else zone)
     return chosen
+
+
+def keep_hints(endpoints: Objects, chosen: list[str], existing: Objects) -> list[str]:
+    """Swaps the `chosen` zones among the endpoints of each zone, so that most keep their hints in the `existing` slices.
+
+    Otherwise one endpoint less would shift the hints of the others, and all slices would be written.
+    """
+    earlier: dict[Hashable, str] = {}
+    for endpoint_slice in existing:
+        for endpoint in endpoint_slice.get("endpoints") or ():
+            for hint in (endpoint.get("hints") or {}).get("forZones") or ():
+                earlier[endpoint_key(endpoint)] = hint["name"]
+
+    # For each zone: how many of its endpoints are still needed to serve each zone.
+    needed: dict[str, Counter[str]] = {}
+    for endpoint, zone in zip(endpoints, chosen, strict=True):
+        needed.setdefault(endpoint["zone"], Counter())[zone] += 1
+
+    served: dict[int, str] = {}
+    for index, endpoint in enumerate(endpoints):
+        zone = earlier.get(endpoint_key(endpoint), "")
+        if needed[endpoint["zone"]][zone] > 0:
+            needed[endpoint["zone"]][zone] -= 1
+            served[index] = zone
+    left = {zone: counts.elements() for zone, counts in needed.items()}
+    return [served.get(index) or next(left[endpoint["zone"]]) for index, endpoint in enumerate(endpoints)]
 
 
 def _endpoints_per_zone(count: int, shares: dict[str, float]) -> dict[str, float]:

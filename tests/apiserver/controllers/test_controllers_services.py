@@ -143,14 +143,35 @@ async def test_addresses_of_another_family_are_left_out(world):
     assert [endpoint["addresses"] for endpoint in found["endpoints"]] == [["10.128.0.2"]]
 
 
-async def test_a_slice_holds_at_most_100_endpoints(world):
+async def test_a_slice_holds_at_most_100_endpoints_which_stay_in_it(world):
     await add_service(world)
     for number in range(150):
         await world.add_pod(f"pod-{number:03d}", ip=f"10.128.1.{number + 2}")
     await world.run("endpointslice-controller")
     await world.until(lambda: slices(world))
     await world.settle()
-    assert sorted(len(each["endpoints"]) for each in await slices(world)) == [50, 100]
+    small, full = sorted(await slices(world), key=lambda each: len(each["endpoints"]))
+    assert (len(small["endpoints"]), len(full["endpoints"])) == (50, 100)
+
+    await world.client.delete("pods", full["endpoints"][0]["targetRef"]["name"], "default", grace_period_s=0)
+    await world.settle()
+    assert await world.one(SLICES, small["metadata"]["name"]) == small
+    assert (await world.one(SLICES, full["metadata"]["name"]))["endpoints"] == full["endpoints"][1:]
+
+
+async def test_an_endpoint_gets_no_second_slice_while_the_cache_of_slices_is_stale(world):
+    await world.run("endpointslice-controller", delays="realistic")  # informers lag by 50 ms
+    await add_service(world)
+    await world.add_pod("one", ip="10.128.0.2")
+    await world.settle()
+    await world.client.patch("services", "web", {"metadata": {"labels": {"team": "b"}}}, "default")
+    seen = set()
+    for _ in range(20):
+        await world.settle()
+        seen |= {each["metadata"]["name"] for each in await slices(world)}
+    (found,) = await slices(world)
+    assert found["metadata"]["labels"]["team"] == "b"
+    assert seen == {found["metadata"]["name"]}
 
 
 async def test_endpoints_of_a_headless_service_have_host_names(world):

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import uuid
 from collections import OrderedDict
 from dataclasses import dataclass
 from typing import TypeVar
 
 from apiserver.client.client import Client, Object
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
-from apiserver.objects.meta import format_micro_time, format_time
+from apiserver.objects.meta import check_dns1123_subdomain, format_micro_time, format_time
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks, finish_all
 from kvcluster.support.timing.timers import LoopClock, TimerClock
@@ -164,11 +165,14 @@ class EventRecorder:
     def _new_name(self, involved: str) -> str:
         """Returns an Event name as client-go does: the object's name and the time in hexadecimal.
 
-        A sequence number supplies the nanoseconds.
+        A sequence number supplies the nanoseconds. If the result is too long or has a character such as ":", the name is
+        a UUID. It is derived from that result, so that a run on a virtual clock is reproducible.
         """
         self._sequence += 1
-        prefix = involved[:220].rstrip("-.")  # "-." and ".." are not allowed
-        return f"{prefix}.{int(self._clock.now_s() * 1e6) * 1000 + self._sequence % 1000:x}"
+        name = f"{involved}.{int(self._clock.now_s() * 1e6) * 1000 + self._sequence % 1000:x}"
+        if check_dns1123_subdomain(name):
+            return str(uuid.uuid5(uuid.NAMESPACE_DNS, name))
+        return name
 
     def _build(self, obj: Object, type: str, reason: str, message: str, action: str, field_path: str) -> Object:
         metadata = obj["metadata"]

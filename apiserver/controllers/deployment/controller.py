@@ -17,6 +17,8 @@ Upstream: pkg/controller/deployment.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from apiserver.client import Object, Objects, controller_of, find_condition, is_deleting, is_finished, key_of
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object
 from apiserver.controllers.deployment.rollout import (
@@ -31,6 +33,7 @@ from apiserver.controllers.deployment.rollout import (
     is_recreate,
     is_scaling,
     next_new_size,
+    replica_set_name,
     resolve_limits,
     same_template,
     scale,
@@ -42,6 +45,7 @@ from apiserver.controllers.deployment.status import (
     build_status,
     calculate_status,
     deadline_in_s,
+    has_deadline,
     is_complete,
     set_deployment_condition,
     start_progress_deadline,
@@ -54,6 +58,7 @@ from apiserver.controllers.workload.ownership import (
     owner_of,
     selector_matches,
 )
+from apiserver.controllers.workload.pod_control import is_namespace_terminating
 from apiserver.controllers.workload.pods import annotation_int, oldest_first
 from apiserver.errors import StatusError
 from apiserver.objects.meta import deep_copy
@@ -226,11 +231,11 @@ class DeploymentController(ObjectController):
         try:
             new = await self._client.create(REPLICA_SETS, built)
         except StatusError as error:
-            if error.reason != "AlreadyExists":
-                message = f'Failed to create new replica set "{name}": {error.message}'
-                self._recorder.event(deployment, "Warning", "ReplicaSetCreateError", message)
-                raise
-            return await self._resolve_collision(deployment, name)
+            if error.reason == "AlreadyExists":
+                return await self._resolve_collision(deployment, name)
+            if not is_namespace_terminating(error):
+                await self._report_create_error(deployment, name, error, now_s)
+            raise
         size = desired(new)
         if size:
             message = f"Scaled up replica set {name} from 0 to {size}"
@@ -238,6 +243,15 @@ class DeploymentController(ObjectController):
         created = f'Created new replica set "{name}"'
         set_deployment_condition(deployment["status"], "Progressing", "True", "NewReplicaSetCreated", created, now_s)
         return new
+
+    async def _report_create_error(self, deployment: Object, name: str, error: StatusError, now_s: float) -> None:
+        """Reports a rejected ReplicaSet in an Event and, if progress is tracked, in the condition Progressing."""
+        reason, message = "ReplicaSetCreateError", f'Failed to create new replica set "{name}": {error.message}'
+        self._recorder.event(deployment, "Warning", reason, message)
+        if has_deadline(deployment):
+            set_deployment_condition(deployment["status"], "Progressing", "False", reason, message, now_s)
+            with suppress(StatusError):  # the caller raises the error of the create
+                await self._write_status(deployment, deployment["status"])
 
     def _build_new(self, deployment: Object, old: Objects, revision: str) -> Object:
         spec = deployment["spec"]
@@ -249,7 +263,7 @@ class DeploymentController(ObjectController):
             "apiVersion": "apps/v1",
             "kind": "ReplicaSet",
             "metadata": {
-                "name": f"{deployment['metadata']['name']}-{value}",
+                "name": replica_set_name(deployment["metadata"]["name"], value),
                 "namespace": deployment["metadata"]["namespace"],
                 "labels": dict(template["metadata"]["labels"]),
                 "annotations": {**_copied_annotations(deployment), REVISION: revision, **_size_annotations(deployment)},

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object, Objects, is_deleting
 from apiserver.controllers.workload.pods import annotation_int, oldest_first
-from apiserver.objects.meta import NAME_ALPHABET, deep_copy
+from apiserver.objects.meta import MAX_SUBDOMAIN, NAME_ALPHABET, deep_copy
 
 TEMPLATE_HASH = "pod-template-hash"
 REVISION = "deployment.kubernetes.io/revision"
@@ -44,6 +44,12 @@ def template_hash(template: Object, collisions: int = 0) -> str:
     for byte in encoded.encode():
         value = ((value ^ byte) * 16777619) & 0xFFFFFFFF
     return "".join(NAME_ALPHABET[ord(digit) % len(NAME_ALPHABET)] for digit in str(value))
+
+
+def replica_set_name(deployment_name: str, hash_value: str) -> str:
+    """Returns "NAME-HASH", with the Deployment's name cut to fit. As upstream, a cut after a dot gives an invalid name."""
+    suffix = f"-{hash_value}"
+    return deployment_name[: MAX_SUBDOMAIN - len(suffix)] + suffix
 
 
 def same_template(left: Object, right: Object) -> bool:

@@ -4,6 +4,7 @@
                  False MinimumReplicasUnavailable
     Progressing  True  NewReplicaSetCreated, FoundNewReplicaSet, ReplicaSetUpdated, NewReplicaSetAvailable (finished)
                  False ProgressDeadlineExceeded     nothing has changed for progressDeadlineSeconds
+                 False ReplicaSetCreateError        the server rejected the new ReplicaSet
                  Unknown DeploymentPaused, DeploymentResumed
     ReplicaFailure                                  copied from the ReplicaSets
 

@@ -27,6 +27,7 @@ from apiserver.controllers.job.indexes import (
 from apiserver.controllers.job.policies import COUNT, FAIL_INDEX, FAIL_JOB, IGNORE, match_failure_policy
 from apiserver.controllers.workload.pod_control import BURST, pod_from_template
 from apiserver.controllers.workload.pods import is_active, is_terminating, rank_for_deletion
+from apiserver.objects.meta import MAX_GENERATED_BASE
 
 TRACKING = "batch.kubernetes.io/job-tracking"
 
@@ -309,7 +310,11 @@ def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
 
 def build_pod(job: Object, planned: PlannedPod) -> Object:
     name = job["metadata"]["name"]
-    prefix = f"{name}-" if planned.number is None else f"{name}-{planned.number}-"
+    prefix = f"{name}-"
+    if planned.number is not None:
+        # The server cuts a long generateName at its end, which would remove the index.
+        suffix = f"-{planned.number}-"
+        prefix = name[: MAX_GENERATED_BASE - len(suffix)] + suffix
     pod = pod_from_template(job["spec"]["template"], job, prefix)
     metadata = pod["metadata"]
     metadata["finalizers"] = [*(f for f in metadata.get("finalizers") or () if f != TRACKING), TRACKING]

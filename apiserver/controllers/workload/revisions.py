@@ -90,7 +90,8 @@ def _build(owner: Object, data: Object, number: int, collision: int, label: str)
         "apiVersion": "apps/v1",
         "kind": "ControllerRevision",
         "metadata": {
-            "name": f"{metadata['name'][:223]}-{value}",
+            # As upstream, the name is not shortened. So a DaemonSet with a very long name gets no revision and no pods.
+            "name": f"{metadata['name']}-{value}",
             "namespace": metadata["namespace"],
             "labels": labels,
             "ownerReferences": [controller_reference(owner)],

@@ -108,7 +108,9 @@ from apiserver.objects.meta.managed_fields import (
 )
 from apiserver.objects.meta.names import (
     MAX_ANNOTATIONS_BYTES,
+    MAX_GENERATED_BASE,
     MAX_LABEL,
+    MAX_SUBDOMAIN,
     NAME_ALPHABET,
     SEMVER,
     check_config_key,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from unittest.mock import AsyncMock
+from uuid import UUID
 
 import pytest
 
@@ -73,12 +74,13 @@ async def test_events_that_repeat_a_waiting_one_are_written_with_it(recorder, ap
     assert [event["count"] for event in api.all("events")] == [11]
 
 
-@pytest.mark.parametrize("cut", ["-", "."])
-async def test_the_names_of_events_about_objects_with_long_names_are_valid(recorder, api, cut):
-    name = "a" * 219 + cut + "b"
+@pytest.mark.parametrize("name", ["a" * 253, "system:web"], ids=["long", "colon"])
+async def test_an_event_is_named_by_a_uuid_if_the_name_of_its_object_is_unfit(recorder, api, name):
     recorder.event({**POD, "metadata": {**POD["metadata"], "name": name}}, "Normal", "Long", "")
     await recorder.flushed()
-    assert [event["involvedObject"]["name"] for event in api.all("events")] == [name]
+    (event,) = api.all("events")
+    assert event["involvedObject"]["name"] == name
+    assert UUID(event["metadata"]["name"])
 
 
 async def test_an_event_is_written_when_the_server_can_be_reached_again(recorder, api, eventually, monkeypatch):

@@ -13,6 +13,8 @@ from apiserver.objects.meta import Type
 from apiserver.objects.meta.schema import RAW
 
 _DATA = fields("data")
+_ENDPOINTS = fields("endpoints")
+_ENDPOINT_SLICE = ("discovery.k8s.io", "EndpointSlice")
 
 
 class Place:
@@ -101,6 +103,8 @@ class Place:
         if self.field_name == "initContainers":  # they run in this order, although they are merged by name
             return True
         if self.has_conditions:
+            return False
+        if self.name.group_kind == _ENDPOINT_SLICE and self.path == _ENDPOINTS:  # atomic, but in the order of arrival
             return False
         if is_within(self.path, STATUS) and (self._resource is None or self._resource.is_custom):
             return self._schema.get("x-kubernetes-list-type") == "atomic"

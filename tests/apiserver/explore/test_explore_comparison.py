@@ -224,6 +224,17 @@ def test_order_counts_in_atomic_lists_and_in_a_status_only_if_the_schema_says_so
     assert ExpectedState([forward, backward]).compare(backward) == EQUAL
 
 
+def test_the_order_of_the_endpoints_in_a_slice_does_not_count(play: Play):
+    def run(*hosts: str) -> EndState:
+        header = {"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "FQDN"}
+        endpoints = [{"addresses": [f"{host}.example"]} for host in hosts]
+        return play({**header, "metadata": {"name": "web", "namespace": "default"}, "endpoints": endpoints})
+
+    expected = ExpectedState([run("a", "b")])
+    assert not expected.compare(run("b", "a")).differences
+    assert expected.compare(run("a", "c")).differences
+
+
 def test_a_uid_stands_for_its_object(play: Play):
     def note(owner: Object) -> Object:
         return config_map(owner=owner["metadata"]["uid"])

@@ -39,7 +39,7 @@ def time() -> float:
     """Returns the wall-clock time, in seconds since the epoch."""
     # time-machine patches the C functions themselves, and offers the originals as its "escape hatch".
     escape_hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
-    if escape_hatch is not None and escape_hatch.is_traveling():
+    if escape_hatch is not None and escape_hatch.is_travelling():
         with suppress(ValueError):  # the test's thread has just ended the travel
             return float(escape_hatch.time.time())
     return _read_wall_clock()

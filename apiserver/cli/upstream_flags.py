@@ -1,6 +1,6 @@
 """The table of kube-apiserver's flags: what `apiserver serve` does with each of them.
 
-    HONORED   it is a field of ServeOptions or ApiServerConfig, with the same meaning
+    HONORED    it is a field of ServeOptions or ApiServerConfig, with the same meaning
     ignored    it is accepted without effect, because it tunes something that this server lacks, or that clients cannot observe
     rejected   it is an error with a reason, unless its value turns the feature off
 

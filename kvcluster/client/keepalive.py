@@ -143,9 +143,9 @@ class KeepAlive:
         renewed_s = loop.time()
         while True:
             started_s = loop.time()
-            remaining_s = renewed_s + self._ttl_s - started_s
+            expiry_s = renewed_s + self._ttl_s
             try:
-                async with asyncio.timeout(min(remaining_s, self._ttl_s / 3)):
+                async with asyncio.timeout(min(expiry_s - started_s, self._ttl_s / 3)):
                     info = await self._client.keep_alive_once(self.id)
             except LeaseNotFoundError:
                 self._set_lost(LeaseLost(f"lease {self.id:x} is gone: it expired or was revoked"))
@@ -154,11 +154,11 @@ class KeepAlive:
                 self._set_lost(LeaseLost(f"lease {self.id:x} cannot be kept alive: {cause}"))
                 return
             except STORE_ERRORS as cause:
-                if loop.time() - renewed_s >= self._ttl_s:
+                if loop.time() >= expiry_s:
                     reason = str(cause) or "no response"
                     self._set_lost(LeaseLost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}"))
                     return
-                next_renewal_s = min(started_s + self._ttl_s / 10, renewed_s + self._ttl_s)
+                next_renewal_s = min(started_s + self._ttl_s / 10, expiry_s)
             else:
                 renewed_s = started_s
                 self._ttl_s = float(info.ttl_s)

@@ -19,6 +19,7 @@ from kvcluster.raft import (
     Snapshot,
     StepRejected,
     build_conf_state,
+    check_message,
 )
 
 
@@ -92,6 +93,16 @@ def test_the_applied_index_must_be_within_the_log():
             RawNode(Config(id=1, storage=storage, applied=applied))
 
 
+def test_a_snapshot_is_committed_even_if_the_stored_commit_index_is_older():
+    """A new commit index alone is not synced."""
+    storage = MemoryStorage(voters=[1, 2, 3])
+    storage.append([Entry(1, 1, 0, b"a"), Entry(1, 2, 0, b"b")])
+    storage.set_hard_state(HardState(1, 1, 2))
+    storage.create_snapshot(2, b"ab")
+    storage.set_hard_state(HardState(1, 1, 1))
+    assert RawNode(Config(id=1, storage=storage)).commit == 2
+
+
 def test_committed_after_returns_neither_the_given_entry_nor_uncommitted_ones():
     entries = [Entry(1, index, 0, b"a") for index in range(1, 5)]
     storage = MemoryStorage(voters=[1, 2, 3])
@@ -122,6 +133,35 @@ def test_invalid_messages_are_rejected_and_change_nothing(message, text):
         node.step(message)
     assert node.status() == before
     assert not node.has_ready()
+
+
+APPEND = Message(MessageType.APP, 1, 2, 3, log_term=2, index=5, entries=[Entry(2, 6, 0, b""), Entry(3, 7, 0, b"")])
+SNAPSHOT = Snapshot(1, 3, ConfState((1, 2)))
+TOO_LARGE = 1 << 62
+
+
+def test_implausible_messages_are_detected():
+    numbers = ("term", "log_term", "index", "commit", "reject_hint")
+    plausible = [
+        APPEND,
+        Message(MessageType.SNAP, 1, 2, 3, snapshot=SNAPSHOT),
+        Message(MessageType.SNAP, 1, 2, 3, snapshot=SNAPSHOT._replace(index=TOO_LARGE - 1, term=1)),
+        Message(MessageType.TRANSFER_LEADER, 1, 2, index=TOO_LARGE),  # a member ID
+        Message(MessageType.APP_RESP, 1, 2, **dict.fromkeys(numbers, TOO_LARGE - 1)),
+    ]
+    for message in plausible:
+        check_message(message)
+
+    implausible = [
+        Message(MessageType.APP_RESP, 1, 2, **{name: TOO_LARGE + excess}) for name in numbers for excess in (0, 1)
+    ]
+    for entries in ([(2, 7)], [(2, 5)], [(2, 6), (2, 8)], [(1, 6)], [(4, 6)], [(3, 6), (2, 7)]):
+        implausible.append(APPEND._replace(entries=[Entry(term, index, 0, b"") for term, index in entries]))
+    for change in ({"index": 0}, {"index": TOO_LARGE}, {"term": 0}, {"term": 4}, {"conf_state": ConfState((2, 1))}):
+        implausible.append(Message(MessageType.SNAP, 1, 2, 3, snapshot=SNAPSHOT._replace(**change)))
+    for message in implausible:
+        with pytest.raises(ValueError):
+            check_message(message)
 
 
 def test_a_leader_rejects_messages_of_a_second_leader_in_its_term():
@@ -193,6 +233,28 @@ def test_entries_replaced_while_being_persisted_are_persisted_again():
     node.advance(ready)
     run(node, storage)
     assert storage.entries(1, 2, 100) == [Entry(2, 1, 0, b"new")]
+
+
+def test_a_snapshot_that_arrives_while_another_is_being_persisted_is_persisted_too():
+    node, storage = build()
+    node.step(Message(MessageType.SNAP, 1, 2, 1, snapshot=Snapshot(5, 1, ConfState((1, 2, 3)))))
+    ready = node.ready()
+    node.step(Message(MessageType.SNAP, 1, 2, 1, snapshot=Snapshot(9, 1, ConfState((1, 2, 3)))))
+    storage.apply_snapshot(ready.snapshot)
+    node.advance(ready)
+    run(node, storage)
+    assert storage.snapshot().index == 9
+
+
+@pytest.mark.parametrize("pre_vote", [True, False])
+def test_a_candidate_gives_up_when_it_applies_its_own_removal(pre_vote: bool):
+    """Its election may begin between `advance` and `apply_conf_change`."""
+    node, _ = build(pre_vote=pre_vote)
+    node.campaign()
+    node.apply_conf_change(build_conf_state([1, 2]))
+    assert node.role is not Role.FOLLOWER
+    node.apply_conf_change(build_conf_state([2]))
+    assert node.role is Role.FOLLOWER
 
 
 def test_an_append_commits_only_up_to_its_last_entry():

@@ -1,9 +1,14 @@
 """Runs the scripts testdata/*.txt, which drive a group of members step by step and show everything they send and store.
 
 Commands (numbers are member ids; with the argument `quiet` a command prints only "ok" or its error):
-    add 1 2 3 [pre-vote=no check-quorum=no inflight=N message-bytes=N uncommitted-bytes=N snapshot-ticks=N]
+    add 1 2 3 [learners=4,5 pre-vote=no check-quorum=no inflight=N message-bytes=N uncommitted-bytes=N committed-bytes=N
+               pending-reads=N snapshot-ticks=N]    starts a new group
+    elect 1             member 1 campaigns, and the group stabilizes quietly
     campaign 1          tick 1 10         tick-until-candidate 3
     propose 1 a b c     read 2 context    transfer 1 3
+    change 1 voters=1,2 [learners=3]      proposes a configuration at member 1
+    step 2 1 APP [term=N log=TERM/INDEX entries=TERM,TERM commit=N reject=yes hint=N context=X round=N snapshot=TERM/INDEX
+                  voters=1,2]             member 1 gets this message from member 2, and processes one Ready
     ready 1             processes one Ready of member 1: persists it, then sends its messages
     deliver 2           delivers all messages to member 2
     stabilize [1 2 3]   repeats ready and deliver until nothing changes
@@ -12,6 +17,9 @@ Commands (numbers are member ids; with the argument `quiet` a command prints onl
     restart 3           restarts member 3 from its storage; whatever was not persisted is lost
     unreachable 1 3     reachable 1 3     reports to member 1 whether member 3 can be reached
     snapshot 1 5 [keep=N]   creates a snapshot at index 5 and compacts the log, except for the N entries before it
+    room 3 [BYTES]      member 3 reports that it has only this much disk space, or enough again
+    send-snapshot 1 3   snapshot-arrived 1 3      what the driver of leader 1 calls for member 3
+    pause-applying 1 5  resume-applying 1         member 1 has applied only the entries up to 5, and then goes on
     log 1   state   progress 1   applied 1
 """
 
@@ -23,21 +31,68 @@ import pytest
 
 from kvcluster.raft import (
     Config,
+    ConfState,
+    Entry,
+    EntryType,
     MemoryStorage,
     Message,
+    MessageType,
     ProposalDropped,
     RawNode,
     Role,
+    Snapshot,
+    StepRejected,
+    build_conf_state,
 )
 from tests.kvcluster.raft.describing import describe_entry, describe_message, describe_ready
 
 TESTDATA = Path(__file__).parent / "testdata"
 
 
+def parse_numbers(text: str, separator: str = ",") -> list[int]:
+    return [int(word) for word in text.split(separator) if word]
+
+
+def parse_conf_state(data: bytes) -> ConfState:
+    """Reads the data of a configuration change, such as b"1,2+3": the voters, and the learners."""
+    voters, _, learners = data.decode().partition("+")
+    return build_conf_state(parse_numbers(voters), parse_numbers(learners))
+
+
+def parse_message(arguments: list[str], options: dict[str, str]) -> Message:
+    sender, to, type = arguments
+    log_term, index = parse_numbers(options.get("log", "0/0"), "/")
+    terms = parse_numbers(options.get("entries", ""))
+    context = options.get("context", "").encode()
+    if "round" in options:
+        context = int(options["round"]).to_bytes(8, "big")
+    snapshot = None
+    if "snapshot" in options:
+        snapshot_term, snapshot_index = parse_numbers(options["snapshot"], "/")
+        snapshot = Snapshot(snapshot_index, snapshot_term, parse_conf_state(options.get("voters", "1,2,3").encode()))
+    return Message(
+        MessageType[type],
+        to=int(to),
+        sender=int(sender),
+        term=int(options.get("term", 0)),
+        log_term=log_term,
+        index=index,
+        entries=[Entry(term, number, EntryType.NORMAL, b"x") for number, term in enumerate(terms, index + 1)],
+        commit=int(options.get("commit", 0)),
+        reject="reject" in options,
+        reject_hint=int(options.get("hint", 0)),
+        context=context,
+        snapshot=snapshot,
+    )
+
+
 class Group:
     """Members, their storages, and the messages that are in flight between them (`network`)."""
 
     def __init__(self) -> None:
+        self._reset()
+
+    def _reset(self) -> None:
         self.nodes: dict[int, RawNode] = {}
         self.storages: dict[int, MemoryStorage] = {}
         self.configs: dict[int, Config] = {}
@@ -54,16 +109,17 @@ class Group:
         arguments = [word for word in command.arguments if word != "quiet"]
         try:
             handler(arguments, command.options)
-        except (ProposalDropped, ValueError) as error:
+        except (ProposalDropped, StepRejected, ValueError) as error:
             return f"{type(error).__name__}: {error}"
         for node in self.nodes.values():
             node.check_invariants()
         return "ok" if quiet else "\n".join(self.lines)
 
     def do_add(self, arguments, options) -> None:
-        ids = [int(word) for word in arguments]
-        for id in ids:
-            self.storages[id] = MemoryStorage(voters=ids)
+        self._reset()
+        voters, learners = [int(word) for word in arguments], parse_numbers(options.get("learners", ""))
+        for id in voters + learners:
+            self.storages[id] = MemoryStorage(voters, learners)
             self.configs[id] = Config(
                 id=id,
                 storage=self.storages[id],
@@ -74,6 +130,8 @@ class Group:
                 max_inflight_messages=int(options.get("inflight", 256)),
                 max_message_size_bytes=int(options.get("message-bytes", 1 << 20)),
                 max_uncommitted_size_bytes=int(options.get("uncommitted-bytes", 1 << 20)),
+                max_committed_size_bytes=int(options.get("committed-bytes", 1 << 20)),
+                max_pending_reads=int(options.get("pending-reads", 100)),
                 snapshot_timeout_ticks=int(options.get("snapshot-ticks", 100)),
             )
             self.nodes[id] = RawNode(self.configs[id])
@@ -81,6 +139,12 @@ class Group:
 
     def do_campaign(self, arguments, options) -> None:
         self.nodes[int(arguments[0])].campaign()
+
+    def do_elect(self, arguments, options) -> None:
+        node = self.nodes[int(arguments[0])]
+        node.campaign()
+        self.do_stabilize([], {})
+        self.lines = [f"{node.role.name} term:{node.term}"]
 
     def do_tick(self, arguments, options) -> None:
         for _ in range(int(arguments[1])):
@@ -94,6 +158,32 @@ class Group:
 
     def do_propose(self, arguments, options) -> None:
         self.nodes[int(arguments[0])].propose([word.encode() for word in arguments[1:]])
+
+    def do_change(self, arguments, options) -> None:
+        data = options["voters"] + ("+" + options["learners"] if "learners" in options else "")
+        self.nodes[int(arguments[0])].propose_conf_change(data.encode())
+
+    def do_step(self, arguments, options) -> None:
+        message = parse_message(arguments, options)
+        self.nodes[message.to].step(message)
+        self.do_ready([message.to], {})
+
+    def do_room(self, arguments, options) -> None:
+        self.nodes[int(arguments[0])].report_room(int(arguments[1]) if arguments[1:] else None)
+
+    def do_send_snapshot(self, arguments, options) -> None:
+        self.nodes[int(arguments[0])].send_snapshot(int(arguments[1]))
+        self.do_ready(arguments, {})
+
+    def do_snapshot_arrived(self, arguments, options) -> None:
+        self.nodes[int(arguments[0])].report_snapshot(int(arguments[1]), ok=True)
+
+    def do_pause_applying(self, arguments, options) -> None:
+        self.nodes[int(arguments[0])].report_applied(int(arguments[1]), is_paused=True)
+
+    def do_resume_applying(self, arguments, options) -> None:
+        node = self.nodes[int(arguments[0])]
+        node.report_applied(node.applied, is_paused=False)
 
     def do_read(self, arguments, options) -> None:
         asked = self.nodes[int(arguments[0])].read_index(arguments[1].encode())
@@ -119,6 +209,10 @@ class Group:
         node, storage = self.nodes[id], self.storages[id]
         ready = node.ready()
         self.lines.extend(indent + line for line in describe_ready(ready))
+        changes = [entry for entry in ready.committed if entry.type == EntryType.CONF_CHANGE]
+        stored = storage.initial_state()[0]
+        has_new_vote = (node.term, node.status().vote) != (stored.term, stored.vote)
+        assert ready.must_sync == bool(ready.entries or ready.snapshot or has_new_vote or changes)
         if ready.snapshot is not None:
             storage.apply_snapshot(ready.snapshot)
             self.applied[id] = ready.snapshot.data.decode().split()
@@ -130,6 +224,9 @@ class Group:
                 self.network.append(m)
         node.advance(ready)
         self.applied[id].extend(entry.data.decode() for entry in ready.committed if entry.data)
+        for change in changes:
+            node.apply_conf_change(parse_conf_state(change.data))
+            storage.set_conf_state(node.conf_state)
         storage.check_invariants()
 
     def do_deliver(self, arguments, options) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import struct
 
 import pytest
 from aiohttp import web
@@ -223,14 +224,23 @@ async def hang_up(request: web.Request) -> web.Response:
     return web.Response()
 
 
+async def reset(request: web.Request) -> web.Response:
+    """Ends the connection with a TCP reset, for which aiohttp has another error than for a close."""
+    assert request.transport is not None
+    request.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    request.transport.abort()
+    return web.Response()
+
+
 async def succeed(request: web.Request) -> web.Response:
     return web.json_response({})
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "PATCH", "DELETE"])
-async def test_a_write_is_not_sent_again_after_a_broken_connection(server, method: str):
+@pytest.mark.parametrize("fault", [hang_up, reset])
+async def test_a_write_is_not_sent_again_after_a_broken_connection(server, method: str, fault):
     url, received, handlers = server
-    handlers += [succeed, hang_up, succeed]
+    handlers += [succeed, fault, succeed]
     async with Client(HttpTransport(url)) as client:
         await client.transport.request("GET", "/")
         with pytest.raises(ServerUnreachableError):
@@ -238,9 +248,10 @@ async def test_a_write_is_not_sent_again_after_a_broken_connection(server, metho
     assert [request.method for request in received] == ["GET", method]
 
 
-async def test_a_read_is_sent_again_after_a_broken_connection(server):
+@pytest.mark.parametrize("fault", [hang_up, reset])
+async def test_a_read_is_sent_again_after_a_broken_connection(server, fault):
     url, _, handlers = server
-    handlers += [succeed, hang_up, succeed]
+    handlers += [succeed, fault, succeed]
     async with Client(HttpTransport(url)) as client:
         for _ in range(2):
             assert (await client.transport.request("GET", "/")).status == 200

@@ -9,6 +9,7 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.member import LeaseRequest, LeaseResponse, ops
+from kvcluster.member.peer_messages import NOT_LEADER
 from kvcluster.raft import MessageType
 from kvcluster.server.lease_clock import LeaseClock
 from tests.kvcluster.member.network import Network, Results, grant, put
@@ -157,6 +158,23 @@ def test_a_lost_lease_request_is_retried(three: Network) -> None:
     three.drop = lambda message: False
     three.tick(10)
     assert results.only.ttl_s == 50
+
+
+def test_a_request_stays_with_its_member_although_an_earlier_one_responds_late(three: Network) -> None:
+    follower = three.follower()
+    requests = follower.leader_requests
+    first, second = (id for id in three.hosts if id != follower.id)
+    requests.set_leader(first)
+    requests.renew(7, Results())
+    requests.set_leader(second)
+    requests.on_unreachable(first)
+    requests.tick(follower.now_tick, follower.now_tick)
+    assert [request.to for request in requests.outbox] == [first, second]
+
+    for sender, count in ((first, 2), (second, 3)):
+        requests.on_response(LeaseResponse(follower.id, sender, requests.outbox[0].number, NOT_LEADER, 0))
+        requests.tick(follower.now_tick, follower.now_tick)
+        assert len(requests.outbox) == count
 
 
 def test_a_new_leader_extends_every_lease(three: Network) -> None:

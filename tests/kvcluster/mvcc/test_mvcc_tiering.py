@@ -173,7 +173,7 @@ class Twins:
         self.tiered.check_invariants()
         assert self.tiered.snapshot() == self.hot.snapshot()
         assert (self.tiered.hash(), self.tiered.hash_at(0)) == (self.hot.hash(), self.hot.hash_at(0))
-        assert _walk(self.tiered) == _walk(self.hot)
+        assert _walk(self.tiered, self.tiered.tier_step) == _walk(self.hot)
 
 
 @pytest.mark.parametrize("seed", divide_seeds(test=2, ci=8, total=200))
@@ -410,13 +410,20 @@ def test_a_store_that_has_stopped_growing_demotes_no_more_keys():
     assert store.cold_count == 45
 
 
-def test_a_history_walk_finds_each_key_once_although_keys_are_promoted_meanwhile():
-    store = _filled(ALL_COLD._replace(slab_records=16), 200)
+@pytest.mark.parametrize("is_demoted", [True, False], ids=["cold", "hot"])
+def test_a_history_walk_finds_each_key_once_although_the_tiers_have_work_meanwhile(is_demoted: bool):
+    store = Store(ALL_COLD._replace(slab_records=16))
+    for number in range(200):
+        store.put(b"key %012d" % number, b"old")
+    while is_demoted and store.tier_step():
+        pass
     store.compact(150)
     numbers = iter(range(0, 100_000, 37))
 
     def disturb() -> None:
         store.put(b"key %012d" % (next(numbers) % 200), b"new")
         store.tier_step()
+        store.compact(store.revision)
+        store.compact_step()
 
     assert [kv.mod_revision for _, kv in _walk(store, disturb)] == list(range(2, 202))

@@ -1,13 +1,15 @@
-"""At which URLs a member dials a peer, and what it advises when peers are gone."""
+"""At which URLs a member dials a peer, when its peers make it stop, and what it advises when peers are gone."""
 
 from __future__ import annotations
+
+from itertools import product
 
 import pytest
 
 from kvcluster.apply import RaftAttributes
 from kvcluster.peer.gatekeeper import Gatekeeper
 from kvcluster.peer.identity import Identity, KnownMembership
-from kvcluster.peer.protocol import Announcement, Hello
+from kvcluster.peer.protocol import Announcement, Hello, HistoryId
 from tests.kvcluster.peer.gatekeepers import CLUSTER, HISTORY
 
 OLD, NEW = "http://old:2380", "http://new:2380"
@@ -54,3 +56,65 @@ def test_a_new_cluster_is_advised_only_if_no_quorum_is_reachable(caplog):
     for id in (2, 3):
         gatekeeper.on_staying_down(id, gatekeeper.find_urls(id)[0], "Connection refused")
     assert ["--force-new-cluster" in message for message in caplog.messages] == [False, True]
+
+
+def dial(gatekeeper: Gatekeeper, peer_id: int, result: str) -> None:
+    hello = Hello(CLUSTER, peer_id, 1, HISTORY, log_id=100 * peer_id)
+    if result == "unreachable":
+        gatekeeper.on_unreachable(peer_id)
+        return
+    responses = {
+        "accepts": hello,
+        "rejects": hello._replace(cluster_id=CLUSTER + 1),
+        "cannot compare": hello._replace(history_id=HistoryId(), has_entries=True),
+    }
+    gatekeeper.on_response(peer_id, responses[result])
+
+
+@pytest.mark.parametrize("voters", [2, 3, 4, 5])
+def test_a_new_member_stops_exactly_when_a_majority_of_the_voters_rejects_it_at_once(voters: int, caplog):
+    """Only the last dial of each voter counts. A learner never counts, and a member that was accepted once never stops."""
+    caplog.set_level("ERROR")
+    learner = voters + 1
+    members = {id: RaftAttributes((f"http://{id}:2380",), is_learner=id == learner) for id in range(1, learner + 1)}
+    identity = Identity(CLUSTER, 1, 100, HISTORY, {}, KnownMembership(0, members))
+    results = ("rejects", "unreachable", "cannot compare", "accepts")
+    for first, second in product(results, results):
+        stops: list[Exception] = []
+        gatekeeper = Gatekeeper(identity, save=lambda _: None, stop=stops.append, last_index=lambda: 1)
+        last_results: dict[int, str] = {}
+        was_accepted = False
+        dials = [(learner, "rejects"), (2, first), (2, second), *[(id, "rejects") for id in range(3, learner)]]
+        for peer_id, result in dials:
+            dial(gatekeeper, peer_id, result)
+            last_results[peer_id] = result
+            was_accepted = was_accepted or result == "accepts"
+            rejections = [id for id, last in last_results.items() if last == "rejects" and id != learner]
+            assert bool(stops) == (not was_accepted and len(rejections) >= voters // 2 + 1), (first, second, peer_id)
+
+
+@pytest.mark.parametrize(("voters", "tolerated"), [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2)])
+def test_half_of_the_voters_are_no_quorum(voters: int, tolerated: int):
+    members = {id: RaftAttributes((), is_learner=id > voters) for id in range(1, voters + 2)}
+    membership = KnownMembership(0, members)
+    assert membership.has_quorum_without([*range(1, tolerated + 1), voters + 1])
+    assert not membership.has_quorum_without(range(1, tolerated + 2))
+
+
+def test_a_link_that_was_up_again_has_no_memory_of_its_earlier_problems(caplog):
+    """Each problem is logged once while the link is down. The advice depends only on the links that are down now."""
+    gatekeeper = build_first_of_three()
+
+    def fail(peer_id: int) -> list[str]:
+        caplog.clear()
+        for _ in range(2):
+            gatekeeper.on_staying_down(peer_id, OLD, "Connection refused")
+            gatekeeper.on_unreachable(peer_id, "it sends no handshake")
+            gatekeeper.on_response(peer_id, Hello(CLUSTER, peer_id, 1, HISTORY, log_id=999))
+        dial(gatekeeper, peer_id, "accepts")
+        return caplog.messages
+
+    first = fail(2)
+    assert len(first) == 3
+    fail(3)
+    assert fail(2) == first

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 
 from kvcluster import pb
@@ -9,6 +11,8 @@ from kvcluster.errors import CompactedError, WatchRangeEmptyError
 from kvcluster.mvcc import Event, Store
 from kvcluster.steps import STEP_BYTES
 from kvcluster.watch import CatchUpLimits, Subscription, WatcherState, WatchHub
+from kvcluster.watch.catchup import collect_batches
+from kvcluster.watch.responses import PartialResponse
 
 
 class WatchedStore:
@@ -319,6 +323,31 @@ def test_a_watcher_that_becomes_full_keeps_only_a_small_response(value_bytes: in
     while db.hub.catch_up():
         db.hub.check_invariants()
     assert [(revision, len(events)) for revision, events in watcher.deliveries] == [(5, 4)]
+
+
+def test_a_watcher_that_catches_up_with_others_gets_what_it_would_get_alone():
+    """Watchers share a batch only if nothing differs that decides its content."""
+    watched = WatchedStore()
+    for key in (b"a", b"b", b"a", b"a", b"b", b"a"):
+        watched.put(key, bytes(100))
+    limits = CatchUpLimits(max_batch_revisions=4, max_round_bytes=100_000)
+    # What a watcher has collected so far: events, revisions and bytes. With filters, there may be revisions without events.
+    responses = [(0, 1, 0), (1, 1, 100), (1, 3, 100), (1, 1, 99_800), (0, 1, 99_990), (1, 1, 99_990)]
+    subscriptions = []
+    for range_end, start, prev_kv, (count, revisions, size_bytes) in product(
+        (b"", b"c"), (2, 4), (False, True), responses
+    ):
+        subscription = watched.watch(b"a", range_end, start, prev_kv=prev_kv).subscription
+        subscription.response = PartialResponse(start, watched.store.revision)
+        subscription.response.add((bytes(size_bytes),), count, revisions)
+        subscriptions.append(subscription)
+
+    def collect(chosen: list[Subscription]) -> list[object]:
+        history = watched.store.batches(2, 6)
+        batches = collect_batches(chosen, watched.hub._table, 2, history, limits, watched.store.wire_cache)
+        return [(batch.end, batch.is_out_of_room, batch.count and batch.events()) for batch in batches]
+
+    assert collect(subscriptions) == [collect([subscription])[0] for subscription in subscriptions]
 
 
 def test_watchers_at_different_revisions_take_turns():

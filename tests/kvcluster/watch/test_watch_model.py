@@ -240,6 +240,7 @@ class HubComparedWithModel(RuleBasedStateMachine):
             ahead.compact(ahead.revision - back)
         self.store.load(ahead.snapshot())
         self.hub.replace_store(self.store)
+        assert not self.hub._large and not self.hub._holds, "the hub keeps records of the old content in memory"
         for receiver in self.receivers:
             receiver.held_until_tick = 0
 

@@ -1,0 +1,196 @@
+"""Contenders of a lock or an election whose calls fail at random, in virtual time.
+
+Every third call fails, so that each retry, wait and cleanup meets further faults. A call may fail without an effect, fail after
+its effect, take effect much later, or be slow enough for its caller to give up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from random import Random
+from typing import Any
+
+import pytest
+
+from kvcluster import AsyncCluster
+from kvcluster.client import Compare, prefix_end
+from kvcluster.client.concurrency import Election, Lock, NotLeader, Session
+from kvcluster.errors import CompactedError
+from tests.kvcluster.failover.virtual import in_virtual_time
+from tests.repetitions import divide_seeds
+
+NAME, PREFIX = b"name", b"name/"
+MOMENT_S = 0.001
+"""The unit of all delays. It is far below a tick of the store, so that the test spends its time in the client."""
+QUIET_S = 50 * MOMENT_S
+"""Longer than any cleanup without faults."""
+ROUNDS = 25
+
+
+class FaultyClient:
+    """Passes calls on to a client, with faults at the `rate`. `late` has the writes that may still be applied."""
+
+    def __init__(self, client: Any, random: Random) -> None:
+        self._client = client
+        self._random = random
+        self.rate = 0.0
+        self.late: list[Callable[[], Awaitable[object]]] = []
+
+    def __getattr__(self, name: str) -> Any:
+        if name in ("get", "range", "put", "txn", "delete_if"):
+            return partial(self._call, name)
+        return getattr(self._client, name)
+
+    async def _call(self, name: str, *arguments: Any, **options: Any) -> Any:
+        call = partial(getattr(self._client, name), *arguments, **options)
+        if self.late and self._random.random() < 0.1:
+            await self.apply_late_write()
+        if self._random.random() >= self.rate:
+            return await call()
+        fault = self._random.choice(["no effect", "lost response", "late", "slow request", "slow response"])
+        if fault == "slow request":
+            await asyncio.sleep(self._random.randint(1, 6) * MOMENT_S)
+            return await call()
+        if fault == "slow response":
+            result = await call()
+            await asyncio.sleep(self._random.randint(1, 6) * MOMENT_S)
+            return result
+        if fault == "lost response":
+            await call()
+        elif fault == "late" and name not in ("get", "range"):
+            self.late.append(call)
+        raise TimeoutError
+
+    async def apply_late_write(self) -> None:
+        await self.late.pop(self._random.randrange(len(self.late)))()
+
+    async def watch(self, *arguments: Any, **options: Any) -> Any:
+        if self._random.random() < self.rate:
+            await asyncio.sleep(self._random.randint(1, 6) * MOMENT_S)
+        if self._random.random() < self.rate:
+            return CompactedWatcher()
+        return await self._client.watch(*arguments, **options)
+
+
+class CompactedWatcher:
+    """A watch that has moved to a member which has compacted its revision."""
+
+    async def __aenter__(self) -> CompactedWatcher:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        pass
+
+    def __aiter__(self) -> AsyncIterator[Any]:
+        return self
+
+    async def __anext__(self) -> Any:
+        raise CompactedError(compact_revision=1)
+
+    async def close(self) -> None:
+        pass
+
+
+class Contest:
+    """The contenders of one name. `tokens` has the fencing token of each holder so far."""
+
+    def __init__(self, store: Any, seed: int) -> None:
+        self.store = store
+        self.random = Random(seed)
+        self.tokens: list[int] = []
+
+    async def contend(self, take_turn: Callable[..., Awaitable[None]], recipe: type) -> None:
+        faulty = FaultyClient(self.store, self.random)
+        async with Session(faulty) as session:
+            contender = recipe(session, NAME)
+            for _ in range(ROUNDS):
+                faulty.rate = 1 / 3
+                with suppress(TimeoutError):
+                    await take_turn(self, contender)
+                assert (contender.key, contender.revision) == (b"", 0)
+                if self.random.random() < 0.3:
+                    faulty.rate = 0.0
+                    await self.check_has_left(session, faulty)
+            faulty.rate = 0.0
+            await take_turn(self, contender, is_patient=True)
+
+    async def check_has_left(self, session: Session, faulty: FaultyClient) -> None:
+        """Once the faults have ended, a contender leaves the queue, and no late write brings it back."""
+        await asyncio.sleep(QUIET_S)
+        while faulty.late:
+            await faulty.apply_late_write()
+        queue = await self.store.range(PREFIX, prefix_end(PREFIX))
+        assert session.lease not in [kv.lease for kv in queue.kvs]
+
+    def patience(self, is_patient: bool) -> asyncio.Timeout:
+        return asyncio.timeout(None if is_patient else self.random.choice([0, 2, 5, 20, 20]) * MOMENT_S)
+
+    async def hold(self, key: bytes, token: int, condition: Compare) -> None:
+        """The holder is first in the queue, and stays so, whatever its earlier attempts still do."""
+        assert token >= max(self.tokens, default=0)
+        self.tokens.append(token)
+        for _ in range(2):
+            queue = await self.store.range(PREFIX, prefix_end(PREFIX))
+            first = min(queue.kvs, key=lambda kv: kv.create_revision)
+            assert (first.key, first.create_revision) == (key, token)
+            assert (await self.store.txn([condition], [])).succeeded
+            await asyncio.sleep(4 * MOMENT_S)
+
+
+async def insist(call: Callable[[], Awaitable[None]]) -> None:
+    while True:
+        with suppress(TimeoutError):
+            return await call()
+
+
+async def take_lock(contest: Contest, lock: Lock, is_patient: bool = False) -> None:
+    async with contest.patience(is_patient):
+        if is_patient or contest.random.random() < 0.7:
+            await lock.acquire()
+        elif not await lock.try_acquire():
+            return
+    await contest.hold(lock.key, lock.revision, lock.compare_owner())
+    if contest.random.random() < 0.5:
+        await insist(lock.release)
+    else:
+        await lock.__aexit__(None, None, None)
+
+
+async def lead(contest: Contest, election: Election, is_patient: bool = False) -> None:
+    with pytest.raises(NotLeader):
+        await election.proclaim(b"too early")
+    async with contest.patience(is_patient):
+        await election.campaign(b"campaign")
+    with suppress(TimeoutError):
+        await election.proclaim(b"outdated")
+    value = b"%d" % election.revision
+    await insist(partial(election.proclaim, value))
+    await contest.hold(election.key, election.revision, election.compare_leader())
+    await insist(partial(assert_leader_has, election, value))
+    await insist(election.resign)
+
+
+async def assert_leader_has(election: Election, value: bytes) -> None:
+    assert (await election.leader()).value == value
+
+
+@pytest.mark.parametrize("seed", divide_seeds(test=1, ci=3, total=100))
+@pytest.mark.parametrize(("recipe", "take_turn"), [(Lock, take_lock), (Election, lead)], ids=["lock", "election"])
+def test_contenders_exclude_each_other_and_leave_nothing_behind(recipe: type, take_turn: Any, seed: int, monkeypatch):
+    monkeypatch.setattr("kvcluster.client.concurrency.CLEANUP_RETRY_S", 3 * MOMENT_S)
+    monkeypatch.setattr("kvcluster.client.concurrency.CLEANUP_TIMEOUT_S", 4 * MOMENT_S)
+    monkeypatch.setattr("kvcluster.client.concurrency.SHORT_CLEANUP_TIMEOUT_S", MOMENT_S)
+
+    async def main() -> None:
+        async with AsyncCluster(members=1) as cluster, asyncio.timeout(10_000 * MOMENT_S):
+            contest = Contest(cluster.client(), seed)
+            async with asyncio.TaskGroup() as contenders:
+                for _ in range(3):
+                    contenders.create_task(contest.contend(take_turn, recipe))
+            assert len(contest.tokens) > 10
+            assert not (await contest.store.range(b"\0", b"\0")).kvs
+
+    in_virtual_time(main())

@@ -52,8 +52,9 @@ class PodEviction(Controller[OtherKey]):
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         self._recorder = context.recorder(self.component)
-        # The pods with a pending eviction, by key: the pod's UID, and the time at which the eviction became pending.
-        self._since_s: dict[str, tuple[str, float]] = {}
+        # The time at which each pending eviction began, by key. A pod of the same name does not inherit it, because an
+        # informer reports every replacement as a deletion and an addition.
+        self._since_s: dict[str, float] = {}
         self._pods.add_handler(on_delete=self._pod_deleted)
 
     def _pod_deleted(self, pod: Object) -> None:
@@ -74,16 +75,14 @@ class PodEviction(Controller[OtherKey]):
         pod = self._pods.store.find(key)
         if pod is None or is_deleting(pod):
             return
-        now_s, uid = self._clock.monotonic_s(), pod["metadata"]["uid"]
-        known_uid, since_s = self._since_s.get(key, ("", now_s))
-        if known_uid != uid:
-            since_s = now_s
+        now_s = self._clock.monotonic_s()
+        since_s = self._since_s.get(key, now_s)
         remaining_s = self._remaining_s(pod, now_s - since_s)
         if remaining_s is None:
             if self._since_s.pop(key, None) is not None:
                 self._record_event(pod, CANCELLING)
             return
-        self._since_s[key] = (uid, since_s)
+        self._since_s[key] = since_s
         if remaining_s > 0:
             self.queue.add_after(key, remaining_s)
             return

@@ -283,6 +283,22 @@ async def test_an_eviction_is_cancelled_without_the_taint_or_the_pod(world, is_d
     assert bool(await world.undeleted_pods()) != is_deleted
 
 
+async def test_a_pod_does_not_inherit_the_pending_eviction_of_its_predecessor(world):
+    await world.run("taint-eviction-controller")
+    await world.add_node("node-0")
+    for_a_minute = {"key": "broken", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 60}
+    await world.add_pod("p", nodeName="node-0", tolerations=[for_a_minute])
+    await set_taints(world, {"key": "broken", "effect": "NoExecute"})
+    world.clock.advance(40.0)
+    await world.client.delete("pods", "p", "default", grace_period_s=0)
+    await world.add_pod("p", nodeName="node-0", tolerations=[for_a_minute])
+    await world.settle()
+    for seconds, expected in ((59.0, ["p"]), (2.0, [])):
+        world.clock.advance(seconds)
+        await world.settle()
+        assert list(await world.undeleted_pods()) == expected
+
+
 async def test_an_evicted_pod_is_not_cancelled_when_the_garbage_collector_deletes_it(world):
     await world.run("taint-eviction-controller")
     await world.add_node("node-0")

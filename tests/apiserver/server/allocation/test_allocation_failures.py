@@ -208,11 +208,15 @@ async def test_the_repair_marks_used_ports_soon_and_releases_unused_ones_after_a
 
 @virtual_time
 async def test_the_repair_releases_the_port_of_a_service_that_was_deleted_in_the_store():
+    """The port has a whole grace period again when that happens a second time."""
     async with run_servers() as setup:
-        await setup.client.create("services", explicit("web"))
-        await setup.etcd.client().delete(b"/registry/services/specs/default/web")
-        await asyncio.sleep(100)
-        assert await read_ports(setup.etcd) == []
+        for _ in range(2):
+            await setup.client.create("services", service("web", {"port": 80, "nodePort": PORT}, type="NodePort"))
+            await setup.etcd.client().delete(b"/registry/services/specs/default/web")
+            await asyncio.sleep(55)
+            assert await read_ports(setup.etcd) == [PORT]
+            await asyncio.sleep(45)
+            assert await read_ports(setup.etcd) == []
 
 
 @virtual_time

@@ -17,10 +17,14 @@ from tests.waiting import WAIT_S
 
 
 class LosableWatcher:
-    """A watch of the store that fails when the test calls `lose`, as if the store had compacted missing events."""
+    """A watch of the store that fails when the test calls `lose`, as if the store had compacted missing events.
 
-    def __init__(self, watcher: Watcher) -> None:
+    `delay` is awaited before each batch of events is returned.
+    """
+
+    def __init__(self, watcher: Watcher, delay: Callable[[], Awaitable[None]] | None = None) -> None:
         self._watcher = watcher
+        self._delay = delay
         self._lost = asyncio.get_running_loop().create_future()
 
     def __aiter__(self) -> LosableWatcher:
@@ -35,6 +39,8 @@ class LosableWatcher:
                 event.cancel()
         if self._lost.done():
             raise CompactedError(compact_revision=1)
+        if self._delay is not None:
+            await self._delay()
         return await event
 
     def lose(self) -> None:

@@ -17,6 +17,7 @@ from apiserver.objects.protobuf import encode_object
 from apiserver.server import ApiServer
 from apiserver.server.registry.registry import NAME_ATTEMPTS
 from kvcluster import AsyncCluster
+from tests import builders
 from tests.apiserver.server.registry.conftest import APPLY, CONFIGMAPS, DEPLOYMENTS, MERGE, PODS, Api
 from tests.apiserver.servers import running
 from tests.builders import config_map, pod
@@ -53,6 +54,30 @@ async def test_creating_fails_if_all_generated_names_are_taken(api):
         f'configmaps "{names[-1]}" already exists, the server was not able to generate a unique name for the object'
     )
     assert error["details"]["retryAfterSeconds"] == 1
+
+
+@pytest.mark.parametrize(
+    ("collection", "obj"),
+    [
+        ("/apis/batch/v1/namespaces/default/jobs", builders.job()),
+        ("/api/v1/namespaces/default/services", builders.service("", type="NodePort")),
+    ],
+    ids=["its name and UID are in its labels", "its name determines its allocations"],
+)
+async def test_an_attempt_whose_generated_name_is_taken_leaves_no_trace(api, monkeypatch, collection: str, obj: dict):
+    identities, body = api.server.registry.identities, {**obj, "metadata": {"generateName": "a-"}}
+    names = iter(["taken", "free", "taken", "taken", "free"])
+    monkeypatch.setattr(identities, "generate_name", lambda *arguments: next(names))
+    monkeypatch.setattr(identities, "uid", lambda resource, namespace, name: f"uid-of-{name}")
+    await api.ok("POST", collection, body)
+    results = []
+    for _ in range(2):
+        created = await api.ok("POST", collection, body)
+        for field in ("resourceVersion", "creationTimestamp", "managedFields"):
+            del created["metadata"][field]
+        results.append(created)
+        await api.ok("DELETE", f"{collection}/free?propagationPolicy=Background")
+    assert results[0] == results[1]
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
+
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -313,6 +316,69 @@ def test_equivalent_pods_are_retried_when_the_preemption_of_their_probe_fails():
     queue.end_preemption(key("probe"), has_failed=True)
 
     assert pop_all(queue) == ["other"]
+
+
+def change(**fields: object) -> PodInfo:
+    return PodInfo({**queued_pod("a").pod, **fields})
+
+
+NEWS = {
+    "its spec changes": (True, lambda queue: queue.add(queued_pod("a", priority=1))),
+    "its labels change": (
+        True,
+        lambda queue: queue.add(change(metadata={**queued_pod("a").pod["metadata"], "labels": {"a": "b"}})),
+    ),
+    "it gets a claim": (True, lambda queue: queue.add(change(status={"resourceClaimStatuses": [{"name": "c"}]}))),
+    "an event that can help": (True, lambda queue: queue.on_event("Node/Add")),
+    "an event of its own claim": (True, lambda queue: queue.on_event("Claim/Add d/own")),
+    "an event of any claim": (False, lambda queue: queue.on_event("Claim/Add")),
+    "another event": (False, lambda queue: queue.on_event("Pod/Delete")),
+    "its condition changes": (
+        False,
+        lambda queue: queue.add(change(status={"conditions": [{"type": "PodScheduled"}]})),
+    ),
+}
+"""What may happen to the pod "a", and whether it may fit afterwards."""
+
+
+@pytest.mark.parametrize("has_equivalents", [False, True])
+@pytest.mark.parametrize("attempts_before", [0, 1])
+def test_a_pod_is_retried_exactly_if_news_that_can_help_came_at_any_point_of_its_attempt(
+    attempts_before: int, has_equivalents: bool
+):
+    def reject(queue: SchedulingQueue) -> None:
+        queue.add_unschedulable(queued, ("Node/Add", "Claim/Add d/own"), "equal" if has_equivalents else None)
+
+    with_preemption = [
+        lambda queue: queue.start_preemption(key("a")),
+        reject,
+        lambda queue: queue.end_preemption(key("a"), has_failed=False),
+    ]
+    for steps, (name, (can_help, happen)) in itertools.product([[reject], with_preemption], NEWS.items()):
+        for position in range(len(steps) + 1):
+            queue = make_queue(ManualClock())
+            queue.add(queued_pod("a"))
+            queued = queue.pop()
+            for _ in range(attempts_before):
+                reject(queue)
+                queue.on_event("Node/Add")
+                assert queue.pop() is queued
+            for step in [*steps[:position], happen, *steps[position:]]:
+                assert queue.pop() is None, (name, position)
+                step(queue)
+            assert pop_all(queue) == (["a"] if can_help else []), (name, position)
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_preemptor_may_be_deleted_before_its_victims(has_failed: bool):
+    queue = make_queue(ManualClock())
+    queue.add(queued_pod("a"))
+    queued = queue.pop()
+    queue.start_preemption(key("a"))
+    queue.add_unschedulable(queued, ("Pod/Delete",))
+    queue.remove(key("a"))
+    queue.end_preemption(key("a"), has_failed=has_failed)
+    assert (len(queue), queue.pop()) == (0, None)
 
 
 OPERATIONS = st.sampled_from(["add", "add", "fail", "fail", "place", "error", "remove", "update", "event", "wait"])

@@ -1,4 +1,7 @@
-"""Over HTTP/2, the limit on unfinished bodies makes clients wait, and a higher one rejects them. Both are lowered here."""
+"""Over HTTP/2, the limit on unfinished bodies makes clients wait, and a higher one rejects them.
+
+The limits, the windows and the bodies here are about a sixteenth of the real ones.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,7 @@ from contextlib import AsyncExitStack
 import httpx
 import pytest
 
-from apiserver.objects.meta import MAX_BODY_BYTES
-from apiserver.server.http import uploads
-from apiserver.server.http.http2 import STREAM_WINDOW_BYTES
+from apiserver.server.http import http2, uploads
 from apiserver.server.http.uploads import BodyReader
 from kvcluster.wire import frames
 from kvcluster.wire.intake import SLOW_CHECKS
@@ -20,7 +21,10 @@ from tests.apiserver.http2_clients import Http2Client, Stream, connect_http2, op
 from tests.apiserver.server.http.conftest import CONFIGMAPS, Http, serve, until
 from tests.waiting import WAIT_S
 
-BODY_BYTES = 600_000
+STREAM_WINDOW_BYTES = 16 * 1024
+SMALL_BYTES = 4 * 1024
+MAX_BODY_BYTES = 192 * 1024
+BODY_BYTES = 40_000
 LIMIT_BYTES = 2 * BODY_BYTES
 OBJECT = b'{"metadata": {"generateName": "a"}}'
 Connect = Callable[[], Awaitable[Http2Client]]
@@ -28,6 +32,9 @@ Connect = Callable[[], Awaitable[Http2Client]]
 
 @pytest.fixture
 async def http(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Http]:
+    monkeypatch.setattr(http2, "STREAM_WINDOW_BYTES", STREAM_WINDOW_BYTES)
+    monkeypatch.setattr(uploads, "SMALL_BYTES", SMALL_BYTES)
+    monkeypatch.setattr(uploads, "MAX_BODY_BYTES", MAX_BODY_BYTES)
     monkeypatch.setattr(uploads, "WAITING_BYTES", LIMIT_BYTES)
     monkeypatch.setattr(uploads, "GRANTED_BYTES", LIMIT_BYTES)
     monkeypatch.setattr("apiserver.server.http.connections.SWEEP_S", 3600)  # the tests run the checks
@@ -74,7 +81,7 @@ async def stall(client: Http2Client, count: int, *, has_length: bool = True) -> 
     while True:
         before = dict(sent)
         for stream in sent:
-            size = min(client.h2.local_flow_control_window(stream.id), BODY_BYTES - len(OBJECT) - sent[stream], 30_000)
+            size = min(client.h2.local_flow_control_window(stream.id), BODY_BYTES - len(OBJECT) - sent[stream], 8192)
             if size > 0:
                 await stream.send(b" " * size, end=False)
                 sent[stream] += size
@@ -89,7 +96,7 @@ async def finish(stream: Stream, sent_bytes: int) -> int:
 
 
 @pytest.mark.parametrize("has_length", [True, False])
-@pytest.mark.parametrize(("connections", "streams"), [(1, 20), (5, 5), (20, 1)])
+@pytest.mark.parametrize(("connections", "streams"), [(1, 12), (4, 3), (6, 1)])
 async def test_half_received_bodies_stay_within_the_limit_and_all_succeed(
     connect: Connect, reader: BodyReader, connections: int, streams: int, has_length: bool
 ):
@@ -111,8 +118,8 @@ async def test_many_stalled_connections_delay_only_large_bodies_and_only_for_som
     client = await connect()
     [(stream, sent_bytes)] = (await stall(client, 1)).items()
     assert client.h2.local_flow_control_window(stream.id) <= 0
-    assert await create(client, 50_000) == 201
-    await http.create("over-http1", filler="x" * 50_000)
+    assert await create(client, SMALL_BYTES) == 201
+    await http.create("over-http1", filler="x" * (SMALL_BYTES // 2))
     for _ in range(SLOW_CHECKS + 1):
         http.connections.expire(0)
     assert await finish(stream, sent_bytes) == 201
@@ -144,7 +151,7 @@ async def test_a_burst_shrinks_no_window(connect: Connect):
 async def test_the_oldest_bodies_without_a_grant_make_room_for_other_clients(
     connect: Connect, reader: BodyReader, max_bytes: int
 ):
-    sent = await stall(await connect(), 30)
+    sent = await stall(await connect(), 20)
     assert reader.size_bytes <= max_bytes
     assert await create(await connect()) == 201
     statuses = await asyncio.gather(*map(finish, sent, sent.values()))
@@ -154,6 +161,21 @@ async def test_the_oldest_bodies_without_a_grant_make_room_for_other_clients(
     assert (b"retry-after", b"1") in rejected.headers
     assert json.loads(await rejected.read())["reason"] == "TooManyRequests"
     assert (reader.size_bytes, reader.intake.granted_bytes) == (0, 0)
+
+
+async def test_the_oldest_body_is_not_rejected_if_it_has_a_grant(connect: Connect, reader: BodyReader, max_bytes: int):
+    client = await connect()
+    oldest = begin(client, BODY_BYTES)
+    await oldest.send(b" ", end=False)
+    fillers = await stall(client, 2)  # they stay just below the limit, so they get no grant
+    await oldest.send(b" " * (BODY_BYTES // 2), end=False)
+    await until(lambda: reader.intake.granted_bytes)
+
+    flood = await stall(await connect(), 20)
+
+    assert await next(iter(fillers)).status() == 429
+    assert await finish(oldest, 1 + BODY_BYTES // 2) == 201
+    assert 201 in await asyncio.gather(*map(finish, flood, flood.values()))
 
 
 async def post_with_httpx(http: Http, count: int) -> set[int]:
@@ -168,11 +190,11 @@ async def post_with_httpx(http: Http, count: int) -> set[int]:
 
 async def test_httpx_completes_a_burst_that_has_to_wait(http: Http):
     """httpx fails if a window becomes negative, and hangs if the server is silent while some of its streams have none."""
-    assert await post_with_httpx(http, 20) == {201}
+    assert await post_with_httpx(http, 12) == {201}
 
 
 async def test_httpx_gets_a_status_for_each_body_that_is_rejected(http: Http, max_bytes: int):
-    assert await post_with_httpx(http, 30) == {201, 429}
+    assert await post_with_httpx(http, 24) == {201, 429}
 
 
 async def test_a_body_without_a_length_is_rejected_when_it_exceeds_its_grant(connect: Connect):

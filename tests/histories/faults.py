@@ -33,6 +33,7 @@ class Fault(Enum):
     FREEZE_API_SERVER = "freeze an API server"
     LOSE_RESPONSES = "lose responses"
     DELAY_WRITES = "delay writes"
+    DISTURB_RETRIES = "disturb the retries of writes"
 
 
 class Component(Protocol):
@@ -105,6 +106,9 @@ async def inject(fault: Fault, plane: ControlPlane, random: Random) -> None:
             for prefix in random.sample(TRAPPED_PREFIXES, len(TRAPPED_PREFIXES)):
                 await _spring(Trap(prefix, is_late=fault is Fault.DELAY_WRITES), plane.proxies)
             return
+        case Fault.DISTURB_RETRIES:
+            await _disturb_retries(plane.proxies)
+            return
 
     if fault in (Fault.KILL_LEADER, Fault.KILL_FOLLOWER, Fault.KILL_API_SERVER):
         take_down, bring_back = victim.kill, victim.start
@@ -114,7 +118,24 @@ async def inject(fault: Fault, plane: ControlPlane, random: Random) -> None:
     if victim is plane.members[leader]:
         await find_leader(follower_urls)
     await asyncio.sleep(random.choice(OUTAGES_S))
-    await bring_back()
+    if fault is Fault.KILL_API_SERVER:
+        await bring_back()  # a server may fail to start if one of its first writes fails
+        return
+    # A second fault hits the first write of the recovery, such as one that waited for the victim.
+    trap = Trap("/registry/", is_late=random.random() < 0.5)
+    await asyncio.gather(_spring(trap, plane.proxies), bring_back())
+
+
+async def _disturb_retries(proxies: Sequence[Proxy]) -> None:
+    """Keeps writes from being sent, so that the servers retry them. Then the responses to some retries are lost."""
+    for proxy in proxies:
+        proxy.has_route = False
+        await proxy.disconnect()
+    await asyncio.sleep(max(OUTAGES_S))
+    for proxy in proxies:
+        proxy.has_route = True
+    for prefix in PREFIXES.values():
+        await _spring(Trap(prefix, is_late=False), proxies)
 
 
 async def _spring(trap: Trap, proxies: Sequence[Proxy]) -> None:

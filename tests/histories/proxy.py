@@ -4,6 +4,7 @@ It does only what a network can do, and changes no byte:
 
     a lost response    the write is passed on, nothing comes back, and then the connection breaks
     a late write       the API server's connection breaks, and the member receives the write afterwards
+    no route           each new connection is closed before a byte has passed
 """
 
 from __future__ import annotations
@@ -32,13 +33,19 @@ _Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWrit
 
 @dataclass
 class Trap:
-    """The fault for the next transaction that compares the mod_revision of a key with `prefix`, as each write does."""
+    """The fault for the next transaction that compares the mod_revision of a key with `prefix`, as each write does.
+
+    With `is_list`, it is the fault for the next read of all keys with `prefix`.
+    """
 
     prefix: str
     is_late: bool
+    is_list: bool = False
     has_sprung: bool = False
 
     def matches(self, data: bytes) -> bool:
+        if self.is_list:  # a RangeRequest: the key (field 1), and then the end of the range (field 2)
+            return b"\x0a%c%b\x12" % (len(self.prefix), self.prefix.encode()) in data
         # A Compare in protobuf: target (field 2) is MOD, and the key (field 3) follows with one byte for its length.
         return re.search(b"\x10\x02\x1a." + re.escape(self.prefix.encode()), data, re.DOTALL) is not None
 
@@ -49,12 +56,14 @@ class Proxy:
     Attributes:
         trap: The fault that waits for a write, if any. Proxies may share it.
         passes: While this event is not set, all data waits.
+        has_route: Whether new connections reach the members.
     """
 
     def __init__(self, random: Random) -> None:
         self.trap: Trap | None = None
         self.passes = asyncio.Event()
         self.passes.set()
+        self.has_route = True
         self._random = random
         self._servers: list[asyncio.Server] = []
         self._links = Tasks(on_failure=lambda error: None)
@@ -90,7 +99,10 @@ class Proxy:
         await cancel_tasks([*self._links, *self._late_writes])
 
     def _accept(self, connect: _Connect, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._links.start(self._serve(connect, reader, writer), "requests")
+        if self.has_route:
+            self._links.start(self._serve(connect, reader, writer), "requests")
+        else:
+            writer.close()
 
     async def _serve(self, connect: _Connect, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(OSError), closing(writer):

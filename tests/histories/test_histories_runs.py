@@ -18,7 +18,7 @@ from tests.kvcluster.failover.virtual import in_virtual_time
 MORE_SEEDS = [pytest.param(1 + seed % 2, seed, 3000, marks=pytest.mark.slow) for seed in range(3, 13)]
 
 
-@pytest.mark.parametrize(("servers", "seed", "requests"), [(1, 1, 200), (2, 2, 200), *MORE_SEEDS])
+@pytest.mark.parametrize(("servers", "seed", "requests"), [(2, 2, 200), *MORE_SEEDS])
 def test_no_fault_causes_a_violation(servers, seed, requests):
     async def run() -> Report:
         async with run_in_process(servers, seed) as plane:

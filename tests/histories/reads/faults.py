@@ -12,6 +12,7 @@ from apiserver.server.fault_injection.matching import RequestMatcher
 from kvcluster.support.faults.rules import FaultRule
 from tests.histories.faults import OUTAGES_S, POLL_S, ControlPlane, Fault, find_leader, inject, wait_until
 from tests.histories.in_process import Server
+from tests.histories.proxy import Trap
 from tests.histories.reads.history import CONFIG_MAPS
 from tests.histories.reads.informers import AGES
 from tests.histories.reads.oracle import Oracle
@@ -91,14 +92,18 @@ class Injector:
         return revision
 
     async def _leave_gap(self, server: Server) -> None:
+        """Leaves a gap, and a second one while the server waits for its new list of the ConfigMaps."""
         registry = server.api.registry
         cache = await registry.cache(registry.catalog.builtin("", "v1", CONFIG_MAPS.plural))
-        generation = cache.store_watch.generation
-        await server.pause()
-        await server.proxy.disconnect()
-        await self._compact()
-        await server.resume()
-        await wait_until(lambda: cache.store_watch.generation > generation)
+        relist = Trap(cache.store.prefix, is_late=False, is_list=True)
+        for _ in range(2):
+            generation = cache.store_watch.generation
+            await server.pause()
+            await server.proxy.disconnect()
+            await self._compact()
+            server.proxy.trap = relist
+            await server.resume()
+            await wait_until(lambda old=generation: relist.has_sprung and cache.store_watch.generation > old)
 
     async def _lag(self, server: Server) -> None:
         while True:

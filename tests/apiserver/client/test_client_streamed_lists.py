@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import json
 
 import pytest
 
 from apiserver.client import InformerFactory
 from tests import builders
+from tests.apiserver.conftest import Stream
 from tests.waiting import WAIT_S
 
 
@@ -88,6 +90,34 @@ class Interrupted:
             yield self.last
 
     async def close(self) -> None: ...
+
+
+async def test_changes_before_the_end_of_the_existing_objects_are_part_of_the_list(client, api, clock, settle):
+    def event(type: str, name: str, **metadata) -> dict:
+        return {"type": type, "object": {"metadata": {"name": name, "namespace": "default", **metadata}}}
+
+    events = [
+        event("ADDED", "deleted"),
+        event("ADDED", "changed"),
+        event("BOOKMARK", "", resourceVersion="1"),
+        event("DELETED", "deleted"),
+        event("MODIFIED", "changed", generation=2),
+        event("BOOKMARK", "", resourceVersion="2", annotations={"k8s.io/initial-events-end": "true"}),
+    ]
+
+    async def stream(method, path, **options) -> Stream:
+        scripted = Stream(None)
+        for each in events:
+            scripted.lines.put_nowait(json.dumps(each).encode())
+        return scripted
+
+    api.stream = stream
+    async with InformerFactory(client, clock) as informers:
+        informer = informers.informer("configmaps", namespace="default")
+        await settle()
+        assert [(obj["metadata"]["name"], obj["metadata"].get("generation")) for obj in informer.list()] == [
+            ("changed", 2)
+        ]
 
 
 NO_PROGRESS = (

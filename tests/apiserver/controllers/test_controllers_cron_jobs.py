@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests import builders
+from tests.apiserver.controllers.conftest import World
+
 CRON_JOBS = "batch/v1/cronjobs"
 JOBS = "batch/v1/jobs"
 
@@ -198,6 +201,18 @@ async def test_finished_jobs_are_deleted_after_their_ttl(world):
     await world.settle()
     job = await world.one(JOBS, "work")
     assert job["metadata"]["finalizers"] == ["foregroundDeletion"] and job["metadata"]["deletionTimestamp"]
+
+
+async def test_a_job_whose_ttl_is_extended_during_its_deletion_stays(api, client, clock):
+    world = World(client, clock)
+    await client.create(JOBS, builders.job(ttlSecondsAfterFinished=0))
+    await finish(world, "work", now="2023-11-14T22:00:00Z")
+    api.overtake("DELETE", lambda: client.patch(JOBS, "work", {"spec": {"ttlSecondsAfterFinished": 3600}}, "default"))
+    await world.run("ttl-after-finished-controller")
+    await world.settle()
+    await world.stop()
+    job = await world.one(JOBS, "work")
+    assert (job["spec"]["ttlSecondsAfterFinished"], job["metadata"].get("deletionTimestamp")) == (3600, None)
 
 
 async def test_an_active_reference_without_a_uid_is_dropped(crons):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import pytest
@@ -16,6 +16,12 @@ def integration_after(count: int, values: Iterable[Any]) -> list[Any]:
     """
     values = list(values)
     return values[:count] + [pytest.param(value, marks=pytest.mark.integration) for value in values[count:]]
+
+
+def integration_after_rows(count: int, rows: Iterable[Sequence[Any]]) -> list[Any]:
+    """Like `integration_after`, for a test with several parameters: each row has one value for each of them."""
+    rows = list(rows)
+    return rows[:count] + [pytest.param(*row, marks=pytest.mark.integration) for row in rows[count:]]
 
 
 def slow_after(count: int, values: Iterable[Any]) -> list[Any]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable
 
+import pytest
+
 from apiserver import LocalCluster
 from apiserver.nodes.reports import assumptions
 from apiserver.scheduler import cache, plugin_results
@@ -52,6 +54,7 @@ def find_growth(churn: Callable[[list[str]], None], count: Callable[[], Counter[
     return {attribute: added[attribute] for attribute in before if added[attribute] >= NAMES}
 
 
+@pytest.mark.integration
 def test_the_scheduler_and_the_nodes_forget_deleted_things(monkeypatch):
     # These records have limits, which the first round must reach.
     monkeypatch.setattr(plugin_results, "MAX_SIGNATURES", 1)
@@ -92,6 +95,7 @@ def test_the_scheduler_and_the_nodes_forget_deleted_things(monkeypatch):
         assert find_growth(churn, count) == {}
 
 
+@pytest.mark.integration
 def test_all_nodes_can_be_deleted_and_come_back():
     with LocalCluster(nodes=2, time="manual") as kube:
         kube.add_node("extra")

@@ -15,6 +15,7 @@ from tests.ports import free_ports
 from tests.processes import RUN_PYTEST
 
 
+@pytest.mark.integration
 def test_no_other_process_gets_a_port_on_which_nobody_listens_yet():
     (port,) = free_ports(1)
     code = f"from tests.ports import reserve; print(reserve({port}))"
@@ -33,6 +34,7 @@ def test_a_bad_timeout_is_rejected(monkeypatch, setting):
         runpy.run_path(waiting.__file__)
 
 
+@pytest.mark.integration
 def test_make_test_and_make_integration_divide_the_tests_between_them(tmp_path: Path):
     (tmp_path / "test_mixed.py").write_text(
         "import pytest\n"
@@ -56,6 +58,7 @@ def test_make_test_and_make_integration_divide_the_tests_between_them(tmp_path: 
     assert collect("-m", "integration") == ["test_seed[1]", "test_browser"]
 
 
+@pytest.mark.integration
 def test_a_slow_test_needs_a_smaller_form_that_ci_runs(tmp_path: Path):
     (tmp_path / "test_other.py").write_text("def test_elsewhere(): pass\n")
     (tmp_path / "test_sizes.py").write_text(

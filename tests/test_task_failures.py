@@ -25,6 +25,7 @@ from kvcluster import AsyncCluster, Cluster, Lock, Server, ServerConfig, Session
 from kvcluster.support.process import tasks
 from kvcluster.support.timing.timers import LoopClock
 from tests.ports import free_ports
+from tests.repetitions import integration_after
 from tests.task_failures import POLL_S, PlantedError, System, error_of, fail_each_kind, inject, list_targets, running
 from tests.waiting import WAIT_S
 
@@ -225,7 +226,7 @@ async def fake_cluster() -> AsyncIterator[System]:
         yield System(use, has_failed)
 
 
-@pytest.mark.parametrize("start", [servers, store, fake_cluster])
+@pytest.mark.parametrize("start", integration_after(1, [servers, store, fake_cluster]))
 async def test_the_tasks_of_a_cluster(start, max_failures, caplog):
     await fail_each_kind(start, caplog)
 
@@ -234,10 +235,12 @@ async def test_the_tasks_of_a_store_client(etcd: Cluster, caplog):
     await fail_each_kind(partial(lock_holder, etcd.url), caplog)
 
 
+@pytest.mark.integration
 async def test_the_tasks_of_a_kubernetes_client(kube: LocalCluster, caplog):
     await fail_each_kind(partial(elected_controller, kube), caplog)
 
 
+@pytest.mark.integration
 async def test_the_tasks_of_the_dashboard(kube: LocalCluster, monkeypatch, caplog):
     monkeypatch.setattr("apiserver.dashboard.events.HEARTBEAT_S", 10 * POLL_S)
     await fail_each_kind(partial(dashboard, kube), caplog)
@@ -280,6 +283,7 @@ def test_next(etcd, kube): pass
 """
 
 
+@pytest.mark.integration
 def test_a_bug_in_a_task_fails_only_the_test_that_owns_the_cluster(tmp_path: Path):
     (tmp_path / "test_examples.py").write_text(TESTS_WITH_FIXTURES)
     plugins = ["--disable-plugin-autoload", "-p", "kvcluster.pytest_plugin"]

@@ -22,6 +22,8 @@ from apiserver.testing.local_backend import LocalBackend
 from tests.acceptance.conftest import Kubectl
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 async def cluster() -> AsyncIterator[LocalBackend]:

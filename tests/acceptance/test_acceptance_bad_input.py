@@ -218,6 +218,7 @@ async def send(session: aiohttp.ClientSession, server: ApiServer, case: Case) ->
         return response.status, await response.read()
 
 
+@pytest.mark.integration
 async def test_bad_requests_get_their_status_and_change_nothing(server, session):
     kept = Case("", "POST", MAPS, (201,), config_map_json("kept", data={"a": "1"}))
     before = json.loads((await send(session, server, kept))[1])

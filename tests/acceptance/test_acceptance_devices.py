@@ -14,6 +14,7 @@ from apiserver.errors import StatusError
 from tests.acceptance.conftest import Kubectl
 from tests.acceptance.player import play_all
 from tests.acceptance.script import MANIFESTS, load_scenarios
+from tests.repetitions import integration_after_rows
 
 DEVICES = ["h100-mig", "sriov", str(MANIFESTS / "camera.yaml")]
 ROOT = "resource.kubernetes.io/pcieRoot"
@@ -103,7 +104,7 @@ def rejection(kube: LocalCluster, name: str) -> str:
 
 @pytest.mark.parametrize(
     ("requests", "found"),
-    [
+    integration_after_rows(1, [
         ({"gpu": exactly()}, ["gpu-0"]),
         ({"gpu": exactly(count=3)}, ["gpu-0", "gpu-1", "gpu-2"]),
         ({"gpu": exactly(allocationMode="All")}, [f"gpu-{number}" for number in range(8)]),
@@ -114,13 +115,14 @@ def rejection(kube: LocalCluster, name: str) -> str:
         ({"gpu": {"firstAvailable": [
             {"name": "large", **exactly(count=9)}, {"name": "small", **exactly(count=2)},
         ]}}, ["gpu-0", "gpu-1"]),
-    ],
+    ]),
     ids=["one", "several", "all", "attribute", "capacity", "partitions", "alternatives"],
 )  # fmt: skip
 def test_requests(kube: LocalCluster, requests: dict, found: list[str]):
     assert names_of(kube, create(kube, requests)) == found
 
 
+@pytest.mark.integration
 def test_a_gpu_and_a_network_function_at_the_same_pcie_root(kube: LocalCluster):
     kube.node("node-1").cordon()
     assert names_of(kube, create(kube, {"gpu": exactly(count=4)})) == ["gpu-0", "gpu-1", "gpu-2", "gpu-3"]
@@ -129,18 +131,21 @@ def test_a_gpu_and_a_network_function_at_the_same_pcie_root(kube: LocalCluster):
     assert names_of(kube, name) == ["gpu-4", "0000-88-00-1"]
 
 
+@pytest.mark.integration
 def test_two_functions_of_different_cards(kube: LocalCluster):
     different = [{"distinctAttribute": f"{NETWORK}/PFName"}]
     name = create(kube, {"net": exactly(NETWORK, count=2)}, constraints=different)
     assert names_of(kube, name) == ["0000-18-00-1", "0000-88-00-1"]
 
 
+@pytest.mark.integration
 def test_a_partitioned_gpu_is_not_allocated_as_a_whole(kube: LocalCluster):
     kube.node("node-1").cordon()
     assert names_of(kube, create(kube, {"part": exactly("mig.nvidia.com")})) == ["gpu-0-mig-1g10gb-19-0"]
     assert names_of(kube, create(kube, {"gpu": exactly()})) == ["gpu-1"]
 
 
+@pytest.mark.integration
 def test_pods_share_the_capacity_of_a_device(kube: LocalCluster):
     kube.node("node-1").cordon()
     for bandwidth in ("6G", "3G"):
@@ -151,6 +156,7 @@ def test_pods_share_the_capacity_of_a_device(kube: LocalCluster):
     assert "cannot allocate all claims" in rejection(kube, create(kube, {"camera": exactly("camera")}))
 
 
+@pytest.mark.integration
 def test_pods_share_a_resource_claim(kube: LocalCluster):
     first = create(kube, {"gpu": exactly()})
     kube.apply(build_pod("second", first))
@@ -159,6 +165,7 @@ def test_pods_share_a_resource_claim(kube: LocalCluster):
     assert {user["name"] for user in claim["status"]["reservedFor"]} == {first, "second"}
 
 
+@pytest.mark.integration
 def test_administrators_reach_devices_that_are_in_use(kube: LocalCluster):
     """Only devices without counters: as in Kubernetes, a partitionable GPU needs its counters to be available."""
     kube.node("node-1").cordon()
@@ -171,6 +178,7 @@ def test_administrators_reach_devices_that_are_in_use(kube: LocalCluster):
     assert len(names_of(kube, create(kube, monitor))) == 16
 
 
+@pytest.mark.integration
 def test_a_failed_device_is_avoided_and_its_pod_evicted(kube: LocalCluster):
     name = create(kube, {"gpu": exactly()})
     (device,) = devices_of(kube, name)
@@ -183,6 +191,7 @@ def test_a_failed_device_is_avoided_and_its_pod_evicted(kube: LocalCluster):
     assert "gpu-0" in names_of(kube, create(kube, {"gpu": tolerant}))
 
 
+@pytest.mark.integration
 def test_an_administrator_taints_devices(kube: LocalCluster):
     name = create(kube, {"gpu": exactly()})
     (device,) = devices_of(kube, name)
@@ -194,6 +203,7 @@ def test_an_administrator_taints_devices(kube: LocalCluster):
     assert devices_of(kube, create(kube, {"gpu": exactly()}))[0]["pool"] != device["pool"]
 
 
+@pytest.mark.integration
 def test_extended_resources_are_devices(kube: LocalCluster):
     """Manifests that were written for a device plugin work."""
     kube.apply(build_old_pod("old", 2))
@@ -209,6 +219,7 @@ def build_old_pod(name: str, gpus: int, priority: str = "") -> dict:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
 
 
+@pytest.mark.integration
 @pytest.mark.kube(nodes=1, devices="h100-plugin")
 def test_high_priority_pods_preempt_for_devices_of_a_device_plugin(kube: LocalCluster):
     kube.apply(HIGH)
@@ -231,6 +242,7 @@ def test_high_priority_pods_wait_for_devices_of_resource_claims(kube: LocalClust
     assert "1 Preemption is not helpful for scheduling" in rejection(kube, "important")
 
 
+@pytest.mark.integration
 def test_devices_in_the_network(kube: LocalCluster):
     """They belong to no node, so that several nodes can use them."""
     kube.node("node-0").devices(DISKS)
@@ -239,6 +251,7 @@ def test_devices_in_the_network(kube: LocalCluster):
     assert "cannot allocate all claims" in rejection(kube, create(kube, {"disk": exactly("disk")}))
 
 
+@pytest.mark.integration
 def test_a_device_that_has_to_be_prepared(kube: LocalCluster):
     """The pod is bound when the driver reports that its device is ready."""
     kube.node("node-0").devices(FPGA)
@@ -248,6 +261,7 @@ def test_a_device_that_has_to_be_prepared(kube: LocalCluster):
     assert [(each["type"], each["status"]) for each in device["conditions"]] == [("example.com/programmed", "True")]
 
 
+@pytest.mark.integration
 @pytest.mark.kube(nodes=1, devices=FPGA, time="auto")
 def test_a_pod_waits_for_a_device_that_cannot_be_prepared(kube: LocalCluster):
     fpga = kube.node("node-0").device("fpga-0")
@@ -258,6 +272,7 @@ def test_a_pod_waits_for_a_device_that_cannot_be_prepared(kube: LocalCluster):
     assert names_of(kube, name) == ["fpga-0"]
 
 
+@pytest.mark.integration
 @pytest.mark.kube(nodes=1, devices=())
 def test_a_pod_runs_when_a_node_with_gpus_joins(kube: LocalCluster):
     name = create(kube, {"gpu": exactly()})
@@ -272,6 +287,7 @@ async def test_kubectl(open_cluster, tmp_path):
         await play_all(Kubectl(tmp_path, cluster.url), load_scenarios("devices"))
 
 
+@pytest.mark.integration
 def test_an_unschedulable_pod_reports_what_its_requests_match(kube):
     name = create(kube, {"all": exactly(count=9)})
     with pytest.raises(TimeoutError, match=f"claim default/{name}, request all: 9 devices needed, "):

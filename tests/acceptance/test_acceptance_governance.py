@@ -24,6 +24,8 @@ from tests.acceptance.extension import serve_extension
 from tests.acceptance.player import play_all
 from tests.acceptance.script import MANIFESTS, load_scenarios
 
+pytestmark = pytest.mark.integration
+
 WORKLOAD = """
 apiVersion: apps/v1
 kind: Deployment
@@ -69,7 +71,6 @@ def scale_to_six(kube: LocalCluster) -> None:
     raise AssertionError(f"the autoscaler did not reach six pods: {status}")
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("kube", ["ours"], indirect=True)
 def test_kubectl_with_autoscaler_webhook_and_aggregated_api(kube: LocalCluster, tmp_path: Path):
     kubectl = Kubectl(tmp_path, kube.url)

@@ -32,6 +32,7 @@ async def deploy(kubectl) -> None:
     await kubectl("rollout", "status", "deployment/web", TIMEOUT)
 
 
+@pytest.mark.integration
 async def test_deploying_an_application(kubectl):
     created = await kubectl("apply", "-f", WEB)
     assert created == "deployment.apps/web created\nservice/web created\n"

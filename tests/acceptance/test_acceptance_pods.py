@@ -52,6 +52,7 @@ def restarts_of(pod: dict) -> list[int]:
     return [each["restartCount"] for each in pod["status"]["containerStatuses"]]
 
 
+@pytest.mark.integration
 def test_a_pod_grows_when_its_node_has_room(kube: LocalCluster) -> None:
     for name in ("small", "other"):
         kube.apply(POD.replace("NAME", name))
@@ -66,6 +67,7 @@ def test_a_pod_grows_when_its_node_has_room(kube: LocalCluster) -> None:
     assert restarts_of(kube.get("pod/small")) == [0]
 
 
+@pytest.mark.integration
 @pytest.mark.kube(time="auto")
 def test_a_job_is_complete_although_its_sidecar_runs(kube: LocalCluster) -> None:
     kube.apply(JOB)

@@ -21,6 +21,7 @@ from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.acceptance.conftest import Etcd
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 MAPS = "/api/v1/namespaces/default/configmaps"
@@ -161,7 +162,7 @@ async def open_writer(url: str) -> AsyncIterator[Writer]:
         yield writer
 
 
-@pytest.mark.parametrize("where", ["embedded", "remote"])
+@pytest.mark.parametrize("where", integration_after(1, ["embedded", "remote"]))
 async def test_a_watch_misses_nothing_when_the_leader_stops(where: str):
     async with AsyncCluster(members=3, request_timeout_s=0.5) as store:
         urls = [await store.listen(member) for member in range(3)]
@@ -181,6 +182,7 @@ async def test_a_watch_misses_nothing_when_the_leader_stops(where: str):
         await client.close()
 
 
+@pytest.mark.integration
 async def test_a_watch_misses_nothing_when_etcd_restarts(tmp_path: Path):
     with Etcd(tmp_path) as etcd:
         store = await kvcluster.connect([etcd.url])
@@ -212,6 +214,7 @@ async def store_url(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIter
             yield await store.listen()
 
 
+@pytest.mark.integration
 async def test_two_api_servers_on_one_store_see_each_others_writes(store_url: str):
     """A read must wait until the server's watch cache contains the write of the other server."""
     async with (

@@ -43,6 +43,7 @@ def test_the_first_binary_that_is_new_enough_is_taken_from_the_path(environment:
     assert (environment / "bin" / "kubectl").readlink() == tmp_path / "1.40.1" / "kubectl"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("tool", ["micromamba", "conda", "pixi"])
 def test_otherwise_it_comes_from_conda_forge(environment: Path, tmp_path: Path, tool: str):
     write_binary(tmp_path / "bin" / "kubectl", "echo Client Version: v1.33.0")

@@ -110,6 +110,7 @@ SETTINGS_AND_INITIAL_OBJECTS = {
 }  # fmt: skip
 
 
+@pytest.mark.integration
 def test_a_test_of_a_config_map_loads_no_component_and_no_diagnosis():
     loaded = list_modules(APPLY_A_CONFIG_MAP)
     ours = {name.removeprefix("apiserver.") for name in loaded if name.startswith(COMPONENTS)}
@@ -127,6 +128,7 @@ def test(etcd):
 """
 
 
+@pytest.mark.integration
 def test_the_fixture_etcd_and_its_health_check_load_no_large_package(tmp_path: Path):
     (tmp_path / "test_user.py").write_text(USE_THE_FIXTURE_ETCD)
     found = set(subprocess.check_output([*RUN_PYTEST, "-s", "test_user.py"], cwd=tmp_path, text=True).split())

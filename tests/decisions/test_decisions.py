@@ -20,7 +20,7 @@ from tests.decisions.player import Player
 from tests.decisions.questions import RECORDED_VERSION, Question, load
 from tests.decisions.record import RECORDED
 from tests.decisions.scenarios import SCENARIOS, Scenario, job_with_failures, silent_node
-from tests.repetitions import integration_if
+from tests.repetitions import integration_after, integration_if
 from tests.waiting import WAIT_S
 
 KUBERNETES = json.loads(RECORDED.read_text())
@@ -104,7 +104,7 @@ def undisturbed(runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenari
     return runner.run(play(cluster, scenario))
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
+@pytest.mark.parametrize("scenario", integration_after(6, SCENARIOS), ids=lambda scenario: scenario.__name__)
 def test_decisions_are_those_of_kubernetes(runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario):
     assert without_added(undisturbed(runner, cluster, scenario)[0]) == recorded(scenario)
 

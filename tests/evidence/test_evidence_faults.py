@@ -16,6 +16,7 @@ from kvcluster import Cluster
 from kvcluster.errors import UnusedFaultError
 from tests.evidence import cases_pods, cases_requests, cases_store
 from tests.evidence.cases import CASES, Case, Outcome
+from tests.repetitions import integration_after
 
 CLASSES = {cls.__name__: cls for cls in (LocalCluster, Pods, Node, Device, Cluster)}
 METHODS = [
@@ -54,7 +55,7 @@ def run(case: Case) -> None:
         case.scenario(cluster)
 
 
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
+@pytest.mark.parametrize("case", integration_after(12, CASES), ids=lambda case: case.name)
 def test_a_fault_passes_only_with_an_effect(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     spy = Spy(case.method, monkeypatch)
     if case.outcome is Outcome.PASSES:

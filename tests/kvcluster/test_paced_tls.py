@@ -73,6 +73,7 @@ def test_unread_output_is_counted_and_not_copied(run: Run, tmp_path: Path):
     run(test())
 
 
+@pytest.mark.integration
 def test_writer_continues_when_the_client_has_read(run: Run, tmp_path: Path):
     async def test() -> None:
         async with connected(tmp_path) as (writer, reader):
@@ -85,6 +86,7 @@ def test_writer_continues_when_the_client_has_read(run: Run, tmp_path: Path):
     run(test())
 
 
+@pytest.mark.integration
 def test_output_arrives_in_order_before_the_connection_closes(run: Run, tmp_path: Path):
     async def test() -> None:
         async with connected(tmp_path) as (writer, reader):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from kvcluster.mvcc import Store
 from kvcluster.mvcc.history import BLOCK
 from kvcluster.support.encoding.packed import (
@@ -70,6 +72,7 @@ def test_the_newest_values_stay_plain_and_no_value_is_compressed_twice():
     assert again.packed is packed[0]
 
 
+@pytest.mark.integration
 def test_reads_in_the_past_return_compressed_versions():
     """Old versions keep their values and their size; the newest of each key is never compressed."""
     store = Store()

@@ -70,6 +70,7 @@ def test_strict_servers_and_clients_accept_the_certificates(client: KeyPair, tmp
     assert server.getpeercert()["subject"] == ((("commonName", "ada"),),)
 
 
+@pytest.mark.integration
 def test_keys_in_kubeconfigs_are_rsa_keys():
     """fabric8, the client of most Java applications, takes every key for an RSA key."""
     with LocalCluster(nodes=0, scheduler=None, controllers=(), tls=True) as cluster:

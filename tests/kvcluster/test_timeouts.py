@@ -39,6 +39,7 @@ async def test_a_connection_is_opened_despite_a_stall(stall: Stall):
         (await open_channel(endpoint)).close()
 
 
+@pytest.mark.integration
 async def test_the_status_of_a_member_is_correct_despite_a_stall(stall: Stall, tmp_path: Path):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, ready_s=WAIT_S) as cluster:
         asyncio.get_running_loop().call_soon(stall)  # when the query has begun

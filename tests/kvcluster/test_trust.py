@@ -22,6 +22,7 @@ from kvcluster.support.kubeconfig import load_kubeconfig
 from kvcluster.support.security.pki import KeyPair, load_pair
 from kvcluster.support.security.tls import build_grpc_client_context, build_peer_client_context, build_server_context
 from kvcluster.support.security.trust import build_client_context, load_certificate
+from tests.repetitions import integration_after
 
 HOST = "server.example"
 PEM = serialization.Encoding.PEM
@@ -103,7 +104,7 @@ async def connects(client: ssl.SSLContext, server: ssl.SSLContext) -> bool:
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-@pytest.mark.parametrize("case", CASES)
+@pytest.mark.parametrize("case", integration_after(1, CASES))
 async def test_clients_trust_what_go_trusts(client: str, case: str, tmp_path: Path):
     pair, bundle, is_trusted = CASES[case]
     (tmp_path / "ca.crt").write_bytes(bundle)
@@ -133,6 +134,7 @@ def test_a_bundle_without_a_certificate_is_rejected():
         build_client_context(BROKEN_BLOCK)
 
 
+@pytest.mark.integration
 def test_no_other_module_builds_a_client_context():
     root = Path(__file__).parents[2]
     builds = re.compile("PROTOCOL_TLS_CLIENT|create_default_context|load_verify_locations")

@@ -12,7 +12,7 @@ from kvcluster.member import Member
 from kvcluster.peer import gatekeeper, identity
 from kvcluster.peer.identity import REJECTIONS
 from kvcluster.peer.protocol import HistoryId
-from tests.repetitions import divide_seeds
+from tests.repetitions import divide_seeds, integration_after
 from tests.simulation import FaultOptions, SimulationOptions, Violation, draw_options_for_mistakes
 from tests.simulation.mistakes import Administrator, MistakeReport, Outcome, machine
 from tests.simulation.mistakes.machine import Flags
@@ -29,6 +29,7 @@ def run(seed: int, steps: int = STEPS) -> MistakeReport:
     return Administrator(seed, draw_options_for_mistakes(seed, steps=steps)).run()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("group", divide_seeds(test=1, ci=3, total=50))
 def test_a_cluster_survives_its_administrator(group: int):
     outcomes: Counter[Outcome] = Counter()
@@ -119,7 +120,7 @@ BUGS = {
 
 
 @pytest.mark.pure
-@pytest.mark.parametrize("add_bug", BUGS)
+@pytest.mark.parametrize("add_bug", integration_after(1, BUGS))
 def test_the_mistakes_reveal_the_bug(add_bug, monkeypatch):
     add_bug(monkeypatch)
     first_seed, message = BUGS[add_bug]

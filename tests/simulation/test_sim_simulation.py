@@ -15,7 +15,7 @@ import pytest
 
 from kvcluster.member import LeaseRequest, Member, MemberConfig, MemberRecord
 from kvcluster.raft import Config, MemoryStorage, Message, MessageType
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds, integration_after
 from tests.simulation import (
     RESTARTS,
     FaultOptions,
@@ -38,18 +38,11 @@ def run(seed: int, *, steps: int = STEPS, members: int = 3) -> SimulationReport:
     return Simulation(seed, draw_options(seed, steps=steps, members=members)).run()
 
 
-@pytest.mark.parametrize(
-    "first_seed",
-    [
-        *integration_after(1, range(0, SEEDS, 10)),
-        *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(SEEDS, SLOW_SEEDS, 10)),
-    ],
-)
-def test_three_members_survive_random_faults(first_seed: int):
-    for seed in range(first_seed, first_seed + 10):
-        report = run(seed, steps=300)
-        assert report.acknowledged > 20
-        assert report.elections >= 1
+@pytest.mark.parametrize("seed", divide_seeds(test=5, ci=SEEDS, total=SLOW_SEEDS))
+def test_three_members_survive_random_faults(seed: int):
+    report = run(seed, steps=300)
+    assert report.acknowledged > 20
+    assert report.elections >= 1
 
 
 @pytest.mark.integration
@@ -75,6 +68,7 @@ def test_without_faults_almost_all_calls_succeed():
     assert report.unknown < report.acknowledged / 10
 
 
+@pytest.mark.integration
 def test_a_seed_gives_the_same_run_again():
     lines: list[str] = []
     first = Simulation(8, draw_options(8, steps=300), trace=lines.append).run()

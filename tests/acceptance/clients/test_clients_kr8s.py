@@ -19,6 +19,7 @@ async def api(kubeconfig):
     return await kr8s.asyncio.api(kubeconfig=kubeconfig)
 
 
+@pytest.mark.integration
 async def test_objects_and_patches(api):
     version = await api.version()
     assert version["gitVersion"].startswith(f"v{KUBERNETES_VERSION}")
@@ -33,6 +34,7 @@ async def test_objects_and_patches(api):
     assert not await made.exists()
 
 
+@pytest.mark.integration
 async def test_a_deployment_is_scaled(api):
     made = await Deployment(app_deployment("d", replicas=1), api=api)
     await made.create()
@@ -42,6 +44,7 @@ async def test_a_deployment_is_scaled(api):
     assert len(await made.pods()) == 2
 
 
+@pytest.mark.integration
 async def test_waiting_for_a_pod_and_reading_its_log(api):
     talker = await Pod(app_pod("talker"), api=api)
     await talker.create()
@@ -74,6 +77,7 @@ async def test_a_watch_after_a_restart_reports_missed_objects(server):
     assert {"a-missed", "later"} <= set(seen)
 
 
+@pytest.mark.integration
 async def test_custom_resources(api):
     crd = await CustomResourceDefinition(SHIRT, api=api)
     await crd.create()

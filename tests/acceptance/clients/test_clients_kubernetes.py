@@ -37,6 +37,7 @@ def watch_until(is_done: Callable, list_objects: Callable, *arguments: object, *
     assert any(is_done(event["object"]) for event in events), f"no event had the expected object within {WAIT_S} s"
 
 
+@pytest.mark.integration
 def test_create_list_read_and_delete_a_pod(core):
     created = core.create_namespaced_pod("default", app_pod("solo"))
     assert created.metadata.uid
@@ -53,6 +54,7 @@ def test_create_list_read_and_delete_a_pod(core):
     assert missing.value.status == 404
 
 
+@pytest.mark.integration
 def test_patches_replaces_and_pages(core):
     made = core.create_namespaced_config_map("default", config_map("c", a="1"))
     assert made.metadata.managed_fields[0].operation == "Update"
@@ -74,6 +76,7 @@ def test_patches_replaces_and_pages(core):
     assert deleted["status"] == "Success"  # a dict, because the client expects the deleted object
 
 
+@pytest.mark.integration
 def test_apply_with_a_conflict(api):
     maps = kubernetes.dynamic.DynamicClient(api).resources.get(api_version="v1", kind="ConfigMap")
     maps.server_side_apply(config_map("s", a="1"), namespace="default", field_manager="one")
@@ -84,6 +87,7 @@ def test_apply_with_a_conflict(api):
     assert maps.server_side_apply(**change, force_conflicts=True).data.a == "2"
 
 
+@pytest.mark.integration
 def test_create_from_dict(api, core):
     kubernetes.utils.create_from_dict(api, app_pod("from-dict"))
     template = {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "busybox"}]}}
@@ -95,6 +99,7 @@ def test_create_from_dict(api, core):
     assert any(event.involved_object.kind == "Job" for event in events.items)
 
 
+@pytest.mark.integration
 def test_a_watch_reports_a_pod_until_it_runs(core):
     watching = threading.Event()
 
@@ -147,6 +152,7 @@ async def test_an_informer_continues_after_a_restart(server):
             await asyncio.to_thread(informer.stop)
 
 
+@pytest.mark.integration
 def test_scale_autoscaler_and_dynamic_client(kube, api):
     apps = kubernetes.client.AppsV1Api(api)
     created = apps.create_namespaced_deployment("default", app_deployment("d", replicas=2))
@@ -163,6 +169,7 @@ def test_scale_autoscaler_and_dynamic_client(kube, api):
     watch_until(lambda deployment: deployment.spec.replicas == 5, apps.list_namespaced_deployment, "default")
 
 
+@pytest.mark.integration
 def test_custom_resources(api):
     extensions = kubernetes.client.ApiextensionsV1Api(api)
     extensions.create_custom_resource_definition(SHIRT)
@@ -187,6 +194,7 @@ def test_custom_resources(api):
     assert shirts.list_namespaced_custom_object(*where)["items"] == []
 
 
+@pytest.mark.integration
 def test_logs_eviction_and_versions(api, core):
     core.create_namespaced_pod("default", app_pod("talker"))
     selector = {"field_selector": "metadata.name=talker"}
@@ -199,6 +207,7 @@ def test_logs_eviction_and_versions(api, core):
     assert {"apps", "batch", "policy", "apiextensions.k8s.io"} <= groups
 
 
+@pytest.mark.integration
 def test_an_admission_policy_applies_as_soon_as_it_is_bound(api, core):
     models = kubernetes.client
     policies = models.AdmissionregistrationV1Api(api)
@@ -224,6 +233,7 @@ def test_an_admission_policy_applies_as_soon_as_it_is_bound(api, core):
     core.create_namespaced_config_map("default", config_map("bad-one"))
 
 
+@pytest.mark.integration
 def test_clusters_in_one_process_are_separate(core):
     with LocalCluster(nodes=0) as other:
         core.create_namespaced_config_map("default", config_map("mine"))

@@ -14,6 +14,8 @@ from tests.acceptance.clients.conftest import SHIRT, app_pod, shirt
 from tests.builders import config_map
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 async def api(kubeconfig) -> AsyncIterator[k.ApiClient]:

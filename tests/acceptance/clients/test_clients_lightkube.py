@@ -32,6 +32,7 @@ def config_map_model(name: str, **data: str) -> ConfigMap:
     return ConfigMap(metadata=ObjectMeta(name=name, namespace="default"), data=data)
 
 
+@pytest.mark.integration
 async def test_objects_and_patches(client):
     made = await client.create(config_map_model("c", a="1"))
     patched = await client.patch(ConfigMap, "c", {"data": {"b": "2"}}, patch_type=PatchType.MERGE)
@@ -47,6 +48,7 @@ async def test_objects_and_patches(client):
     assert missing.value.status.code == 404
 
 
+@pytest.mark.integration
 async def test_apply_with_a_conflict(client):
     await client.apply(config_map_model("s", a="1"))
     with pytest.raises(ApiError) as conflict:
@@ -57,6 +59,7 @@ async def test_apply_with_a_conflict(client):
     assert forced.data == {"a": "2"}
 
 
+@pytest.mark.integration
 async def test_waiting_for_a_pod_and_reading_its_log(client):
     await client.create(Pod.from_dict(app_pod("p")))
     async with asyncio.timeout(WAIT_S):
@@ -66,6 +69,7 @@ async def test_waiting_for_a_pod_and_reading_its_log(client):
     assert lines
 
 
+@pytest.mark.integration
 async def test_a_deployment_is_scaled(client):
     await client.create(Deployment.from_dict(app_deployment("d", replicas=1)))
     scale = await client.get(Deployment.Scale, "d")
@@ -74,6 +78,7 @@ async def test_a_deployment_is_scaled(client):
     assert (await client.get(Deployment, "d")).spec.replicas == 2
 
 
+@pytest.mark.integration
 async def test_a_collection_is_deleted(client):
     await client.create(config_map_model("x"))
     await client.create(config_map_model("y"))
@@ -91,6 +96,7 @@ async def test_a_watch_reports_existing_objects(client):
                 break
 
 
+@pytest.mark.integration
 async def test_custom_resources(client):
     await client.create(CustomResourceDefinition.from_dict(SHIRT))
     async with asyncio.timeout(WAIT_S):

@@ -16,6 +16,7 @@ def api(kubeconfig) -> pykube.HTTPClient:
     return pykube.HTTPClient(pykube.KubeConfig.from_file(kubeconfig))
 
 
+@pytest.mark.integration
 def test_objects_and_patches(api):
     made = pykube.ConfigMap(api, config_map("c", a="1"))
     made.create()
@@ -30,6 +31,7 @@ def test_objects_and_patches(api):
     assert pykube.Node.objects(api).get_by_name("node-0").name == "node-0"
 
 
+@pytest.mark.integration
 def test_watching_a_pod_and_reading_its_log(api):
     talker = pykube.Pod(api, app_pod("talker"))
     talker.create()
@@ -40,6 +42,7 @@ def test_watching_a_pod_and_reading_its_log(api):
     assert talker.logs()
 
 
+@pytest.mark.integration
 def test_a_deployment_is_scaled(api):
     made = pykube.Deployment(api, app_deployment("d", replicas=1))
     made.create()
@@ -69,6 +72,7 @@ async def test_a_watch_from_before_a_restart_gets_410(server):
     await asyncio.to_thread(check)
 
 
+@pytest.mark.integration
 def test_custom_resources(api, kube):
     pykube.CustomResourceDefinition(api, SHIRT).create()
     kube.wait("crd/shirts.stable.example.com", "Established")

@@ -6,10 +6,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
+
 from apiserver import LocalCluster
 from tests.apiserver.cli.processes import start
 from tests.builders import service
 from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
 
 
 @asynccontextmanager

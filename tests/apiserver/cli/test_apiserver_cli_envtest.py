@@ -101,6 +101,7 @@ def serve_webhook() -> Iterator[dict[str, str]]:
         }
 
 
+@pytest.mark.integration
 def test_the_binaries_start_with_envtests_flags_and_call_a_webhook(directory: Path):
     with new_environment(directory, "--kubernetes-version=1.34") as environment, serve_webhook() as client_config:
         environment.start_etcd()

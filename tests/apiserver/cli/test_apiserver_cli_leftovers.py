@@ -39,6 +39,7 @@ def kill_cluster(state_dir: Path) -> None:
     kill_and_wait(json.loads((state_dir / "cluster.json").read_text())["members"][0]["pid"])
 
 
+@pytest.mark.integration
 def test_kind_fails_until_it_has_removed_the_files_of_a_killed_cluster(
     tmp_path: Path, public_dir: Path, monkeypatch: pytest.MonkeyPatch
 ):

@@ -21,6 +21,7 @@ from apiserver.cli.app import app
 from apiserver.objects.kinds.core.pod_row import pod_status
 from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.processes import run_process
+from tests.repetitions import integration_after_rows
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.kube(nodes=2)
@@ -73,6 +74,7 @@ def read_lines(process: subprocess.Popen[str], last: str) -> list[str]:
     return lines
 
 
+@pytest.mark.integration
 def test_watch_says_who_does_what_with_an_object_and_what_belongs_to_it(kube: LocalCluster):
     with watch(kube, "deployment/web") as process:
         kube.apply(WEB)
@@ -176,6 +178,7 @@ def test_watch_says_that_an_object_does_not_exist_yet(kube: LocalCluster):
         assert next(filter(strip_waiting_notice, process.stderr)) == "deploy/wbe does not exist yet\n"
 
 
+@pytest.mark.integration
 def test_history_shows_every_change_with_its_author(kube: LocalCluster):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")
@@ -186,6 +189,7 @@ def test_history_shows_every_change_with_its_author(kube: LocalCluster):
 ESCAPE = "\x1b]0;title\x07"
 
 
+@pytest.mark.integration
 def test_text_of_objects_does_not_control_the_terminal(kube: LocalCluster):
     container = {"name": "c", "image": "i", "env": [{"name": "TEXT", "value": ESCAPE}]}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "loud"}}
@@ -223,6 +227,7 @@ spec:
 """
 
 
+@pytest.mark.integration
 def test_top_shows_members_nodes_and_pods_and_first_those_with_problems(kube: LocalCluster):
     kube.apply(CRASH)
     kube.apply(WEB)
@@ -239,6 +244,7 @@ def test_top_shows_members_nodes_and_pods_and_first_those_with_problems(kube: Lo
     assert ["other", "1/1", "Running"] in pods
 
 
+@pytest.mark.integration
 def test_top_shows_the_devices_of_pods(kube: LocalCluster):
     kube.node("node-0").devices("example-gpu")
     kube.apply(TRAINING)
@@ -249,13 +255,16 @@ def test_top_shows_the_devices_of_pods(kube: LocalCluster):
 
 @pytest.mark.parametrize(
     ("arguments", "error"),
-    [
-        (("history", "web"), "'web' is not an object reference"),
-        (("history", "pod/web"), 'pods "web" not found'),
-        (("why", "pod/web"), 'pods "web" not found'),
-        (("history", "shop/web"), 'the server has no resource "shop"'),
-        (("watch", "shop/web"), 'the server has no resource "shop"'),
-    ],
+    integration_after_rows(
+        1,
+        [
+            (("history", "web"), "'web' is not an object reference"),
+            (("history", "pod/web"), 'pods "web" not found'),
+            (("why", "pod/web"), 'pods "web" not found'),
+            (("history", "shop/web"), 'the server has no resource "shop"'),
+            (("watch", "shop/web"), 'the server has no resource "shop"'),
+        ],
+    ),
 )
 def test_unknown_objects_are_named_in_one_line(kube: LocalCluster, arguments: tuple[str, ...], error: str):
     assert error in run(kube.kubeconfig_path, *arguments, code=1)

@@ -46,6 +46,7 @@ def find_api_server(supervisor: int) -> int:
     return next(int(each) for each in children if "--etcd-servers" in Path(f"/proc/{each}/cmdline").read_text())
 
 
+@pytest.mark.integration
 def test_commands_name_the_members_that_are_down():
     with LocalCluster(nodes=1, members=3) as kube:
         kubeconfig = kube.kubeconfig_path
@@ -61,6 +62,7 @@ def test_commands_name_the_members_that_are_down():
         assert kube.why() == ""
 
 
+@pytest.mark.integration
 def test_a_cluster_is_not_ready_while_its_scheduler_or_its_controllers_are_stopped():
     with LocalCluster(nodes=1) as kube:
         run(kube.kubeconfig_path, "kill scheduler")
@@ -79,6 +81,7 @@ async def wait_for_outage(client: Client, ending: str) -> Health:
                 return health
 
 
+@pytest.mark.integration
 async def test_an_external_store_is_down_only_with_evidence_or_after_a_grace_period():
     async with AsyncCluster(members=3) as store:
         urls = [await store.listen(member) for member in range(3)]

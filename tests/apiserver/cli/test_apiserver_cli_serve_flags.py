@@ -115,6 +115,7 @@ def test_the_documentation_has_every_flag_with_its_treatment():
     assert documented == {name: (flag.treatment, flag.reason) for name, flag in UPSTREAM_FLAGS.items()}
 
 
+@pytest.mark.integration
 def test_help_loads_neither_click_nor_the_server():
     command = [sys.executable, "-X", "importtime", "-m", "apiserver", "serve", "--help"]
     run = subprocess.run(command, capture_output=True, text=True, check=True)

@@ -19,8 +19,9 @@ from kvcluster.client.sync import connect
 from tests.apiserver.cli.processes import invoke
 from tests.apiserver.cli.test_apiserver_cli import up
 from tests.processes import find_binary, kubectl_command, run_etcd
-from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
 
 DEAD_SINCE = "2024-05-01T10:00:00Z"
 """The time at which the snapshot's cluster stopped."""
@@ -126,7 +127,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return file
 
 
-@pytest.mark.parametrize("arguments", integration_after(1, [(), ("--processes", "--members", "3")]), ids=str)
+@pytest.mark.parametrize("arguments", [(), ("--processes", "--members", "3")], ids=str)
 async def test_the_backup_of_a_real_cluster_can_be_looked_at(tmp_path: Path, backup: Path, arguments: tuple[str, ...]):
     async with up(tmp_path, "--from-snapshot", str(backup), *arguments) as (process, lines):
         kubectl = await asyncio.create_subprocess_exec(
@@ -150,7 +151,6 @@ async def test_the_backup_of_a_real_cluster_can_be_looked_at(tmp_path: Path, bac
     ]
 
 
-@pytest.mark.integration
 async def test_nodes_can_join_a_backup(tmp_path: Path, backup: Path):
     """`up` does not wait for the nodes of the backup, which do not run here."""
     async with up(tmp_path, "--from-snapshot", str(backup), "--nodes", "1") as (_, lines):
@@ -168,7 +168,6 @@ def corrupt(request: pytest.FixtureRequest, backup: Path, tmp_path: Path) -> Pat
     return file
 
 
-@pytest.mark.integration
 def test_a_corrupt_backup_is_rejected(tmp_path: Path, corrupt: Path):
     done = invoke(tmp_path, "up", "--from-snapshot", str(corrupt), "--data-dir", "data")
     assert done.exit_code == 1

@@ -19,6 +19,7 @@ from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.test_api import serve_test_api
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.repetitions import integration_after_rows
 from tests.waiting import WAIT_S
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -128,6 +129,7 @@ def test_several_manifests_are_applied_in_one_call(kube: Kube):
     assert [obj["kind"] for obj in kube("apply", manifests=[namespace, WEB])] == ["Namespace", "Deployment"]
 
 
+@pytest.mark.integration
 def test_the_pods_of_a_lost_node_are_replaced(kube: Kube):
     kube("apply", manifests=WEB)
     kube("wait", reference="deployment/web", until="Available")
@@ -184,6 +186,7 @@ def test_advance_is_cancelled_by_a_reset(kube: Kube):
     kube("advance", minutes=1)
 
 
+@pytest.mark.integration
 def test_a_rule_for_pods_has_the_arguments_of_both_methods(kube: Kube):
     kube("pods/crash_loop", selector="app=web", exit_code=3)
     kube("apply", manifests=WEB)
@@ -200,6 +203,7 @@ def test_lines_are_appended_to_a_log(kube: Kube):
     assert kube("logs", reference="deployment/web").endswith("\none\ntwo\n")
 
 
+@pytest.mark.integration
 def test_an_earlier_state_is_restored(kube: Kube):
     kube.create_config_map("a")
     snapshot = kube("snapshot")
@@ -244,6 +248,7 @@ def test_invalid_calls_are_explained(cluster: Kube, path: str, arguments: Any, s
     assert message in body["error"]
 
 
+@pytest.mark.integration
 def test_every_listed_method_exists_and_checks_its_arguments(cluster: Kube):
     status, methods = send(cluster.test_url, method="GET")
     assert status == 200
@@ -282,7 +287,9 @@ def test_the_test_api_can_end_an_outage_of_the_api_server(kube: Kube):
     assert kube.create_config_map("settings") == 201
 
 
-@pytest.mark.parametrize(("arguments", "status"), [({}, 409), ({"strict_simulation": False}, 200)])
+@pytest.mark.parametrize(
+    ("arguments", "status"), integration_after_rows(1, [({}, 409), ({"strict_simulation": False}, 200)])
+)
 def test_a_reset_reports_a_failure_of_the_simulation_once(kube: Kube, arguments: dict[str, bool], status: int):
     kube.create_config_map("left")
     with pytest.raises(HTTPError) as raised:

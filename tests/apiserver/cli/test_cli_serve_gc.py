@@ -5,7 +5,11 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
 
 COUNT_TUNERS_WHEN_SERVING = """
 import gc, os

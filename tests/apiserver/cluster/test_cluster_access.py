@@ -44,6 +44,7 @@ async def whoami(kubeconfig, directory):
         await transport.close()
 
 
+@pytest.mark.integration
 async def test_kubeconfigs_are_for_the_administrator_or_a_named_user(tmp_path):
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
         admin = await whoami(cluster.kubeconfig(), tmp_path)
@@ -70,6 +71,7 @@ async def test_with_a_given_certificate_the_administrator_has_a_token(tmp_path):
             cluster.kubeconfig("ada")
 
 
+@pytest.mark.integration
 async def test_the_bootstrap_role_of_the_scheduler_is_sufficient():
     async with LocalBackend(nodes=2, scheduler=None, authorization="RBAC") as cluster:
         user = User("system:kube-scheduler", groups=("system:authenticated",))

@@ -16,6 +16,7 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cluster.components import Components
 from apiserver.controllers import Controller
 from apiserver.scheduler import SUCCESS, SchedulerConfig
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 Callback = Callable[[], Awaitable[None]]
@@ -113,7 +114,7 @@ def build_options(place: str, callback: Callback) -> dict[str, Any]:
     return {"scheduler": build_scheduler(**{place: plugin_method})}
 
 
-@pytest.mark.parametrize("wait", [suppress_cancellation, fail_in_cleanup, fail_in_task_group])
+@pytest.mark.parametrize("wait", integration_after(1, [suppress_cancellation, fail_in_cleanup, fail_in_task_group]))
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.logs_errors("the cleanup has failed")
 async def test_a_cluster_stops_while_a_callback_waits(place: str, wait: Callback):
@@ -134,7 +135,7 @@ async def test_a_cluster_stops_while_a_callback_waits(place: str, wait: Callback
 
 
 @pytest.mark.parametrize("fail", [await_a_cancelled_task, run_a_failing_child, unwrap_a_failing_child])
-@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize("place", integration_after(1, PLACES))
 @pytest.mark.logs_errors("StrayCancellationError", "the child has failed")
 async def test_a_failure_that_looks_like_a_cancellation_is_retried(place: str, fail: Callback):
     failures, is_retried = [fail], asyncio.Event()
@@ -155,6 +156,7 @@ def build_pod(name: str, **spec: str) -> dict[str, Any]:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": containers} | spec}
 
 
+@pytest.mark.integration
 def test_a_preempt_plugin_may_return_a_future():
     def preempt(plugin: object, pod: object, candidates: object) -> Awaitable[object]:
         return asyncio.get_running_loop().run_in_executor(None, lambda: candidates)
@@ -166,6 +168,7 @@ def test_a_preempt_plugin_may_return_a_future():
         kube.wait("pod/preemptor", "PodScheduled", timeout_s=WAIT_S)
 
 
+@pytest.mark.integration
 async def test_a_pod_is_unschedulable_if_a_preempt_plugin_awaits_a_cancelled_task():
     async with AsyncLocalCluster(nodes=1, **build_options("preempt", await_a_cancelled_task)) as kube:
         await kube.apply(build_pod("victim"))
@@ -175,6 +178,7 @@ async def test_a_pod_is_unschedulable_if_a_preempt_plugin_awaits_a_cancelled_tas
         assert "deletionTimestamp" not in (await kube.get("pod/victim"))["metadata"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("error_type", [SystemExit, asyncio.CancelledError, pytest.skip.Exception])
 @pytest.mark.parametrize("place", ["reconcile", "pre_bind", "handler", "timer", "filter"])
 @pytest.mark.logs_errors("the first call fails")
@@ -214,7 +218,7 @@ async def wait_forever() -> None:
 
 
 @pytest.mark.parametrize("clean_up", [fail_at_once, wait_forever])
-@pytest.mark.parametrize("place", ["reconcile", "pre_bind"])
+@pytest.mark.parametrize("place", integration_after(1, ["reconcile", "pre_bind"]))
 @pytest.mark.logs_errors("the check of the test")
 def test_stop_raises_a_failed_check_that_a_finally_block_has_replaced(place: str, clean_up: Callback):
     has_failed = threading.Event()

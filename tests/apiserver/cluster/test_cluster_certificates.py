@@ -15,6 +15,7 @@ from cryptography.x509.oid import NameOID
 from apiserver.server.auth.credentials import find_certificate_user
 from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.changes import changed
+from tests.repetitions import integration_after_rows
 from tests.waiting import WAIT_S
 
 
@@ -93,15 +94,18 @@ async def test_a_certificate_has_only_the_attributes_that_approvers_see(start):
 
 @pytest.mark.parametrize(
     ("signer", "subject", "usages", "names"),
-    [
-        (CLIENT, [("CN", "ada")], ["server auth"], ()),
-        (KUBELET_SERVING, NODE, ["server auth", "digital signature"], ()),
-        (KUBELET_SERVING, NODE, ["server auth"], ("n",)),
-        (KUBELET_SERVING, [("O", "dev"), ("CN", "system:node:n")], ["server auth", "digital signature"], ("n",)),
-        (KUBELET_CLIENT, [("O", "system:nodes"), ("CN", "n")], ["client auth", "digital signature"], ()),
-        (KUBELET_CLIENT, NODE, ["client auth", "digital signature"], ("n",)),
-        (KUBELET_CLIENT, NODE, ["client auth", "key encipherment"], ()),
-    ],
+    integration_after_rows(
+        2,
+        [
+            (CLIENT, [("CN", "ada")], ["server auth"], ()),
+            (KUBELET_SERVING, NODE, ["server auth", "digital signature"], ()),
+            (KUBELET_SERVING, NODE, ["server auth"], ("n",)),
+            (KUBELET_SERVING, [("O", "dev"), ("CN", "system:node:n")], ["server auth", "digital signature"], ("n",)),
+            (KUBELET_CLIENT, [("O", "system:nodes"), ("CN", "n")], ["client auth", "digital signature"], ()),
+            (KUBELET_CLIENT, NODE, ["client auth", "digital signature"], ("n",)),
+            (KUBELET_CLIENT, NODE, ["client auth", "key encipherment"], ()),
+        ],
+    ),
 )
 async def test_a_request_that_breaks_the_rules_of_its_signer_fails(start, signer, subject, usages, names):
     client, _ = await start("certificatesigningrequest-signing-controller")

@@ -15,6 +15,8 @@ from apiserver.nodes.simulated import DeviceSource
 from apiserver.testing.local_backend import LocalBackend
 from tests.repetitions import slow_after
 
+pytestmark = pytest.mark.integration
+
 TEMPLATE = """
 apiVersion: resource.k8s.io/v1
 kind: ResourceClaimTemplate

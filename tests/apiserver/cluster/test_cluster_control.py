@@ -20,6 +20,7 @@ from apiserver.errors import StatusError
 from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.changes import changed
 from tests.builders import pod
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 SCHEDULER_MESSAGES = {
@@ -49,7 +50,7 @@ def roles(url: str) -> dict[str, str]:
     return {member["name"]: member["role"] for member in send(url, "members", method="GET")[1]["members"]}
 
 
-@pytest.mark.parametrize("verb", ["kill", "pause"])
+@pytest.mark.parametrize("verb", integration_after(1, ["kill", "pause"]))
 def test_without_a_scheduler_pods_wait(kube: LocalCluster, verb: str):
     assert send(kube.url, f"scheduler/{verb}") == (200, {})
     kube.apply(pod("waits"))
@@ -60,6 +61,7 @@ def test_without_a_scheduler_pods_wait(kube: LocalCluster, verb: str):
     assert send(kube.url, "scheduler/start") == (400, "scheduler is running")
 
 
+@pytest.mark.integration
 def test_a_killed_node_is_noticed_and_comes_back(kube: LocalCluster):
     assert send(kube.url, "node-1/kill") == (200, {})
     assert send(kube.url, "advance", {"seconds": 60}) == (200, {})
@@ -68,7 +70,7 @@ def test_a_killed_node_is_noticed_and_comes_back(kube: LocalCluster):
     kube.wait("node/node-1", "Ready")
 
 
-@pytest.mark.parametrize(("deleted_s", "keeps_pod"), [(0, True), (120, False)])
+@pytest.mark.parametrize(("deleted_s", "keeps_pod"), integration_after_rows(1, [(0, True), (120, False)]))
 def test_a_restarted_node_registers_again_if_it_was_deleted(kube: LocalCluster, deleted_s: int, keeps_pod: bool):
     kube.add_node("small", labels={"size": "s"}, capacity={"cpu": "2"})
     kube.apply(pod("old", nodeSelector={"size": "s"}))
@@ -85,6 +87,7 @@ def test_a_restarted_node_registers_again_if_it_was_deleted(kube: LocalCluster, 
     assert len({each["status"]["podIP"] for each in running}) == len(running)
 
 
+@pytest.mark.integration
 def test_a_rejected_node_does_not_stay_in_the_fleet(kube: LocalCluster):
     with pytest.raises(StatusError, match="metadata.labels"):
         kube.add_node("wrong", labels={"-size": "s"})
@@ -92,6 +95,7 @@ def test_a_rejected_node_does_not_stay_in_the_fleet(kube: LocalCluster):
     assert kube.get("node/wrong") is None
 
 
+@pytest.mark.integration
 def test_nothing_counts_as_stopped_after_a_reset(kube: LocalCluster):
     for name, verb in (("scheduler", "kill"), ("controllers", "pause"), ("node-1", "kill")):
         assert send(kube.url, f"{name}/{verb}") == (200, {})
@@ -102,6 +106,7 @@ def test_nothing_counts_as_stopped_after_a_reset(kube: LocalCluster):
     assert send(kube.url, "scheduler/kill") == (200, {})
 
 
+@pytest.mark.integration
 def test_members_of_the_store_stop_and_recover(kube: LocalCluster):
     (leader,) = [name for name, role in roles(kube.url).items() if role == "leader"]
     assert send(kube.url, f"{leader}/kill") == (200, {})
@@ -131,6 +136,7 @@ def test_cross_origin_requests_are_rejected(kube: LocalCluster):
     assert send(kube.url, "scheduler/start") == (400, "scheduler is running")
 
 
+@pytest.mark.integration
 async def test_only_an_administrator_may_inject_faults(tmp_path: Path):
     async with LocalBackend(nodes=0, controllers=None, authorization="RBAC") as cluster:
         for user, status in (("ada", 403), ("", 200)):
@@ -142,6 +148,7 @@ async def test_only_an_administrator_may_inject_faults(tmp_path: Path):
                     assert response.status == status
 
 
+@pytest.mark.integration
 async def test_a_cluster_whose_store_has_an_alarm_is_not_ready():
     async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         client = cluster.client()
@@ -163,7 +170,7 @@ async def find_unhealthy(client: Client) -> dict[str, str]:
     return {name: each.get("message") or each["error"] for name, each in conditions.items() if each["status"] != "True"}
 
 
-@pytest.mark.parametrize("verb", ["kill", "pause"])
+@pytest.mark.parametrize("verb", integration_after(1, ["kill", "pause"]))
 async def test_component_statuses_follow_the_components(verb: str):
     async with LocalBackend(nodes=1) as cluster:
         client = cluster.client()
@@ -196,6 +203,7 @@ async def test_missing_components_and_a_paused_store_are_unhealthy(monkeypatch: 
         assert "etcd-0" not in await find_unhealthy(client)
 
 
+@pytest.mark.integration
 async def test_the_members_of_another_store_are_shown():
     async with kvcluster.AsyncCluster(members=3) as store:
         urls = [await store.listen(member) for member in range(3)]

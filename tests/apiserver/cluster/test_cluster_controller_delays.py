@@ -18,6 +18,7 @@ from apiserver.server.auth import User
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, container, deployment, job, pod, pv, pvc, service, workload
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 DEPLOYMENTS = "apps/v1/deployments"
@@ -47,7 +48,7 @@ def is_current(obj: Object) -> bool:
     return bool(obj["status"].get("observedGeneration") == obj["metadata"]["generation"])
 
 
-@pytest.mark.parametrize("checks_generation", [False, True], ids=["faulty", "corrected"])
+@pytest.mark.parametrize("checks_generation", integration_after(1, [False, True]), ids=["faulty", "corrected"])
 def test_a_client_that_believes_a_stale_status_reports_a_rollout_too_early(checks_generation: bool):
     """Shopify/krane#325."""
 
@@ -64,7 +65,7 @@ def test_a_client_that_believes_a_stale_status_reports_a_rollout_too_early(check
     run(check)
 
 
-@pytest.mark.parametrize("waits_for_job", [False, True], ids=["faulty", "corrected"])
+@pytest.mark.parametrize("waits_for_job", integration_after(1, [False, True]), ids=["faulty", "corrected"])
 def test_a_client_that_reads_a_job_once_when_its_pod_ends_misses_the_success(waits_for_job: bool):
     """Netflix/metaflow#704."""
 
@@ -80,7 +81,7 @@ def test_a_client_that_reads_a_job_once_when_its_pod_ends_misses_the_success(wai
     run(check)
 
 
-@pytest.mark.parametrize("age_s", [0.3, 1.0, 5.0])
+@pytest.mark.parametrize("age_s", integration_after(1, [0.3, 1.0, 5.0]))
 def test_a_job_lags_a_whole_second_behind_its_pod_even_if_a_batch_has_begun(age_s: float):
     async def check(cluster: LocalBackend, client: Client, clock: VirtualClock) -> None:
         await client.create(JOBS, job(), "default")
@@ -96,7 +97,8 @@ def test_a_job_lags_a_whole_second_behind_its_pod_even_if_a_batch_has_begun(age_
 
 
 @pytest.mark.parametrize(
-    ("resource", "obj", "policy"), [(CLAIMS, pvc("c"), ""), ("configmaps", config_map(), "Foreground")]
+    ("resource", "obj", "policy"),
+    integration_after_rows(1, [(CLAIMS, pvc("c"), ""), ("configmaps", config_map(), "Foreground")]),
 )
 def test_an_object_with_a_finalizer_outlasts_the_next_request(resource: str, obj: Object, policy: Any):
     async def check(cluster: LocalBackend, client: Client, clock: VirtualClock) -> None:
@@ -123,6 +125,7 @@ def test_a_token_secret_is_empty_at_first():
     run(check)
 
 
+@pytest.mark.integration
 def test_a_role_binding_begins_and_ends_a_moment_after_its_write():
     role, subject = {"kind": "ClusterRole", "name": "cluster-admin"}, {"kind": "User", "name": "ada"}
 
@@ -154,7 +157,7 @@ def test_a_deleted_endpoint_slice_is_replaced_after_a_second():
     run(check)
 
 
-@pytest.mark.parametrize("spec", [{}, {"volumeName": "v"}], ids=["by class", "by name"])
+@pytest.mark.parametrize("spec", integration_after(1, [{}, {"volumeName": "v"}]), ids=["by class", "by name"])
 @pytest.mark.parametrize("is_volume_late", [False, True])
 def test_only_a_pvc_that_is_older_than_its_pv_waits_for_the_resync(is_volume_late: bool, spec: Object):
     objects = [pv("v", storageClassName="own", hostPath={"path": "/data"}), pvc("c", storageClassName="own", **spec)]
@@ -225,7 +228,7 @@ def _endless_hold(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("_endless_hold")
-@pytest.mark.parametrize("kind", ["Deployment", "ReplicaSet", "StatefulSet", "DaemonSet"])
+@pytest.mark.parametrize("kind", integration_after(1, ["Deployment", "ReplicaSet", "StatefulSet", "DaemonSet"]))
 def test_the_observer_reads_the_old_status_once_after_each_of_its_changes(kind: str):
     resource = f"apps/v1/{kind.lower()}s"
 
@@ -246,6 +249,7 @@ def test_the_observer_reads_the_old_status_once_after_each_of_its_changes(kind: 
     run(check, **OBSERVED)
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("_endless_hold")
 def test_a_job_that_the_observer_suspends_is_still_active_at_the_first_read():
     async def check(cluster: LocalBackend, client: Client, clock: VirtualClock) -> None:
@@ -259,6 +263,7 @@ def test_a_job_that_the_observer_suspends_is_still_active_at_the_first_read():
     run(check, **OBSERVED)
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("_endless_hold")
 def test_advance_ends_the_hold_and_other_clients_begin_none():
     async def check(cluster: LocalBackend, client: Client, clock: VirtualClock) -> None:

@@ -12,6 +12,7 @@ from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import TimeMode, VirtualClock
+from tests.repetitions import integration_after
 
 NAMESPACE = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
 POD = {
@@ -42,6 +43,7 @@ def kube() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.integration
 def test_a_deleted_namespace_stays_for_five_seconds(kube: LocalCluster):
     kube.create(NAMESPACE)
     kube.delete("namespace/shop", wait=False)
@@ -54,6 +56,7 @@ def test_a_deleted_namespace_stays_for_five_seconds(kube: LocalCluster):
     kube.create(NAMESPACE)
 
 
+@pytest.mark.integration
 def test_a_pod_takes_a_moment_to_start_and_to_stop(kube: LocalCluster):
     kube.create(POD)
     kube.settle()
@@ -150,7 +153,7 @@ def test_with_fast_delays_too_the_objects_of_a_deleted_crd_outlast_the_next_requ
         runner.run(check())
 
 
-@pytest.mark.parametrize("time", ["manual", "auto"])
+@pytest.mark.parametrize("time", integration_after(1, ["manual", "auto"]))
 def test_the_methods_of_a_cluster_outlast_the_delays_of_a_crd(time: TimeMode):
     thing = {"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}}
     with LocalCluster(nodes=0, apply=[CRD], time=time, delays="realistic") as kube:

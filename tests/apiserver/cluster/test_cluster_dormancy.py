@@ -16,6 +16,7 @@ from apiserver.cluster.triggers import GARBAGE_COLLECTOR, NODE_LIFECYCLE, NODES,
 from apiserver.testing.access import backend_of, thread_of
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, job, pod, pvc, requesting
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 WORKLOADS = Path(__file__).with_name("workloads.yaml")
@@ -52,12 +53,15 @@ def stored_objects(kube: LocalCluster) -> dict[str, Object]:
 
 @pytest.mark.parametrize(
     "arguments",
-    [
-        {},
-        {"nodes": 3, "authorization": "RBAC", "version": "1.34"},
-        {"nodes": 0, "controllers": ["*", "-root-ca-certificate-publisher-controller"]},
-        {"controllers": None, "scheduler": None},
-    ],
+    integration_after(
+        1,
+        [
+            {},
+            {"nodes": 3, "authorization": "RBAC", "version": "1.34"},
+            {"nodes": 0, "controllers": ["*", "-root-ca-certificate-publisher-controller"]},
+            {"controllers": None, "scheduler": None},
+        ],
+    ),
     ids=repr,
 )
 def test_the_initial_state_is_what_the_components_would_write(arguments: dict[str, Any]):
@@ -68,6 +72,7 @@ def test_the_initial_state_is_what_the_components_would_write(arguments: dict[st
         assert lazy.snapshot().components.dormant == dormant
 
 
+@pytest.mark.integration
 def test_waking_writes_nothing():
     with open_cluster(nodes=2) as kube:
         kube.delete("storageclass/standard")  # a new provisioner would create it again
@@ -77,6 +82,7 @@ def test_waking_writes_nothing():
         assert stored_objects(kube) == before
 
 
+@pytest.mark.integration
 def test_heartbeats_and_the_failure_of_a_node_have_the_same_times():
     states = []
     for on_demand in (False, True):
@@ -95,6 +101,7 @@ def test_the_scheduler_sees_the_first_pods_in_their_order():
         assert [obj["metadata"]["name"] for obj in kube.list("pods") if obj["spec"].get("nodeName")] == ["z"]
 
 
+@pytest.mark.integration
 def test_a_component_wakes_only_for_its_own_work():
     crd = next(obj for obj in load_manifests(WORKLOADS) if obj["kind"] == "CustomResourceDefinition")
     with open_cluster(apply=[crd]) as kube:
@@ -114,6 +121,7 @@ def test_a_component_wakes_only_for_its_own_work():
         assert GARBAGE_COLLECTOR in awake(kube)
 
 
+@pytest.mark.integration
 def test_an_object_whose_owner_never_existed_is_collected():
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"}
     with open_cluster() as kube:
@@ -142,6 +150,7 @@ def test_a_write_to_the_store_wakes_a_component():
         kube.wait("pvc/data", "deleted", timeout_s=WAIT_S)  # its finalizer is removed
 
 
+@pytest.mark.integration
 def test_all_components_wake_if_changes_of_the_store_may_be_missed():
     with open_cluster() as kube:
         watch = backend_of(kube).api_server.registry._store_watch
@@ -150,6 +159,7 @@ def test_all_components_wake_if_changes_of_the_store_may_be_missed():
         assert awake(kube) == set(TRIGGERS)
 
 
+@pytest.mark.integration
 def test_the_work_and_the_timers_of_a_snapshot_continue_in_another_cluster():
     cron_job = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "hourly"}}
     cron_job["spec"] = {"schedule": "@hourly", "jobTemplate": {"spec": job()["spec"]}}
@@ -164,6 +174,7 @@ def test_the_work_and_the_timers_of_a_snapshot_continue_in_another_cluster():
         assert kube.list("jobs")
 
 
+@pytest.mark.integration
 def test_the_dormant_nodes_of_a_snapshot_serve_another_cluster():
     with open_cluster() as kube:
         with open_cluster(nodes=2) as source:
@@ -185,7 +196,7 @@ def test_a_fault_for_a_dormant_component_hits_its_open_watches_and_not_its_first
         assert kube.drop_watches(resource="namespaces", user_agent="kube-controller-manager").hits == 1
 
 
-@pytest.mark.parametrize("interrupt", ["kill_one", "pause_one"])
+@pytest.mark.parametrize("interrupt", integration_after(1, ["kill_one", "pause_one"]))
 def test_a_dormant_component_can_be_stopped_and_started(interrupt: str):
     with open_cluster() as kube:
         components = backend_of(kube).components

@@ -9,6 +9,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.scheduler import MAX_NODE_SCORE, SchedulerConfig, WeightedPlugin
+from tests.repetitions import integration_after_rows
 
 POD = {
     "apiVersion": "v1",
@@ -44,7 +45,9 @@ class Labeller(Controller):
 
 @pytest.mark.parametrize(
     ("plugin", "node"),
-    [(Favorite, "node-2"), (Favorite("node-1"), "node-1"), (WeightedPlugin(Favorite("node-0"), 50), "node-0")],
+    integration_after_rows(
+        1, [(Favorite, "node-2"), (Favorite("node-1"), "node-1"), (WeightedPlugin(Favorite("node-0"), 50), "node-0")]
+    ),
     ids=["class", "object", "weighted"],
 )
 def test_a_plugin_influences_the_scheduler(plugin: Any, node: str):

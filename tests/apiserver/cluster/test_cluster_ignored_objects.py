@@ -32,6 +32,7 @@ def create(kube: LocalCluster, resource: str, obj: dict) -> list[str]:
         return response.headers.get_all("Warning", [])
 
 
+@pytest.mark.integration
 def test_network_policies(kube: LocalCluster):
     assert create(kube, "networkpolicies", POLICY) == [
         '299 - "this cluster does not enforce NetworkPolicies: they have no effect"'

@@ -23,6 +23,7 @@ from kvcluster.support.process import loop_thread
 from tests.apiserver.pytest_plugin.runs import run_pytest
 from tests.builders import pod
 from tests.cancellations import PHASES, Phase, cancel_at_every_turn, list_open_files
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 DEMO = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "demo"}}
@@ -56,13 +57,14 @@ CLUSTERS: dict[str, Callable[[], Any]] = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("phase", PHASES)
 @pytest.mark.parametrize("name", CLUSTERS)
 async def test_a_cancellation_in_any_turn_leaves_nothing(name: str, phase: Phase):
     assert await cancel_at_every_turn(CLUSTERS[name], phase) > 0
 
 
-@pytest.mark.parametrize("name", ["AsyncCluster", "AsyncLocalCluster", "Server"])
+@pytest.mark.parametrize("name", integration_after(1, ["AsyncCluster", "AsyncLocalCluster", "Server"]))
 def test_the_end_of_asyncio_run_in_any_turn_of_the_stop_leaves_nothing(name: str, tmp_path: Path):
     free = ("http://127.0.0.1:0",)
     config = ServerConfig(data_dir=str(tmp_path / "data"), listen_client_urls=free, listen_peer_urls=free)
@@ -92,6 +94,7 @@ def test_the_end_of_asyncio_run_in_any_turn_of_the_stop_leaves_nothing(name: str
             break
 
 
+@pytest.mark.integration
 async def test_a_cancelled_reset_ends_first_and_then_raises_the_cancellation():
     async with AsyncLocalCluster(nodes=0) as cluster:
         for turns in range(1, MAX_RESET_TURNS):
@@ -209,7 +212,10 @@ async def reach_the_gate(cluster: AsyncLocalCluster, gate: Gate) -> None:
 
 @pytest.mark.parametrize("is_blocking", [True, False], ids=["stop()", "await aio.stop()"])
 @pytest.mark.parametrize(
-    "wait", [Gate.wait_in_a_thread, Gate.suppress_cancellations, Gate.wait_in_the_cleanup, Gate.block_the_loop]
+    "wait",
+    integration_after(
+        1, [Gate.wait_in_a_thread, Gate.suppress_cancellations, Gate.wait_in_the_cleanup, Gate.block_the_loop]
+    ),
 )
 @pytest.mark.logs_errors("_accept_connection")  # the unblocked loop finds its listeners shut down
 async def test_the_deadline_names_the_callback_and_releases_ports_and_files(
@@ -251,6 +257,7 @@ async def test_a_cluster_in_the_callers_loop_has_the_deadline_too(gate: Gate):
     assert asyncio.all_tasks() == earlier_tasks
 
 
+@pytest.mark.integration
 async def test_the_deadline_names_a_callback_that_the_stop_itself_has_called():
     may_close = asyncio.Event()
 

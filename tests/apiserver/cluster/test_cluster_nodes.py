@@ -69,6 +69,7 @@ def container_status(kube: LocalCluster) -> dict[str, Any]:
     return status
 
 
+@pytest.mark.integration
 def test_pods_of_a_failed_node_are_replaced_on_others(kube: LocalCluster):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")
@@ -80,6 +81,7 @@ def test_pods_of_a_failed_node_are_replaced_on_others(kube: LocalCluster):
     kube.wait(f"node/{lost}", "Ready=Unknown")
 
 
+@pytest.mark.integration
 def test_pods_of_a_removed_node_are_replaced_on_others(kube: LocalCluster):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")
@@ -91,6 +93,7 @@ def test_pods_of_a_removed_node_are_replaced_on_others(kube: LocalCluster):
     assert kube.get(f"node/{removed}") is None
 
 
+@pytest.mark.integration
 def test_draining_respects_a_disruption_budget(kube: LocalCluster):
     kube.node("node-1").cordon()
     kube.node("node-2").cordon()
@@ -104,6 +107,7 @@ def test_draining_respects_a_disruption_budget(kube: LocalCluster):
     assert nodes_of(kube) == {"node-1"}
 
 
+@pytest.mark.integration
 def test_draining_fails_if_a_disruption_budget_never_allows_it(kube: LocalCluster):
     kube.apply(WEB)
     kube.apply(BUDGET.replace("minAvailable: 1", "minAvailable: 2"))
@@ -130,6 +134,7 @@ def test_handles_of_nodes_and_pods_are_invalid_after_a_reset(kube: LocalCluster)
             use()
 
 
+@pytest.mark.integration
 def test_a_job_fails_after_its_retries(kube: LocalCluster):
     kube.pods("app=report").fail(exit_code=3)
     kube.apply(JOB)
@@ -139,6 +144,7 @@ def test_a_job_fails_after_its_retries(kube: LocalCluster):
     assert [pod["status"]["phase"] for pod in pods(kube, "report")] == ["Failed"] * 3
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("running", ["manual"], indirect=True)  # otherwise some real time passes, too
 def test_a_crash_loop_backs_off(kube: LocalCluster):
     """The backoff between the restarts is 0, 10, 20, 40, 80 and 160 s."""
@@ -158,6 +164,7 @@ def test_a_crash_loop_backs_off(kube: LocalCluster):
     kube.wait("deployment/web", "Available")
 
 
+@pytest.mark.integration
 def test_a_pod_can_start_slowly(kube: LocalCluster):
     kube.pods("app=web").slow_start(120)
     kube.apply(WEB)
@@ -165,6 +172,7 @@ def test_a_pod_can_start_slowly(kube: LocalCluster):
     kube.wait("deployment/web", "Available")
 
 
+@pytest.mark.integration
 def test_a_pod_waits_while_its_image_cannot_be_pulled(kube: LocalCluster):
     with kube.pods("app=web").image_pull_error():
         kube.apply(WEB)
@@ -174,6 +182,7 @@ def test_a_pod_waits_while_its_image_cannot_be_pulled(kube: LocalCluster):
     kube.wait("deployment/web", "Available")
 
 
+@pytest.mark.integration
 def test_a_container_that_runs_out_of_memory_is_killed(kube: LocalCluster):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")
@@ -183,6 +192,7 @@ def test_a_container_that_runs_out_of_memory_is_killed(kube: LocalCluster):
     assert (ended["reason"], ended["exitCode"]) == ("OOMKilled", 137)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("running", ["auto"], indirect=True)
 def test_auto_time_skips_waits_without_advance(kube: LocalCluster):
     kube.pods("app=report").fail()
@@ -196,6 +206,7 @@ def test_auto_time_skips_waits_without_advance(kube: LocalCluster):
     kube.wait(f"node/{lost}", "Ready=Unknown")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("running", ["manual"], indirect=True)
 def test_manual_time_passes_only_with_advance(kube: LocalCluster):
     kube.pods("app=web").slow_start(120)
@@ -206,6 +217,7 @@ def test_manual_time_passes_only_with_advance(kube: LocalCluster):
     assert [pod["status"]["phase"] for pod in pods(kube)] == ["Running", "Running"]
 
 
+@pytest.mark.integration
 def test_a_node_that_failed_before_a_reset_does_not_advance_time_after_it():
     with LocalCluster(time="auto") as kube:
         kube.node("node-0").fail()
@@ -215,6 +227,7 @@ def test_a_node_that_failed_before_a_reset_does_not_advance_time_after_it():
         assert kube.now_s() - before_s < 30
 
 
+@pytest.mark.integration
 async def test_a_node_is_ready_after_three_requests(monkeypatch):
     """A node writes only its Node, its Lease and an Event, so thousands of nodes start within seconds."""
     sent: Counter[tuple[str, str]] = Counter()
@@ -233,6 +246,7 @@ async def test_a_node_is_ready_after_three_requests(monkeypatch):
         assert not [path for method, path in sent if method in ("PATCH", "PUT") and "/node-" in path]
 
 
+@pytest.mark.integration
 def test_idle_nodes_renew_their_leases_together():
     """Leases are renewed in bulk, with the same result. With faults, each node sends its own requests, which can fail."""
 

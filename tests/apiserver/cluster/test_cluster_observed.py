@@ -26,6 +26,7 @@ from kvcluster.support.timing.virtual_clock import TIME_MODES, TimeMode
 from tests.apiserver.nodes.sequences.kinds import GONE, KINDS, describe_event
 from tests.apiserver.nodes.sequences.test_sequences_recorded import EXPECTED
 from tests.builders import job, pod
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 PODS = "/api/v1/namespaces/default/pods"
@@ -81,21 +82,24 @@ def report(kube: LocalCluster) -> str:
 
 @pytest.mark.parametrize(
     ("suffix", "accept", "counts"),
-    [
-        ("/p", JSON, True),
-        ("/p/status", JSON, True),
-        ("/p", PROTOBUF, True),
-        ("/p", METADATA, False),
-        ("/a", JSON, False),
-        ("", PROTOBUF, True),
-        ("?includeObject=None", TABLE, True),
-        ("", f"{METADATA}List", False),
-        ("?labelSelector=app=web", JSON, True),
-        ("?labelSelector=app=other", JSON, False),
-        ("?fieldSelector=status.phase=Running", JSON, False),
-        ("?limit=1", JSON, False),
-        ("?limit=2", JSON, True),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("/p", JSON, True),
+            ("/p/status", JSON, True),
+            ("/p", PROTOBUF, True),
+            ("/p", METADATA, False),
+            ("/a", JSON, False),
+            ("", PROTOBUF, True),
+            ("?includeObject=None", TABLE, True),
+            ("", f"{METADATA}List", False),
+            ("?labelSelector=app=web", JSON, True),
+            ("?labelSelector=app=other", JSON, False),
+            ("?fieldSelector=status.phase=Running", JSON, False),
+            ("?limit=1", JSON, False),
+            ("?limit=2", JSON, True),
+        ],
+    ),
 )
 def test_a_read_counts_if_it_contains_the_state(kube: LocalCluster, suffix: str, accept: str, counts: bool):
     kube.apply([pod("a"), pod(metadata={"labels": {"app": "web"}})])
@@ -103,6 +107,7 @@ def test_a_read_counts_if_it_contains_the_state(kube: LocalCluster, suffix: str,
     assert is_scheduled(kube) == counts
 
 
+@pytest.mark.integration
 def test_a_slow_poller_meets_every_recorded_state():
     seen: dict[str, list[str]] = {name: [] for name in KINDS}
     with observed(version="1.34") as kube:
@@ -132,7 +137,7 @@ def test_the_release_of_one_pod_does_not_check_the_others(kube: LocalCluster):
     assert {call.args[2]["metadata"]["name"] for call in gate.call_args_list} == {"p"}
 
 
-@pytest.mark.parametrize("name", ["job-succeeds", "job-with-init", "job-with-sidecar"])
+@pytest.mark.parametrize("name", integration_after(1, ["job-succeeds", "job-with-init", "job-with-sidecar"]))
 def test_the_wait_before_a_container_starts_does_not_shorten_its_run(kube: LocalCluster, name: str):
     kube.pods().finish(seconds=60)
     kube.apply(KINDS[name].build_pod("p"))
@@ -145,6 +150,7 @@ def test_the_wait_before_a_container_starts_does_not_shorten_its_run(kube: Local
     assert kube.get("pod/p")["status"]["phase"] == "Succeeded"
 
 
+@pytest.mark.integration
 def test_a_list_in_chunks_counts(kube: LocalCluster):
     kube.apply([pod(name, metadata={"annotations": {"a": "x" * 250_000}}) for name in "abcdp"])
     poll(kube, PODS)
@@ -160,16 +166,19 @@ def test_a_stale_list_does_not_end_a_later_state(kube: LocalCluster):
 
 @pytest.mark.parametrize(
     ("query", "accept", "counts"),
-    [
-        ("", JSON, True),
-        ("", PROTOBUF, True),
-        ("", TABLE, True),
-        ("", METADATA, False),
-        ("labelSelector=app=other", JSON, False),
-        ("resourceVersion={version}", JSON, False),
-        ("resourceVersion={version}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan", JSON, True),
-        ("sendInitialEvents=false&resourceVersionMatch=NotOlderThan", JSON, False),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("", JSON, True),
+            ("", PROTOBUF, True),
+            ("", TABLE, True),
+            ("", METADATA, False),
+            ("labelSelector=app=other", JSON, False),
+            ("resourceVersion={version}", JSON, False),
+            ("resourceVersion={version}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan", JSON, True),
+            ("sendInitialEvents=false&resourceVersionMatch=NotOlderThan", JSON, False),
+        ],
+    ),
 )
 def test_a_watch_counts_if_it_delivers_the_state(kube: LocalCluster, query: str, accept: str, counts: bool):
     kube.apply(pod())
@@ -186,6 +195,7 @@ def test_an_informer_needs_only_one_list(kube: LocalCluster):
         assert is_scheduled(kube)
 
 
+@pytest.mark.integration
 def test_what_a_fault_withholds_does_not_count(kube: LocalCluster):
     with send(kube, f"{PODS}?watch=true"):
         with kube.delay_watches(60), kube.cut(verb="list"):
@@ -198,14 +208,17 @@ def test_what_a_fault_withholds_does_not_count(kube: LocalCluster):
 
 @pytest.mark.parametrize(
     ("path", "counts"),
-    [
-        (f"{PODS}?labelSelector=job-name=work", True),
-        ("/api/v1/pods", True),
-        ("/apis/batch/v1/namespaces/default/jobs/work", True),
-        (f"{PODS}?labelSelector=job-name=other", False),
-        (f"{PODS}?fieldSelector=status.phase=Running", False),
-        ("/api/v1/namespaces/kube-system/pods", False),
-    ],
+    integration_after_rows(
+        1,
+        [
+            (f"{PODS}?labelSelector=job-name=work", True),
+            ("/api/v1/pods", True),
+            ("/apis/batch/v1/namespaces/default/jobs/work", True),
+            (f"{PODS}?labelSelector=job-name=other", False),
+            (f"{PODS}?fieldSelector=status.phase=Running", False),
+            ("/api/v1/namespaces/kube-system/pods", False),
+        ],
+    ),
 )
 def test_a_job_has_no_pod_until_the_client_has_seen_that(kube: LocalCluster, path: str, counts: bool):
     kube.apply(job())
@@ -213,6 +226,7 @@ def test_a_job_has_no_pod_until_the_client_has_seen_that(kube: LocalCluster, pat
     assert bool(kube.list("pods")) == counts
 
 
+@pytest.mark.integration
 def test_a_watch_of_pods_drives_a_job_to_its_end(kube: LocalCluster):
     kube.pods().finish()
     with send(kube, f"{PODS}?watch=true"):
@@ -220,7 +234,7 @@ def test_a_watch_of_pods_drives_a_job_to_its_end(kube: LocalCluster):
         kube.wait("job/work", "Complete", timeout_s=WAIT_S)
 
 
-@pytest.mark.parametrize("path", [JOB, f"{JOB}/status", JOBS])
+@pytest.mark.parametrize("path", integration_after(1, [JOB, f"{JOB}/status", JOBS]))
 def test_polls_of_a_job_alone_drive_it_to_its_end(kube: LocalCluster, path: str):
     kube.pods().finish()
     kube.apply([job(), pod()])
@@ -230,7 +244,8 @@ def test_polls_of_a_job_alone_drive_it_to_its_end(kube: LocalCluster, path: str)
 
 
 @pytest.mark.parametrize(
-    "between", [f"{PODS}?labelSelector=app=other", f"{PODS}/absent", f"{PODS}/absent/log", "watch"]
+    "between",
+    integration_after(1, [f"{PODS}?labelSelector=app=other", f"{PODS}/absent", f"{PODS}/absent/log", "watch"]),
 )
 def test_polls_of_a_job_release_no_pod_if_the_client_also_looks_at_pods(kube: LocalCluster, between: str):
     kube.apply(job())
@@ -257,7 +272,7 @@ def test_the_client_can_act_on_the_state_that_it_has_seen(kube: LocalCluster):
         assert b"is waiting to start: ContainerCreating" in response.read()
 
 
-@pytest.mark.parametrize(("state", "ends"), [("running", True), ("terminated", False)])
+@pytest.mark.parametrize(("state", "ends"), integration_after_rows(1, [("running", True), ("terminated", False)]))
 def test_a_followed_log_ends_a_state_only_if_its_container_runs(kube: LocalCluster, state: str, ends: bool):
     kube.apply(pod(nodeName="node-0", initContainers=[{"name": "setup", "image": "busybox", "command": ["true"]}]))
     poll(kube, PODS)
@@ -278,6 +293,7 @@ def test_the_time_to_act_begins_when_the_state_is_first_seen(monkeypatch: pytest
     assert hold.until_s == 10 + AFTER_EVENT_S
 
 
+@pytest.mark.integration
 def test_commands_and_components_do_not_count_even_if_their_user_matches():
     with observed(observer_user="*") as kube:
         kube.apply(pod())
@@ -288,7 +304,7 @@ def test_commands_and_components_do_not_count_even_if_their_user_matches():
         assert "pod default/p: [not scheduled]\n" in _describe(kube, "")
 
 
-@pytest.mark.parametrize(("user", "counts"), [("", True), ("alice", False)])
+@pytest.mark.parametrize(("user", "counts"), integration_after_rows(1, [("", True), ("alice", False)]))
 def test_only_the_named_client_counts(user: str, counts: bool):
     with observed(observer_user_agent="runner", observer_user=user) as kube:
         kube.apply(pod())
@@ -308,7 +324,7 @@ def test_a_misspelled_observer_causes_a_warning():
             checks.issue_warnings()  # as the plugin does after a test has passed
 
 
-@pytest.mark.parametrize("time", TIME_MODES)
+@pytest.mark.parametrize("time", integration_after(1, TIME_MODES))
 def test_a_pod_that_nobody_reads_moves_on(time: TimeMode):
     with observed(time, observer_timeout_s=0.02) as kube:
         kube.pods().finish()
@@ -316,7 +332,7 @@ def test_a_pod_that_nobody_reads_moves_on(time: TimeMode):
         kube.wait("job/work", "Complete", timeout_s=WAIT_S)
 
 
-@pytest.mark.parametrize("time", TIME_MODES)
+@pytest.mark.parametrize("time", integration_after(1, TIME_MODES))
 def test_advance_ends_the_wait_and_settle_does_not(time: TimeMode):
     with observed(time) as kube:
         kube.apply(pod())
@@ -325,6 +341,7 @@ def test_advance_ends_the_wait_and_settle_does_not(time: TimeMode):
         assert kube.get("pod/p")["status"]["phase"] == "Running"
 
 
+@pytest.mark.integration
 def test_the_automatic_clock_skips_to_no_deadline_while_a_state_waits():
     with observed("auto") as kube:
         kube.apply(job(activeDeadlineSeconds=3000))
@@ -332,6 +349,7 @@ def test_the_automatic_clock_skips_to_no_deadline_while_a_state_waits():
         assert not kube.get("job/work")["status"].get("conditions")
 
 
+@pytest.mark.integration
 def test_a_deleted_pod_no_longer_stops_the_automatic_clock():
     with observed("auto") as kube:
         kube.apply([pod(), {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "old"}}])
@@ -342,6 +360,7 @@ def test_a_deleted_pod_no_longer_stops_the_automatic_clock():
         assert "old" not in [namespace["metadata"]["name"] for namespace in kube.list("namespaces")]
 
 
+@pytest.mark.integration
 def test_a_reset_forgets_what_was_seen(kube: LocalCluster):
     kube.apply(pod())
     kube.set_baseline()

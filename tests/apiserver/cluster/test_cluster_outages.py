@@ -23,7 +23,7 @@ from tests.apiserver.cluster.scenarios import (
 from tests.repetitions import integration_after
 
 
-@pytest.mark.parametrize("outage", integration_after(4, OUTAGES))
+@pytest.mark.parametrize("outage", integration_after(1, OUTAGES))
 def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster: LocalBackend, outage: str):
     """Only an outage of the nodes themselves may make them unready for a while."""
 
@@ -42,6 +42,7 @@ def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster:
     runner.run(check())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("code", [404, 409])
 def test_nodes_retry_writes_that_fail_as_if_the_object_were_gone(
     runner: asyncio.Runner, cluster: LocalBackend, code: int
@@ -71,6 +72,7 @@ def test_nodes_retry_writes_that_fail_as_if_the_object_were_gone(
     runner.run(check())
 
 
+@pytest.mark.integration
 def test_controllers_resume_soon_however_long_their_backoff_has_grown(runner: asyncio.Runner, cluster: LocalBackend):
     async def check() -> None:
         await cluster.reset()
@@ -84,6 +86,7 @@ def test_controllers_resume_soon_however_long_their_backoff_has_grown(runner: as
     runner.run(check())
 
 
+@pytest.mark.integration
 def test_a_pod_that_finishes_at_once_has_an_address(runner: asyncio.Runner, cluster: LocalBackend):
     async def check() -> None:
         await cluster.reset()

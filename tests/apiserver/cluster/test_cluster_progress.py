@@ -125,12 +125,14 @@ def test_ten_common_mistakes_have_the_same_reason_everywhere(kube: LocalCluster,
         assert re.search(reason, str(raised.value).removesuffix(f"; {MANUAL_TIME_HINT}"))
 
 
+@pytest.mark.integration
 def test_a_ready_object_has_no_reason(kube: LocalCluster):
     kube.apply(deployment_yaml("web"))
     kube.advance(minutes=1)
     assert kube.why() == kube.why("deployment/web") == ""
 
 
+@pytest.mark.integration
 def test_the_reason_can_be_a_node_or_a_pvc(kube: LocalCluster):
     claim = "spec: {accessModes: [ReadWriteOnce], storageClassName: fast, resources: {requests: {storage: 1Gi}}}"
     kube.apply(f"apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: data}}\n{claim}\n")
@@ -148,6 +150,7 @@ def test_the_reason_can_be_a_node_or_a_pvc(kube: LocalCluster):
     assert kube.why("deployment/web").startswith(f"0 of 1 pods are ready: node/{node} is NotReady: Kubelet stopped")
 
 
+@pytest.mark.integration
 def test_a_rollout_that_is_stuck_is_not_ready(kube: LocalCluster):
     kube.apply(deployment_yaml("web"))
     kube.advance(minutes=1)

@@ -48,6 +48,7 @@ def running() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.integration
 def test_applied_objects_are_part_of_the_baseline(kube: LocalCluster):
     site = kube.get("site/blog")
     assert kube.get("deployment/web")["status"]["availableReplicas"]
@@ -59,12 +60,14 @@ def test_applied_objects_are_part_of_the_baseline(kube: LocalCluster):
     assert restored == site
 
 
+@pytest.mark.integration
 def test_an_applied_object_gets_a_new_uid_when_it_is_created_again(kube: LocalCluster):
     uid = kube.get("configmap/settings")["metadata"]["uid"]
     kube.delete("configmap/settings")
     assert kube.apply(config_map("settings"))[0]["metadata"]["uid"] != uid
 
 
+@pytest.mark.integration
 async def test_a_cluster_in_the_event_loop_applies_a_directory(tmp_path: Path):
     (tmp_path / "a.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
     async with LocalBackend(apply=[tmp_path, pod("web")]) as cluster:
@@ -105,6 +108,7 @@ def test_a_reset_undoes_direct_changes_of_the_store():
         runner.run(main(clock))
 
 
+@pytest.mark.integration
 def test_random_faults_are_the_same_after_each_reset(kube: LocalCluster):
     def find_failures() -> list[int]:
         kube.reset()
@@ -203,6 +207,7 @@ def test_a_request_whose_body_arrives_after_a_reset_changes_nothing(kube: LocalC
     assert kube.get("configmap/late") is None
 
 
+@pytest.mark.integration
 async def test_during_a_reset_reads_wait_and_writes_fail():
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, apply=config_map("settings")) as cluster:
         client = cluster.client()
@@ -236,6 +241,7 @@ def test_a_reset_keeps_the_connection_ends_watches_with_410_and_lets_no_revision
     assert kube.get("site/blog") == unchanged
 
 
+@pytest.mark.integration
 async def test_a_reset_restores_a_store_that_has_lost_its_quorum_on_the_same_ports():
     async with LocalBackend(members=3, store_port=0, nodes=0, apply=config_map("settings")) as cluster:
         await cluster.objects.delete("configmap/settings")
@@ -247,6 +253,7 @@ async def test_a_reset_restores_a_store_that_has_lost_its_quorum_on_the_same_por
             assert (await client.get(b"/registry/configmaps/default/settings")).kv
 
 
+@pytest.mark.integration
 def test_each_cluster_stores_the_crds_of_apply_with_its_own_uid_and_time():
     def start(start_s: float) -> Object:
         with LocalCluster(apply=[SITE, CRD], nodes=0, time=VirtualClock("manual", start_s)) as kube:
@@ -258,6 +265,7 @@ def test_each_cluster_stores_the_crds_of_apply_with_its_own_uid_and_time():
     assert set(re.findall(r"\d+-\d+-\d+T[\d:]+Z", json.dumps(second))) == {"1970-01-01T01:00:00Z"}
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not find_kubectl(), reason="needs kubectl")
 def test_a_kustomization_of_apply_is_built_again_when_its_base_changes(tmp_path: Path):
     for directory, resource in (("base", "settings.json"), ("overlay", "../base")):
@@ -269,6 +277,7 @@ def test_a_kustomization_of_apply_is_built_again_when_its_base_changes(tmp_path:
             assert kube.get(f"configmap/{name}")
 
 
+@pytest.mark.integration
 def test_nodes_that_are_down_in_the_baseline_stay_down():
     with LocalCluster(nodes=3, time="manual") as kube:
         kube.node("node-1").fail()

@@ -113,6 +113,7 @@ def crashing(times: int) -> type[Controller]:
     return Crashing
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("controllers failed")
 def test_controllers_that_crash_are_restarted():
     controller = crashing(2)
@@ -136,6 +137,7 @@ def test_the_error_of_a_component_that_always_fails_is_in_cluster_failed():
         runner.run(wait_failed())
 
 
+@pytest.mark.integration
 async def test_a_component_can_be_killed_and_started():
     async with LocalBackend(nodes=1) as cluster:
         cluster.components.kill_one("scheduler")
@@ -147,6 +149,7 @@ async def test_a_component_can_be_killed_and_started():
         await run_pod(cluster.client(), "p")
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("controllers failed")
 def test_a_permanently_failed_component_can_be_started():
     clock, controller = VirtualClock("auto"), crashing(MAX_FAILURES)

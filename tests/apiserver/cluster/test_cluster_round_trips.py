@@ -10,6 +10,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import ManifestError, discover, load_manifests
+from tests.repetitions import integration_after
 
 WORKLOADS = Path(__file__).with_name("workloads.yaml")
 CREATED_BY_THE_CLUSTER = {
@@ -32,6 +33,7 @@ def running():
         yield cluster
 
 
+@pytest.mark.integration
 async def test_every_object_can_be_replaced_by_itself(busy):
     kinds = set()
     async with busy.client() as client:
@@ -46,12 +48,14 @@ async def test_every_object_can_be_replaced_by_itself(busy):
     assert kinds >= CREATED_BY_THE_CLUSTER
 
 
+@pytest.mark.integration
 def test_applying_a_dump_changes_nothing(busy):
     dumped = busy.dump()
     busy.apply(dumped)
     assert load_manifests(busy.dump()) == load_manifests(dumped)
 
 
+@pytest.mark.integration
 def test_a_dump_has_the_prerequisites_of_an_object_before_it(kube):
     account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "robot"}}
     priority = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 1}
@@ -86,7 +90,7 @@ MODELS = {
 }
 
 
-@pytest.mark.parametrize("library", MODELS)
+@pytest.mark.parametrize("library", integration_after(1, MODELS))
 async def test_models_are_accepted_in_place_of_objects(kube, library):
     model = MODELS[library]()
     expected = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", **ROLE}

@@ -49,6 +49,7 @@ async def test_without_access_control_anybody_can_use_the_port_of_the_store():
         assert (await client.get(KEY)).kv is not None
 
 
+@pytest.mark.integration
 async def test_with_access_control_the_store_requires_its_own_certificates(tmp_path: Path):
     async with LocalBackend(**API_SERVER_ONLY, authorization="RBAC", store_port=0, members=3) as cluster:
         assert all(url.startswith("https://127.0.0.1:") for url in cluster.store_urls)
@@ -66,6 +67,7 @@ async def test_with_access_control_the_store_requires_its_own_certificates(tmp_p
     assert not Path(files.ca_file).parent.exists()  # noqa: ASYNC240 - takes microseconds
 
 
+@pytest.mark.integration
 async def test_unix_sockets_get_another_path_if_theirs_is_too_long_or_in_use(tmp_path: Path):
     deep = tmp_path / ("x" * 90)
     async with (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from apiserver.client import is_ready
 from apiserver.cluster.system_pods import update_system_pods
 from apiserver.testing.local_backend import LocalBackend
@@ -15,6 +17,7 @@ async def ready_pods(cluster: LocalBackend) -> list[str]:
     return [pod["metadata"]["name"] for pod in await cluster.objects.list("pods", namespace=SYSTEM) if is_ready(pod)]
 
 
+@pytest.mark.integration
 async def test_pods_show_which_components_run():
     async with LocalBackend(nodes=2) as cluster:
         await cluster.wait_ready()

@@ -15,13 +15,16 @@ from apiserver.nodes.pods import StatusWriter
 from apiserver.scheduler import Scheduler
 from kvcluster.support.process.failed_checks import FailedChecks, TaskFailedError
 from tests.apiserver.cluster.test_cluster_restarts import WEB
+from tests.repetitions import integration_after_rows
 
 pytestmark = pytest.mark.logs_errors("planted")
 
 
 @pytest.mark.parametrize(
     ("owner", "method"),
-    [(DeploymentController, "reconcile"), (Scheduler, "_bind"), (StatusWriter, "_patch"), (Informer, "run")],
+    integration_after_rows(
+        1, [(DeploymentController, "reconcile"), (Scheduler, "_bind"), (StatusWriter, "_patch"), (Informer, "run")]
+    ),
 )
 def test_a_component_recovers_from_a_bug_and_the_test_fails(monkeypatch, owner: type, method: str):
     original, errors = getattr(owner, method), [ZeroDivisionError("planted")]

@@ -157,6 +157,7 @@ async def check_component(name: str, changes: list[Event]) -> None:
             assert watched - covered <= set(map(resource_of, harmless)), "add a trigger, or an object to SAMPLES"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", TRIGGERS)
 def test_only_its_triggers_give_a_component_work(runner: asyncio.Runner, changes: list[Event], name: str):
     runner.run(check_component(name, changes))

@@ -64,6 +64,7 @@ def _events(kube: LocalCluster) -> dict[str, str]:
     return {each["reason"]: each["message"] for each in found if each["involvedObject"]["name"] == "web"}
 
 
+@pytest.mark.integration
 def test_replicas_follow_the_cpu_usage_up_and_down(kube):
     with kube.pods("app=web").use(cpu="300m", together=True):
         _scale(kube, CPU)
@@ -121,6 +122,7 @@ def jobs(kube: LocalCluster) -> Iterator[type[Jobs]]:
         server.shutdown()
 
 
+@pytest.mark.integration
 def test_an_external_metric_scales_to_zero_and_back(kube, jobs):
     target = {"type": "AverageValue", "averageValue": "30"}
     metric = {"type": "External", "external": {"metric": {"name": "jobs"}, "target": target}}

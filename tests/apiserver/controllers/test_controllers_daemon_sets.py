@@ -119,6 +119,7 @@ async def test_an_existing_pod_stays_after_a_new_no_schedule_taint(daemons):
     assert (await status(daemons))["numberMisscheduled"] == 1
 
 
+@pytest.mark.integration
 async def test_a_rolling_update_replaces_one_pod_at_a_time(daemons):
     await daemons.client.create(SETS, daemon_set())
     await daemons.settle()

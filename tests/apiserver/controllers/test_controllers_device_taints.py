@@ -179,6 +179,7 @@ async def must_be_evicted(world, device: str, tolerations: list[dict]) -> bool:
     return False
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=4))
 async def test_random_taints_evict_the_pods_that_do_not_tolerate_them(world, seed):
     random, generation, pods = Random(seed), 1, {}

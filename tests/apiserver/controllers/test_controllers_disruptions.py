@@ -6,6 +6,7 @@ import pytest
 
 from apiserver.errors import ignoring
 from tests.apiserver.controllers.conftest import CONTAINERS, owned_by
+from tests.repetitions import integration_after_rows
 
 PDBS = "policy/v1/poddisruptionbudgets"
 
@@ -40,13 +41,16 @@ async def condition(world) -> tuple[str, str]:
 
 @pytest.mark.parametrize(
     ("spec", "expected"),
-    [
-        ({"minAvailable": 2}, (1, 3, 2, 3)),
-        ({"minAvailable": "50%"}, (1, 3, 2, 4)),
-        ({"maxUnavailable": 1}, (0, 3, 3, 4)),
-        ({"maxUnavailable": "50%"}, (1, 3, 2, 4)),
-        ({"minAvailable": 5}, (0, 3, 5, 3)),
-    ],
+    integration_after_rows(
+        2,
+        [
+            ({"minAvailable": 2}, (1, 3, 2, 3)),
+            ({"minAvailable": "50%"}, (1, 3, 2, 4)),
+            ({"maxUnavailable": 1}, (0, 3, 3, 4)),
+            ({"maxUnavailable": "50%"}, (1, 3, 2, 4)),
+            ({"minAvailable": 5}, (0, 3, 5, 3)),
+        ],
+    ),
 )
 async def test_a_pdb_reports_the_allowed_disruptions(world, spec, expected):
     await world.run("disruption-controller")

@@ -87,6 +87,7 @@ def rolled_out(replicas: int) -> Callable[[list[dict]], bool]:
     return holds
 
 
+@pytest.mark.integration
 async def test_a_deployment_is_scaled_and_updated(cluster):
     await cluster.create("apps/v1/deployments", deployment(replicas=3))
     await until(cluster, "pods", running(3))
@@ -105,6 +106,7 @@ async def test_a_deployment_is_scaled_and_updated(cluster):
     assert len(set(addresses)) == 2
 
 
+@pytest.mark.integration
 async def test_a_deleted_deployment_deletes_its_replica_sets_and_pods(cluster):
     await cluster.create("apps/v1/deployments", deployment(replicas=3))
     await until(cluster, "pods", running(3))
@@ -113,6 +115,7 @@ async def test_a_deleted_deployment_deletes_its_replica_sets_and_pods(cluster):
     await until(cluster, "apps/v1/replicasets", lambda sets: not sets)
 
 
+@pytest.mark.integration
 async def test_a_deleted_namespace_is_emptied_and_removed(cluster):
     await cluster.create("namespaces", {"metadata": {"name": "team"}})
     await until(cluster, "serviceaccounts", lambda found: bool(found), "team")

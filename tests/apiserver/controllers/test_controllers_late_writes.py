@@ -75,6 +75,7 @@ async def test_endpoints_that_appear_after_their_service_has_gone_are_deleted(wo
     assert "web" not in await world.names("endpoints")
 
 
+@pytest.mark.integration
 async def test_only_managed_endpoints_without_a_service_are_deleted_at_the_start(world: World):
     await add_service(world, selector=None)
     for name, labels in (("left-over", MANAGED_ENDPOINTS), ("of-a-user", {}), ("web", MANAGED_ENDPOINTS)):

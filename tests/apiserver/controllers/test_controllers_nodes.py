@@ -10,6 +10,7 @@ from apiserver import AsyncLocalCluster
 from apiserver.controllers.node.lifecycle import BATCH_PERIOD_S, GRACE_S, STARTUP_GRACE_S
 from apiserver.controllers.node.zones import NORMAL_INTERVAL_S, Zones
 from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.repetitions import integration_after_rows
 from tests.waiting import WAIT_S
 
 LEASES = "coordination.k8s.io/v1/leases"
@@ -181,12 +182,15 @@ async def tainted(world) -> list[str]:
     return sorted(name for name, found in effects.items() if "NoExecute" in found)
 
 
-@pytest.mark.parametrize(("total", "lost", "evicted"), [(3, 3, 0), (5, 3, 0), (6, 3, 2), (3, 2, 2), (1, 1, 0)])
+@pytest.mark.parametrize(
+    ("total", "lost", "evicted"), integration_after_rows(1, [(3, 3, 0), (5, 3, 0), (6, 3, 2), (3, 2, 2), (1, 1, 0)])
+)
 async def test_evictions_are_rate_limited_and_stop_if_most_nodes_are_unready(world, total, lost, evicted):
     await world.run("node-lifecycle-controller")
     assert len(await lose(world, total=total, lost=lost)) == evicted
 
 
+@pytest.mark.integration
 async def test_pods_may_stay_if_the_last_node_stops_too(world):
     await world.run("node-lifecycle-controller")
     assert await lose(world, total=3, lost=2)
@@ -223,6 +227,7 @@ async def test_a_manually_created_node_gets_the_deprecated_beta_labels(world):
 # ---- eviction by taints
 
 
+@pytest.mark.integration
 def test_a_manual_clock_advances_although_each_replacement_of_a_pod_is_evicted():
     pod = {
         "metadata": {"labels": {"app": "web"}},

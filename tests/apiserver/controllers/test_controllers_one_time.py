@@ -9,6 +9,8 @@ import pytest
 from tests.apiserver.controllers.conftest import CONTAINERS
 from tests.clocks import ManualTimerClock
 
+pytestmark = pytest.mark.integration
+
 LIMIT_S = 5
 STEPS = 12
 

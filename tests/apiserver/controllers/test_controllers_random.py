@@ -12,7 +12,7 @@ import pytest
 
 from apiserver.errors import StatusError, ignoring
 from tests.apiserver.controllers.claims import CLAIMS, add_claim, add_template, allocate
-from tests.repetitions import divide_seeds
+from tests.repetitions import divide_seeds, integration_after
 
 JOBS = "batch/v1/jobs"
 SETS = "apps/v1/statefulsets"
@@ -40,7 +40,7 @@ async def active(world) -> list[str]:
 
 
 @pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=3))
-@pytest.mark.parametrize("mode", ["NonIndexed", "Indexed"])
+@pytest.mark.parametrize("mode", integration_after(1, ["NonIndexed", "Indexed"]))
 async def test_a_job_completes_and_counts_every_pod_once(world, seed, mode):
     random, finished = Random(seed), 0
     await world.run("job-controller")
@@ -84,6 +84,7 @@ async def test_a_job_completes_and_counts_every_pod_once(world, seed, mode):
     assert not any(pod["metadata"].get("finalizers") for pod in (await world.pods()).values())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=3))
 @pytest.mark.parametrize("policy", ["OrderedReady", "Parallel"])
 async def test_a_stateful_set_reaches_its_latest_spec(world, seed, policy):
@@ -139,6 +140,7 @@ async def test_a_stateful_set_reaches_its_latest_spec(world, seed, policy):
     assert counts == [replicas] * 4 and status["currentRevision"] == status["updateRevision"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=4))
 async def test_only_pods_that_may_run_keep_devices(world, seed):
     """Pods are created and deleted, a scheduler allocates claims, users delete claims, and controllers restart."""

@@ -48,6 +48,7 @@ async def test_a_replica_set_reports_terminating_pods(world):
     assert not (await world.one(SETS, "rs"))["status"].get("terminatingReplicas")
 
 
+@pytest.mark.integration
 async def test_while_many_pods_become_ready_the_status_is_written_once_a_second(world):
     await world.run("replicaset-controller")
     template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": CONTAINERS}}
@@ -88,6 +89,7 @@ def counted(monkeypatch) -> list[str]:
     return keys
 
 
+@pytest.mark.integration
 async def test_while_many_pods_terminate_they_are_not_counted_for_each(world, counted):
     await world.run("replicaset-controller")
     template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": CONTAINERS, "nodeName": "node-0"}}
@@ -149,6 +151,7 @@ async def test_few_pods_are_created_at_a_time_and_no_owner_waits_for_another(wor
     assert transport.attempts == 63 + MAX_REQUESTS
 
 
+@pytest.mark.integration
 async def test_while_many_pods_become_ready_they_are_counted_once_a_second(world, counted):
     await world.run("replicaset-controller")
     template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": CONTAINERS}}

@@ -12,6 +12,7 @@ from apiserver.controllers import ControllerManager
 from tests.apiserver.controllers.claims import CLAIMS, DEVICES, add_claim, add_template, allocate
 from tests.apiserver.controllers.conftest import cancel
 from tests.apiserver.transports import PassingTransport
+from tests.repetitions import integration_after
 
 CONTROLLER = "resourceclaim-controller"
 FROM_TEMPLATE = {"resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "one-gpu"}]}
@@ -202,7 +203,7 @@ class CrashingTransport(PassingTransport):
         return response
 
 
-@pytest.mark.parametrize("writes", range(1, 7))
+@pytest.mark.parametrize("writes", integration_after(2, range(1, 7)))
 async def test_a_controller_that_crashes_at_any_write_leaves_one_claim_for_each_pod(world, writes):
     await add_template(world)
     names = ["a", "b", "c"]

@@ -105,6 +105,7 @@ async def test_a_deployment_creates_pods_and_reports_their_status(rollout):
     assert annotations["deployment.kubernetes.io/revision"] == "1"
 
 
+@pytest.mark.integration
 async def test_scaling_up_and_down(rollout):
     await rollout.client.create("apps/v1/deployments", deployment(replicas=3))
     await rollout.eventually(lambda: len(rollout.pods()) == 3)
@@ -117,6 +118,7 @@ async def test_scaling_up_and_down(rollout):
     assert len(rollout.api.all("replicasets")) == 1
 
 
+@pytest.mark.integration
 async def test_a_rolling_update_respects_max_surge_and_max_unavailable(rollout):
     await rollout.client.create("apps/v1/deployments", deployment(replicas=4))
     await rollout.eventually(lambda: len(rollout.pods()) == 4)
@@ -142,6 +144,7 @@ async def test_a_rolling_update_respects_max_surge_and_max_unavailable(rollout):
     assert rollout.sets() == {1: 0, 2: 4}
 
 
+@pytest.mark.integration
 async def test_a_failing_update_keeps_enough_old_pods_and_can_be_undone(rollout, settle):
     await rollout.client.create("apps/v1/deployments", deployment(replicas=4))
     await rollout.eventually(lambda: len(rollout.pods()) == 4)
@@ -177,6 +180,7 @@ async def test_recreate_stops_all_old_pods_before_the_first_new_one(rollout, set
     await rollout.eventually(lambda: len(rollout.pods("web:2")) == 2)
 
 
+@pytest.mark.integration
 async def test_a_paused_deployment_is_scaled_but_not_updated(rollout, settle):
     await rollout.client.create("apps/v1/deployments", deployment(replicas=2))
     await rollout.eventually(lambda: len(rollout.pods()) == 2)
@@ -229,6 +233,7 @@ async def test_only_changes_by_users_are_new_generations(rollout):
         assert metadata["annotations"]["deployment.kubernetes.io/revision"] == str(generation)
 
 
+@pytest.mark.integration
 async def test_old_replica_sets_beyond_the_history_limit_are_deleted(rollout):
     await rollout.client.create("apps/v1/deployments", deployment(replicas=1, revisionHistoryLimit=1))
     for number in range(1, 5):
@@ -264,6 +269,7 @@ async def test_pods_are_adopted_and_released_by_their_labels(rollout):
     await rollout.eventually(lambda: len(rollout.pods()) == 3)
 
 
+@pytest.mark.integration
 async def test_after_a_rejection_pods_are_retried_in_small_batches(rollout, settle):
     posts = "POST /api/v1/namespaces/default/pods"
     rollout.api.fail(posts, StatusError(403, "Forbidden", "exceeded quota"), times=3)
@@ -274,6 +280,7 @@ async def test_after_a_rejection_pods_are_retried_in_small_batches(rollout, sett
     assert rollout.api.requests.count(posts) == 103
 
 
+@pytest.mark.integration
 async def test_interrupted_watches_do_not_cause_surplus_pods(rollout, settle):
     await rollout.client.create("apps/v1/deployments", deployment(replicas=5))
     await rollout.eventually(lambda: len(rollout.pods()) == 5)

@@ -6,6 +6,7 @@ import pytest
 
 from tests import builders
 from tests.call_counter import CountedCalls
+from tests.repetitions import integration_after
 
 CONTAINERS = [{"name": "c", "image": "web:1"}]
 TEMPLATE = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": CONTAINERS}}
@@ -121,6 +122,7 @@ async def test_scaling_down_keeps_the_lowest_ordinals(sets):
     assert (await status_of(sets))["replicas"] == 1
 
 
+@pytest.mark.integration
 async def test_an_update_replaces_only_pods_from_the_partition_upwards(sets):
     await sets.client.create(SETS, stateful_set(3))
     await roll_out(sets, readyReplicas=3)
@@ -161,7 +163,7 @@ async def test_a_restored_template_reuses_its_old_revision_object(sets):
     assert sorted(r["revision"] for r in await sets.all("apps/v1/controllerrevisions")) == [3, 4]
 
 
-@pytest.mark.parametrize("policy", ["OrderedReady", "Parallel"])
+@pytest.mark.parametrize("policy", integration_after(1, ["OrderedReady", "Parallel"]))
 async def test_an_update_replaces_as_many_pods_at_a_time_as_may_be_unavailable(sets, policy):
     strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": "50%"}}
     await sets.client.create(SETS, stateful_set(5, podManagementPolicy=policy, updateStrategy=strategy))

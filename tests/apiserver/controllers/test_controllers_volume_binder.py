@@ -52,6 +52,7 @@ async def test_each_claim_gets_its_own_volume_or_waits_for_one(binder):
     assert {each["status"]["phase"] for each in await binder.all("persistentvolumes", None)} == {"Bound"}
 
 
+@pytest.mark.integration
 async def test_a_volume_can_be_reserved_for_a_claim(binder):
     await create(binder, volume("mine", "5Gi", claimRef={"namespace": "default", "name": "b"}), claim("a"), claim("b"))
     assert await bindings(binder) == {"a": "", "b": "mine"}

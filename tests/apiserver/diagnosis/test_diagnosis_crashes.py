@@ -14,6 +14,7 @@ from apiserver.client import Object
 from apiserver.diagnosis import crash_logs
 from apiserver.diagnosis.progress import ReadinessExplainer
 from tests import builders
+from tests.repetitions import integration_after_rows
 from tests.simulation_failures import take_failures
 from tests.waiting import WAIT_S
 
@@ -34,12 +35,15 @@ def failing_pod(log: str) -> Object:
 
 @pytest.mark.parametrize(
     ("log", "ending"),
-    [
-        ("starting\n\x1b[31mno   database\x1b[0m\n \n", "; last log line: no database"),
-        ("\x1b]0;title\x07", r"; last log line: \x1b]0;title\x07"),
-        ("x" * 5000, f"; last log line: {'x' * 200}…"),
-        ("", ""),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("starting\n\x1b[31mno   database\x1b[0m\n \n", "; last log line: no database"),
+            ("\x1b]0;title\x07", r"; last log line: \x1b]0;title\x07"),
+            ("x" * 5000, f"; last log line: {'x' * 200}…"),
+            ("", ""),
+        ],
+    ),
     ids=["colors and blank lines", "control characters", "long", "none"],
 )
 def test_the_reason_ends_with_the_last_log_line(kube: LocalCluster, log: str, ending: str):

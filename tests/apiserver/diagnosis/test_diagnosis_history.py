@@ -50,6 +50,7 @@ configmaps/settings
     )
 
 
+@pytest.mark.integration
 async def test_the_history_of_a_pod_names_scheduler_and_kubelet(cluster: LocalBackend, operator: Client):
     pod = {
         "metadata": {"name": "web-0", "namespace": "default"},
@@ -66,6 +67,7 @@ async def test_the_history_of_a_pod_names_scheduler_and_kubelet(cluster: LocalBa
     assert "spec.nodeName: (none) → node-0" in history[1].differences
 
 
+@pytest.mark.integration
 async def test_the_whole_history_begins_with_the_last_reset(cluster: LocalBackend, operator: Client):
     await operator.create("configmaps", config_map("settings"))
     await operator.create("namespaces", {"metadata": {"name": "team"}})
@@ -76,6 +78,7 @@ async def test_the_whole_history_begins_with_the_last_reset(cluster: LocalBacken
     assert names.isdisjoint(change.object for change in await cluster.history())
 
 
+@pytest.mark.integration
 async def test_the_history_names_who_has_deleted_a_collection(cluster: LocalBackend, operator: Client):
     await operator.create("configmaps", config_map("settings"))
     await cluster.client(user_agent="cleaner/1.0").delete_collection("configmaps", "default")

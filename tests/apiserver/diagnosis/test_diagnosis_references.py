@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from apiserver import LocalCluster
 from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.placement.references import REFERENCE_FIELDS
@@ -24,6 +26,7 @@ VOLUME = {
 """Lets the StatefulSet's pod run. Otherwise the missing storage class would be a problem, and not a warning."""
 
 
+@pytest.mark.integration
 def test_why_gives_each_mistake_the_warning_in_its_comment(kube: LocalCluster):
     lines = (DATA / "dangling.yaml").read_text().splitlines()
     expected = {line.removeprefix("# ") for line in lines if line.startswith("# warning: ")}

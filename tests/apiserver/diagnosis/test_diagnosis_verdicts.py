@@ -79,6 +79,7 @@ def test_a_custom_resource_is_evaluated_by_the_conventions(status: object, verdi
     assert ReadinessExplainer({}, [cache("c", status, uid="1", generation=2)]).diagnose().verdict == verdict
 
 
+@pytest.mark.integration
 def test_wait_names_the_pod_that_a_custom_resource_owns_through_other_kinds(kube: LocalCluster):
     _, owner = kube.apply([CRD, cache()])
     (between,) = kube.apply(config_map(metadata=owned_by(owner)))
@@ -91,6 +92,7 @@ def test_wait_names_the_pod_that_a_custom_resource_owns_through_other_kinds(kube
     assert [line.partition(":")[0] for line in kube.why().splitlines()] == ["deployment/web", "cache/c"]
 
 
+@pytest.mark.integration
 def test_a_failed_pod_does_not_affect_an_owner_that_is_ready(kube: LocalCluster):
     _, owner = kube.apply([CRD, cache(status=conditions(Ready="True"))])
     failing = [container(command=["sh", "-c", "exit 5"])]
@@ -101,6 +103,7 @@ def test_a_failed_pod_does_not_affect_an_owner_that_is_ready(kube: LocalCluster)
     assert kube.why("cache/c") == "not Ready: pod/p: Error: exit code 5"
 
 
+@pytest.mark.integration
 def test_a_long_ownership_cycle_terminates():
     ring = [cache(f"c{index}", conditions(Ready="True"), uid=str(index)) for index in range(2000)]
     for index, each in enumerate(ring):
@@ -111,6 +114,7 @@ def test_a_long_ownership_cycle_terminates():
     assert messages == {"Stalled", "an object that it owns is not ready: cache/c7: Stalled"}
 
 
+@pytest.mark.integration
 def test_why_says_what_it_has_not_examined(kube: LocalCluster):
     kube.apply([CRD, config_map()])
     assert why(kube) == (0, ["everything is ready"])
@@ -134,6 +138,7 @@ def test_a_kind_that_cannot_be_listed_is_unknown_unless_it_has_no_readiness(kube
             assert kube.why().splitlines()[-1] == "unknown: could not list caches.example.com, pods"
 
 
+@pytest.mark.integration
 def test_the_pods_of_a_deleted_node_are_not_ready():
     with LocalCluster(nodes=1, time="manual") as kube:
         kube.apply([pod(), deployment()])
@@ -145,6 +150,7 @@ def test_the_pods_of_a_deleted_node_are_not_ready():
         ]
 
 
+@pytest.mark.integration
 def test_a_running_job_is_reported_as_in_progress(kube: LocalCluster):
     spec = pod_spec(restartPolicy="Never", containers=[container(command=["sleep", "3600"])])
     kube.apply(job(template={"spec": spec}))

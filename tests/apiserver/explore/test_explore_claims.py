@@ -49,6 +49,7 @@ def describe(exploration: Exploration, accepted: Sequence[Acceptance] = ()) -> d
     return document
 
 
+@pytest.mark.integration
 @given(st.lists(st.sampled_from([*FAULTS[::4], *CHECKS[::4]]), min_size=1, max_size=8, unique=True), st.data())
 def test_a_result_that_loses_evidence_passes_only_if_each_claim_still_has_some(trials: list, data: st.DataObject):
     runs = [build_run(trial, data.draw(st.sampled_from(["passed"] * 5 + ["never idle"]))) for trial in trials]

@@ -52,6 +52,7 @@ async def read_log_in_run(copy: ClusterCopy, number: int) -> str:
     return await copy.backend.objects.logs("pod/db")
 
 
+@pytest.mark.integration
 def test_a_pod_has_metrics_only_if_the_test_sets_its_usage(kube: LocalCluster):
     async def list_measured_pods(copy: ClusterCopy) -> list[str]:
         await copy.reset(0)
@@ -67,6 +68,7 @@ def test_a_pod_has_metrics_only_if_the_test_sets_its_usage(kube: LocalCluster):
         assert copy.submit(partial(list_measured_pods, copy)).result() == []
 
 
+@pytest.mark.integration
 @pytest.mark.kube(time="manual")
 def test_the_autoscaler_changes_nothing_however_long_a_run_takes(kube: LocalCluster):
     async def count_replicas_after_a_minute(copy: ClusterCopy) -> int:
@@ -79,6 +81,7 @@ def test_the_autoscaler_changes_nothing_however_long_a_run_takes(kube: LocalClus
         assert copy.submit(partial(count_replicas_after_a_minute, copy)).result() == 1
 
 
+@pytest.mark.integration
 def test_handlers_apply_in_each_run_and_afterwards_in_the_original(kube: LocalCluster):
     rule = kube.pods(name="db").on_logs(lambda pod, container: "ready\n")
     with start_copy(kube) as copy:
@@ -89,6 +92,7 @@ def test_handlers_apply_in_each_run_and_afterwards_in_the_original(kube: LocalCl
     rule.end()  # it counts as used, although the original has no pod
 
 
+@pytest.mark.integration
 def test_a_handler_that_matches_no_pod_in_any_run_is_unused(kube: LocalCluster):
     rule = kube.pods(name="cache").on_exec(lambda pod, container, command, stdin: "")
     with start_copy(kube) as copy:
@@ -98,6 +102,7 @@ def test_a_handler_that_matches_no_pod_in_any_run_is_unused(kube: LocalCluster):
         rule.end()
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("the check of the test")
 def test_a_failed_check_in_a_run_is_raised_by_the_original_cluster():
     def fail(*_: object) -> str:
@@ -111,6 +116,7 @@ def test_a_failed_check_in_a_run_is_raised_by_the_original_cluster():
             kube.stop()
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("callback failed")
 def test_a_failure_of_the_simulation_in_a_run_is_raised_by_the_original_cluster(kube: LocalCluster):
     kube.pods().on_logs(lambda pod, container: pod["typo"])
@@ -119,6 +125,7 @@ def test_a_failure_of_the_simulation_in_a_run_is_raised_by_the_original_cluster(
     assert "KeyError: 'typo'" in take_failures(kube)
 
 
+@pytest.mark.integration
 def test_roles_are_aggregated_in_each_run_and_not_beyond_it(kube: LocalCluster):
     async def run(number: int) -> None:
         await copy.reset(number)
@@ -133,6 +140,7 @@ def test_roles_are_aggregated_in_each_run_and_not_beyond_it(kube: LocalCluster):
             copy.submit(partial(run, number)).result()
 
 
+@pytest.mark.integration
 def test_env_lasts_until_its_block_ends_or_else_the_scenario(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     def scenario(view: LocalCluster) -> None:
         with view.env() as path:

@@ -105,6 +105,7 @@ def list_mutants() -> list[Mutant]:
 MUTANTS = list_mutants()
 
 
+@pytest.mark.integration
 @each_claim(ExploreStatement, {HAS_PROPERTY: PROPERTIES, RECOVERS: FAULT_KINDS})
 def test_each_claim_catches_its_mutant(statement: Statement, subject: str):
     check_mutants(MUTANTS, statement, subject)
@@ -117,12 +118,14 @@ def test_a_budget_that_reaches_only_a_field_without_effect_is_inconclusive():
     assert not result.runs
 
 
+@pytest.mark.integration
 def test_a_named_check_of_a_field_without_effect_is_inconclusive():
     result = explore("ignores_updates", True, variant="named", only="path-*:value:spec.comment", **TWO_FIELDS)
     assert [run.verdict for run in result.runs] == ["passed"]
     assert list_claims(result)[-1].gap.startswith("no run of path-independence could have failed")
 
 
+@pytest.mark.integration
 def test_an_operator_that_is_down_before_its_first_work_has_only_an_ordinary_start():
     def prepare_and_create(kube: LocalCluster) -> None:
         kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "unrelated"}})

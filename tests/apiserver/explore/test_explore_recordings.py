@@ -9,14 +9,16 @@ import pytest
 from apiserver.explore.running import waiting
 from tests.apiserver.explore.recordings.files import TESTDATA
 from tests.apiserver.explore.recordings.subjects import SUBJECTS, check_replay, check_subject
+from tests.repetitions import integration_after
 
 
 @pytest.mark.recorded
-@pytest.mark.parametrize("name", SUBJECTS)
+@pytest.mark.parametrize("name", integration_after(4, SUBJECTS))
 def test_a_recorded_exploration_has_the_right_result(name: str):
     check_subject(name)
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("The state machine chooses another action")
 def test_a_replay_fails_if_the_state_machine_chooses_another_action(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(waiting, "QUIET_S", 0.01)

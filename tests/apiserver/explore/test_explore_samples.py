@@ -64,6 +64,7 @@ def test_a_removed_version_of_a_built_in_kind_needs_no_crd():
         read(INGRESS.replace("/v1", "/v1beta1"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("source", "expected"),
     [

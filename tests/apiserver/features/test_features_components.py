@@ -10,8 +10,10 @@ from apiserver import LocalCluster
 from apiserver.features import KubernetesVersion
 from tests import builders
 from tests.apiserver.features.test_features_settings import api_with
+from tests.repetitions import integration_after_rows
 
 
+@pytest.mark.integration
 def test_clusters_of_one_process_report_the_status_fields_of_their_own_gates():
     gates = {"DeploymentReplicaSetTerminatingReplicas": True}
     found = []
@@ -27,7 +29,7 @@ def test_clusters_of_one_process_report_the_status_fields_of_their_own_gates():
     assert found == [(False, False), (True, False), (True, True)]
 
 
-@pytest.mark.parametrize(("version", "keeps_start_time"), [("1.35", True), ("1.36", False)])
+@pytest.mark.parametrize(("version", "keeps_start_time"), integration_after_rows(1, [("1.35", True), ("1.36", False)]))
 def test_a_running_job_can_be_suspended_and_resumed(version: KubernetesVersion, keeps_start_time: bool):
     with LocalCluster(version=version, nodes=0, time="manual") as cluster:
         cluster.apply([builders.job(suspend=False)])

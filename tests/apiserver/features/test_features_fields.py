@@ -20,6 +20,7 @@ from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.server.parity.api import Api, group_path
 from tests.apiserver.servers import running
+from tests.repetitions import integration_after
 
 SAMPLES = yaml.load((Path(__file__).parent / "testdata" / "fields.yaml").read_text(), yaml.CSafeLoader)
 SCALARS = {
@@ -103,7 +104,7 @@ def find_dropped(resource: Resource) -> set[str]:
     return {".".join((resource.kind, *path)) for path in missing if path[:-1] not in missing}
 
 
-@pytest.mark.parametrize("version", RELEASES)
+@pytest.mark.parametrize("version", integration_after(1, RELEASES))
 def test_with_all_gates_on_no_field_of_any_kind_is_dropped(version: str):
     """This also finds a field that is missing in the table of gates."""
     with using_features(find_features(version, enable_all(version))):
@@ -112,7 +113,7 @@ def test_with_all_gates_on_no_field_of_any_kind_is_dropped(version: str):
         } == ALWAYS_DROPPED
 
 
-@pytest.mark.parametrize("name", [name for name, gate in GATES.items() if gate.fields])
+@pytest.mark.parametrize("name", integration_after(1, [name for name, gate in GATES.items() if gate.fields]))
 def test_a_gate_needs_only_its_requirements_to_keep_its_fields(name: str):
     version = next(iter(GATES[name].history))
     with using_features(find_features(version, dict.fromkeys(with_requirements(name, version), True))):
@@ -148,7 +149,7 @@ async def store_samples(version: KubernetesVersion) -> dict[str, set[tuple[str, 
     return stored
 
 
-@pytest.mark.parametrize("version", RELEASES)
+@pytest.mark.parametrize("version", integration_after(1, RELEASES))
 async def test_the_server_stores_the_fields_of_every_gate(version: KubernetesVersion):
     """A new field in the table of gates needs a sample in testdata/fields.yaml."""
     stored = await store_samples(version)

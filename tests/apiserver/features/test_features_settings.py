@@ -33,6 +33,7 @@ def test_each_gate_has_an_ordered_history_of_served_versions_and_known_dependenc
         assert set(gate.requires.split()) <= GATES.keys(), name
 
 
+@pytest.mark.integration
 def test_the_code_asks_for_each_gate_with_rules_and_for_no_gate_without_an_effect():
     sources = (path.read_text() for path in Path(apiserver.__file__).parent.rglob("*.py"))
     asked = {name for source in sources for name in re.findall(r'(?:\bis_enabled\(|gate=)"(\w+)"', source)}

@@ -175,12 +175,13 @@ async def test_bad_input_gets_one_sentence(settings: dict[str, Any], sentence: s
     assert "\n" not in str(raised.value)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("command", "timeout_s", "sentence"),
     [
         (["sleep", "3600"], 0.1, r"^the client did not watch sites within \d+ s: it sent no request"),
         (["sh", "-c", "echo no config; exit 3"], 60, "^the client exited with code 3; its last output is: no config$"),
-        pytest.param([sys.executable, CLIENT, "polls"], 12, "it has only listed them$", marks=pytest.mark.integration),
+        ([sys.executable, CLIENT, "polls"], 12, "it has only listed them$"),
     ],
 )
 async def test_a_client_that_never_watches_gets_one_sentence(

@@ -53,6 +53,7 @@ MUTANTS = [
 ]
 
 
+@pytest.mark.integration
 @each_claim(LoadStatement)
 def test_each_claim_catches_its_mutant(statement: Statement, subject: str) -> None:
     check_mutants(MUTANTS, statement, subject)

@@ -20,6 +20,7 @@ from kvcluster.bench.measurements import GeneratorUsage, Latency
 from kvcluster.bench.report import parse_condition
 from kvcluster.support.claims import Outcome, derive_outcome
 from tests.apiserver.load.recordings import MUTANTS_AND_TWINS, NAMES, SUBJECTS, RecordedRequest, read_recording, replay
+from tests.repetitions import integration_after
 
 
 def replay_result(name: str) -> Result:
@@ -200,7 +201,7 @@ def remove_evidence(result: Result) -> Iterator[tuple[str, Result]]:
         yield "errors", replace(result, errors=0, error_messages={})
 
 
-@pytest.mark.parametrize("name", sorted(set(SUBJECTS) - {"polls", *MUTANTS_AND_TWINS}))
+@pytest.mark.parametrize("name", integration_after(1, sorted(set(SUBJECTS) - {"polls", *MUTANTS_AND_TWINS})))
 def test_no_result_passes_without_the_evidence_for_its_claims(name: str) -> None:
     whole = replay_result(name)
     incidents = len(SUBJECTS[name].incidents)

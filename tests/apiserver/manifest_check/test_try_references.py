@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import read_manifests
 from apiserver.testing.local_backend import LocalBackend
@@ -27,6 +29,7 @@ def check(name: str, *questions: dict[str, str]) -> list[list[str]]:
         return runner.run(run())
 
 
+@pytest.mark.integration
 def test_each_mistake_gets_the_warning_in_its_comment():
     lines = (DATA / "dangling.yaml").read_text().splitlines()
     expected = [line.removeprefix("# ") for line in lines if line.startswith("# warning: ")]

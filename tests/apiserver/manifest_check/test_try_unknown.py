@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from xml.etree import ElementTree
 
+import pytest
+
 from apiserver import LocalCluster
 from apiserver.diagnosis.assumptions import Assumptions
 from apiserver.manifest_check.check import check_manifests
@@ -15,6 +17,7 @@ from tests.apiserver.diagnosis.test_diagnosis_verdicts import CRD, cache, condit
 from tests.builders import config_map
 
 
+@pytest.mark.integration
 def test_why_and_try_call_a_kind_that_cannot_be_listed_unknown(kube: LocalCluster):
     manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(status=conditions(Ready="True")))]
     kube.apply(CRD)

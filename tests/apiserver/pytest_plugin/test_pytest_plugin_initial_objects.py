@@ -20,7 +20,7 @@ from apiserver.controllers.node.lifecycle import TTL
 from apiserver.protocols.kubelet_socket import HOST_ANNOTATION, SOCKET_ANNOTATION
 from tests.apiserver.pytest_plugin.runs import run_pytest
 from tests.builders import config_map, deployment
-from tests.repetitions import integration_after, slow_after
+from tests.repetitions import slow_after
 
 Edit = Callable[[LocalCluster, Object], None]
 CLUSTERS = {
@@ -107,8 +107,9 @@ def check_restore(arguments: dict[str, Any], choose: Callable[[Object], Edit | N
         assert second[name] == first[name], name
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("edit", [delete, change])
-@pytest.mark.parametrize("cluster", integration_after(1, ["default", "rbac", "devices"]))
+@pytest.mark.parametrize("cluster", ["default", "rbac", "devices"])
 def test_a_restore_keeps_what_was_done_to_all_initial_objects(cluster: str, edit: Edit):
     check_restore(CLUSTERS[cluster], lambda obj: edit)
 

@@ -45,6 +45,7 @@ def check_passes(directory: Path, suite: str, count: int) -> None:
     assert f"{count} passed" in report and report.endswith("exit code 0"), report
 
 
+@pytest.mark.integration
 @with_both_fixtures
 def test_the_clock_of_the_next_test_is_not_advanced(tmp_path: Path, header: str):
     suite = """
@@ -64,6 +65,7 @@ def test_the_job_starts_on_time(kube, run):
     check_passes(tmp_path, header + suite, 2)
 
 
+@pytest.mark.integration
 @with_both_fixtures
 def test_tokens_and_baselines_end_with_their_test(tmp_path: Path, header: str):
     suite = """
@@ -104,6 +106,7 @@ def test_kubectl(kube, group):
     assert not list(tmp_path.glob(".kube/cache/discovery/*"))
 
 
+@pytest.mark.integration
 def test_what_a_function_fixture_does_is_undone_in_every_order(tmp_path: Path):
     suite = """
 @pytest.fixture
@@ -130,6 +133,7 @@ def test_nothing_is_left(kube_session):
     check_passes(tmp_path, suite, 6)
 
 
+@pytest.mark.integration
 def test_what_a_wider_fixture_sets_up_stays_until_it_ends_it(tmp_path: Path):
     suite = """
 @pytest.fixture(scope="class")
@@ -160,6 +164,7 @@ def test_it_has_ended(kube, kube_session):
     check_passes(tmp_path, suite, 4)
 
 
+@pytest.mark.integration
 def test_a_wider_fixture_that_starts_in_the_middle_of_a_test_stays_without_the_test(tmp_path: Path):
     suite = """
 @pytest.fixture(scope="session")
@@ -181,6 +186,7 @@ def test_second(kube, shop):
     check_passes(tmp_path, suite, 2)
 
 
+@pytest.mark.integration
 def test_a_wider_fixture_that_gets_the_session_by_name_depends_on_it_in_every_test(tmp_path: Path):
     suite = """
 @pytest.fixture(scope="session")

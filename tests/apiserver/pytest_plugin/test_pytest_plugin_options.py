@@ -7,10 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.apiserver.pytest_plugin.runs import run_pytest
+from tests.repetitions import integration_after, integration_after_rows
 
 OWN_OPTION = 'def pytest_addoption(parser): parser.addoption("--kubeconfig")'
 
 
+@pytest.mark.integration
 def test_the_version_option_wins_over_kube_arguments_but_not_over_a_marker(tmp_path: Path):
     suite = """
 from apiserver import ApiServerConfig
@@ -49,14 +51,17 @@ def test_seed(kube):
 
 @pytest.mark.parametrize(
     ("option", "message"),
-    [
-        ("--kvcluster-version=1.20", "'1.20' is not served; choose one of 1.34, "),
-        ("--kvcluster-kubeconfig=", "--kvcluster-kubeconfig is empty"),
-        ("--kvcluster-allow-namespace=", "--kvcluster-allow-namespace is empty"),
-        ("--kvcluster-allow-namespace=default", "default always means its own namespace"),
-        ("--kvcluster-kubeconfig={}/missing", "missing: No such file or directory"),
-        ("--kvcluster-kubeconfig={}/broken", "broken: not YAML: see line 2"),
-    ],
+    integration_after_rows(
+        2,
+        [
+            ("--kvcluster-version=1.20", "'1.20' is not served; choose one of 1.34, "),
+            ("--kvcluster-kubeconfig=", "--kvcluster-kubeconfig is empty"),
+            ("--kvcluster-allow-namespace=", "--kvcluster-allow-namespace is empty"),
+            ("--kvcluster-allow-namespace=default", "default always means its own namespace"),
+            ("--kvcluster-kubeconfig={}/missing", "missing: No such file or directory"),
+            ("--kvcluster-kubeconfig={}/broken", "broken: not YAML: see line 2"),
+        ],
+    ),
 )
 def test_an_invalid_option_is_a_usage_error(tmp_path: Path, option: str, message: str):
     (tmp_path / "broken").write_text("users:\n- token: very-secret: x")
@@ -65,7 +70,9 @@ def test_an_invalid_option_is_a_usage_error(tmp_path: Path, option: str, message
     assert "very-secret" not in report
 
 
-@pytest.mark.parametrize("option", ["--kvcluster-kubeconfig", "--kvcluster-context", "--kvcluster-version"])
+@pytest.mark.parametrize(
+    "option", integration_after(1, ["--kvcluster-kubeconfig", "--kvcluster-context", "--kvcluster-version"])
+)
 @pytest.mark.parametrize("is_in_environment", [False, True])
 def test_a_value_that_pytest_takes_for_a_test_path_needs_an_equals_sign(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, option: str, is_in_environment: bool
@@ -93,6 +100,7 @@ def test_a_conftest_that_is_loaded_during_collection_can_define_kubeconfig(tmp_p
     assert "exit code 0" in run_pytest(tmp_path, "def test_any(): pass")
 
 
+@pytest.mark.integration
 def test_what_wider_fixtures_have_done_outlasts_a_test(tmp_path: Path):
     suite = """
 def config_map(name):

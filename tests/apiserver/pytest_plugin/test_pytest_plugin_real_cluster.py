@@ -14,7 +14,7 @@ from apiserver.testing.real import cleanup
 from tests.apiserver.pytest_plugin.real_runs import THEIRS, list_objects, run_on
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
-pytestmark = pytest.mark.kube(authorization="RBAC")
+pytestmark = [pytest.mark.integration, pytest.mark.kube(authorization="RBAC")]
 
 
 @pytest.fixture
@@ -53,7 +53,7 @@ async def test_namespace(kube, number):
 @pytest.mark.parametrize(
     ("ending", "result"),
     [
-        pytest.param("assert False", "1 failed", marks=pytest.mark.integration),
+        ("assert False", "1 failed"),
         ("raise KeyboardInterrupt", "exit code 2"),
     ],
 )
@@ -70,7 +70,6 @@ def test_create(kube):
     assert list_objects(kube) == theirs
 
 
-@pytest.mark.integration
 def test_objects_of_other_clients_are_not_deleted(kube, tmp_path: Path):
     """Not even if they have taken the name of an object that `kube` has created."""
     suite = """
@@ -96,7 +95,6 @@ async def test_collection(kube):
     assert kube.get("clusterrole/replaced")
 
 
-@pytest.mark.integration
 def test_objects_of_other_clients_are_not_changed(kube, tmp_path: Path):
     suite = """
 LABEL = {"metadata": {"labels": {"a": "b"}}}
@@ -130,7 +128,6 @@ async def test_evict(kube):
     assert [kube.list(name) for name in resources] == before
 
 
-@pytest.mark.integration
 def test_an_object_is_deleted_although_its_creation_was_interrupted(kube, theirs, tmp_path: Path):
     suite = """
 import asyncio, sys
@@ -152,7 +149,6 @@ async def test_cancel(kube):
 
 
 @pytest.mark.pure
-@pytest.mark.integration
 def test_only_finalizers_of_the_tests_own_kinds_are_removed(kube, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(cleanup, "FINALIZER_GRACE_S", 0)
     suite = 'def test_site(kube): kube.apply([CRD, build("Site", "blog", "example.com/v1", finalizers=["a.io/b"])])'
@@ -166,7 +162,6 @@ def test_only_finalizers_of_the_tests_own_kinds_are_removed(kube, tmp_path: Path
     assert "stuck" in list_objects(kube).values()
 
 
-@pytest.mark.integration
 def test_webhooks_leave_other_users_alone(kube, tmp_path: Path):
     suite = """
 from apiserver import KubeCluster, LocalCluster
@@ -194,7 +189,6 @@ def test_theirs(kube, tmp_path):
     assert kube.list("validatingwebhookconfigurations") == before
 
 
-@pytest.mark.integration
 def test_everything_that_only_the_fake_cluster_has_skips_and_a_misspelt_name_fails(kube, tmp_path: Path):
     names = sorted(name for name in {*dir(LocalCluster)} - {*dir(KubeCluster), "end_faults"} if name[0] != "_")
     suite = f"""
@@ -250,7 +244,6 @@ def test_value(kube): pass
     assert "2 errors" in report and "did you mean 'nodes'?" in report, report
 
 
-@pytest.mark.integration
 def test_objects_for_the_session_are_applied_once(kube, theirs, tmp_path: Path):
     suite = """
 @pytest.fixture(scope="session")
@@ -273,7 +266,6 @@ def test_site(kube, shared, number):
     assert list_objects(kube) == theirs
 
 
-@pytest.mark.integration
 def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_path: Path):
     suite = 'def test_fake(kube): assert kube.namespace == "default"'
     with kube.env():
@@ -283,7 +275,6 @@ def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_
         assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kvcluster-context=kvcluster")
 
 
-@pytest.mark.integration
 def test_an_expired_token_is_renewed(kube, tmp_path: Path):
     """The paths in the kubeconfig are relative, and the file changes during the run."""
     kubeconfig = kube.kubeconfig()
@@ -308,7 +299,7 @@ def test_any(kube): pass
 @pytest.mark.parametrize(
     ("cluster", "user", "message"),
     [
-        pytest.param({}, {}, "Unauthorized", marks=pytest.mark.integration),
+        ({}, {}, "Unauthorized"),
         ({"server": "https://127.0.0.1:1"}, {}, "Cannot connect"),
         ({}, {"client-key-data": "?"}, "client-key-data is not base64"),
     ],

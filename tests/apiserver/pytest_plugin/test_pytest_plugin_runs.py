@@ -13,6 +13,7 @@ import pytest
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
 
+@pytest.mark.integration
 def test_each_test_starts_with_an_unchanged_cluster(tmp_path: Path):
     """Also if they run in random order."""
     suite = """
@@ -47,6 +48,7 @@ def test_a_cluster_that_the_test_has_stopped(kube, etcd):
     assert "11 passed" in run_pytest(tmp_path, suite, "-p", "pytest_randomly")
 
 
+@pytest.mark.integration
 def test_markers_and_a_fixture_set_the_arguments_of_the_cluster(tmp_path: Path):
     suite = """
 pytestmark = pytest.mark.kube(nodes=2)
@@ -75,6 +77,7 @@ def test_store(etcd):
     assert "4 passed" in run_pytest(tmp_path, suite)
 
 
+@pytest.mark.integration
 def test_each_test_gets_a_cluster_with_its_own_arguments(tmp_path: Path):
     """Arguments can look the same and differ: classes from one factory, a list that has changed, a rewritten file."""
     suite = """
@@ -137,6 +140,7 @@ def test_equal_arguments(etcd, seed):
     assert "11 passed" in report, report
 
 
+@pytest.mark.integration
 def test_the_report_of_a_failed_test_fits_on_a_screen(tmp_path: Path):
     """It begins with the object that the test names, among many. It shows the frames of the test, but none of this project."""
     suite = """
@@ -165,6 +169,7 @@ def test_cause(kube):
     assert "loop_thread.py" not in report and "/apiserver/" not in report
 
 
+@pytest.mark.integration
 def test_the_report_of_a_failed_test_has_the_log_of_its_operator(tmp_path: Path):
     suite = """
 from tests.apiserver.testing.installations import installation, mirror
@@ -179,6 +184,7 @@ def test_operator(kube):
     assert "system:controller" not in output  # the default roles must not crowd out the test's changes
 
 
+@pytest.mark.integration
 def test_the_report_of_a_failed_test_keeps_causes_that_are_not_ours(tmp_path: Path):
     """One without frames, as that of an error in another process, and errors that are causes of each other."""
     suite = """
@@ -205,6 +211,7 @@ def test_a_test_can_fail_without_pytests_terminal(tmp_path: Path):
     assert report.endswith(f"exit code {pytest.ExitCode.TESTS_FAILED:d}")
 
 
+@pytest.mark.integration
 def test_the_report_of_a_failed_test_contains_requests_and_changes(tmp_path: Path):
     suite = """
 def test_kube(kube):

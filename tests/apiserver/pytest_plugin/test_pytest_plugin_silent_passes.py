@@ -188,6 +188,7 @@ def list_tests(report: str, outcome: str) -> set[str]:
     return set(re.findall(rf"^{outcome} \S*::(\w+(?:\[.*?\])?)", report, re.MULTILINE))
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("test_suite.py")
 def test_a_failed_check_in_any_callback_fails_its_test_and_no_other(tmp_path: Path):
     report = run_pytest(tmp_path, CALLBACKS, "-rA", "--tb=native", "--show-capture=no")
@@ -198,6 +199,7 @@ def test_a_failed_check_in_any_callback_fails_its_test_and_no_other(tmp_path: Pa
     assert "Before this error, a check had failed in a callback" in report
 
 
+@pytest.mark.integration
 def test_a_passed_test_is_warned_of_an_assumed_success(tmp_path: Path):
     report = run_pytest(tmp_path, JOBS, "-rA", "--tb=native", "-W", "error::apiserver.AssumedOutcomeWarning")
     assert list_tests(report, "PASSED") == {"test_only_a_server", "test_stated"}, report
@@ -205,6 +207,7 @@ def test_a_passed_test_is_warned_of_an_assumed_success(tmp_path: Path):
     assert "container c: `./check` succeeds" in report
 
 
+@pytest.mark.integration
 def test_a_failure_of_the_simulation_fails_its_test_and_no_other(tmp_path: Path):
     report = run_pytest(tmp_path, SIMULATION, "-rA", "--tb=native", "--show-capture=no")
     assert list_tests(report, "FAILED") == set(re.findall(r"test_fails\w+", SIMULATION)), report

@@ -60,6 +60,7 @@ def test_an_invalid_extra_mount_is_rejected(mounts, runtime, message):
         LocalCluster(runtime=runtime, extra_mounts=mounts)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", slow_after(3, range(10)))
 def test_no_path_and_no_symlink_leads_to_other_files_of_the_host(tmp_path: Path, seed: int):
     """Pods create random symlinks wherever they can write. The kernel says where the resulting mounts would lead."""

@@ -7,6 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.integration
+
 APISERVER = Path(__file__).parents[3] / "apiserver"
 CLIENTS = [
     "client",

@@ -10,6 +10,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object
 from tests import builders
+from tests.repetitions import integration_after, integration_after_rows
 
 CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 
@@ -38,14 +39,17 @@ def running() -> Iterator[LocalCluster]:
 
 @pytest.mark.parametrize(
     "command",
-    [
-        lambda kube: kube.get("site/blog"),
-        lambda kube: kube.list("sites"),
-        lambda kube: kube.delete("site/blog"),
-        lambda kube: kube.dump("sites"),
-        lambda kube: kube.wait("site/blog", "deleted"),
-        lambda kube: kube.wait("sites", "deleted", label_selector=""),
-    ],
+    integration_after(
+        1,
+        [
+            lambda kube: kube.get("site/blog"),
+            lambda kube: kube.list("sites"),
+            lambda kube: kube.delete("site/blog"),
+            lambda kube: kube.dump("sites"),
+            lambda kube: kube.wait("site/blog", "deleted"),
+            lambda kube: kube.wait("sites", "deleted", label_selector=""),
+        ],
+    ),
 )
 @pytest.mark.parametrize("was_served", [False, True])
 def test_a_resource_that_is_not_served_is_an_error(
@@ -58,7 +62,7 @@ def test_a_resource_that_is_not_served_is_an_error(
         command(kube)
 
 
-@pytest.mark.parametrize(("version", "scope"), [("v2", "Namespaced"), ("v1", "Cluster")])
+@pytest.mark.parametrize(("version", "scope"), integration_after_rows(1, [("v2", "Namespaced"), ("v1", "Cluster")]))
 async def test_commands_follow_a_crd_that_is_replaced(kube: LocalCluster, version: str, scope: str):
     kube.apply([crd(), site()])
     kube.delete("crd/sites.example.com")

@@ -34,6 +34,7 @@ def list_secrets(kubeconfig: Path) -> None:
     asyncio.run(send())
 
 
+@pytest.mark.integration
 def test_a_client_from_before_the_block_fails_it(kube: LocalCluster):
     administrator = kube.kubeconfig_path
     with pytest.raises(UnusedFaultError, match=MESSAGE), kube.env(service_account=ACCOUNT):
@@ -41,6 +42,7 @@ def test_a_client_from_before_the_block_fails_it(kube: LocalCluster):
     assert kube.kubeconfig_path == administrator
 
 
+@pytest.mark.integration
 def test_a_reset_or_an_empty_request_log_does_not_hide_that_client(kube: LocalCluster):
     administrator = kube.kubeconfig_path
     with pytest.raises(UnusedFaultError, match=MESSAGE), kube.env(service_account=ACCOUNT):
@@ -56,6 +58,7 @@ def test_without_a_block_the_end_of_the_test_fails():
         list_secrets(administrator)
 
 
+@pytest.mark.integration
 async def test_a_client_in_process_counts_too():
     async with AsyncLocalCluster(nodes=0, authorization="RBAC") as cluster:
         client = cluster.client()
@@ -64,6 +67,7 @@ async def test_a_client_in_process_counts_too():
                 await client.list("secrets")
 
 
+@pytest.mark.integration
 def test_ordinary_uses_pass(kube: LocalCluster):
     administrator = kube.kubeconfig_path
     list_secrets(administrator)

@@ -27,6 +27,7 @@ async def cluster(request: pytest.FixtureRequest) -> AsyncIterator[AsyncLocalClu
             yield cluster
 
 
+@pytest.mark.integration
 async def test_a_client_in_the_tests_loop_can_send_what_the_test_waits_for(cluster: AsyncLocalCluster):
     async with cluster.client(user_agent="operator") as client:
         fault = await cluster.hang(verb="list", resource="secrets")
@@ -39,6 +40,7 @@ async def test_a_client_in_the_tests_loop_can_send_what_the_test_waits_for(clust
     assert list(cluster.requests) == [request] and "secrets" in str(cluster.requests)
 
 
+@pytest.mark.integration
 async def test_rules_for_pods_and_nodes_are_asynchronous(cluster: AsyncLocalCluster):
     async with await cluster.pods(name="web").hold() as rule:
         assert isinstance(rule, AsyncRule)
@@ -51,6 +53,7 @@ async def test_rules_for_pods_and_nodes_are_asynchronous(cluster: AsyncLocalClus
         await cluster.node("node-7").fail()
 
 
+@pytest.mark.integration
 async def test_an_unused_fault_fails_its_block_unless_an_exception_is_being_handled(cluster: AsyncLocalCluster):
     with pytest.raises(UnusedFaultError):
         async with await cluster.fail(verb="delete"):
@@ -74,6 +77,7 @@ async def test_a_plain_with_block_leaves_the_check_to_the_end_of_the_test():
                 await client.list("secrets")  # the fault has ended
 
 
+@pytest.mark.integration
 async def test_env_selects_a_service_account_without_blocking(cluster: AsyncLocalCluster):
     before = os.environ.get("KUBECONFIG")
     await cluster.apply(ACCOUNT)

@@ -21,6 +21,7 @@ from apiserver.testing.test_api import serve_test_api
 from kvcluster.errors import IncompleteRecordError, UnusedFaultError
 from kvcluster.support.faults import request_log
 from tests.builders import config_map
+from tests.repetitions import integration_after
 
 SIZE = 5
 SMALL = ApiServerConfig(max_logged_requests=SIZE, max_log_lines=SIZE)
@@ -111,6 +112,7 @@ def test_requests_of_too_many_kinds_affect_every_query(kube, monkeypatch):
         kube.requests.count(verb="list")
 
 
+@pytest.mark.integration
 def test_a_count_is_either_right_or_an_error(kube):
     rng, sent, outcomes = random.Random(0), [], set()
     for _ in range(40):
@@ -208,6 +210,7 @@ def test_since_must_not_be_in_the_future(kube):
             query(since=kube.now_s() + 0.1)
 
 
+@pytest.mark.integration
 async def test_the_test_api_reports_a_gap_and_takes_since():
     async with (
         LocalBackend(nodes=0, server=SMALL) as cluster,
@@ -284,6 +287,7 @@ def test_a_compaction_beyond_the_index_affects_every_object(kube, monkeypatch):
 # The log of a container -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 def test_a_log_that_dropped_lines_raises_also_after_a_restore(kube):
     kube.apply(POD)
     kube.wait("pod/web", "Running")
@@ -345,7 +349,7 @@ def test_a_silent_loop_and_a_run_that_ended_in_time_have_complete_logs(kube, mon
 COUNTER = "i=0; while [ $i -lt 3000 ]; do i=$((i+1)); sleep 0.01; done; exit 1"
 
 
-@pytest.mark.parametrize("field", ["containers", "initContainers"])
+@pytest.mark.parametrize("field", integration_after(1, ["containers", "initContainers"]))
 def test_a_phase_that_rests_on_a_cut_off_script_warns(field):
     pod = build_script_pod(COUNTER, "Never")
     if field == "initContainers":
@@ -355,6 +359,7 @@ def test_a_phase_that_rests_on_a_cut_off_script_warns(field):
         kube.advance(30)
 
 
+@pytest.mark.integration
 @pytest.mark.filterwarnings("error::apiserver.AssumedOutcomeWarning")
 def test_a_certain_or_stated_phase_does_not_warn():
     with LocalCluster(time="manual") as kube:

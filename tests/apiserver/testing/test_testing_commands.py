@@ -95,6 +95,7 @@ def test_a_custom_resource_is_patched_scaled_and_given_a_status(kube: LocalClust
     assert (site["spec"]["size"], site["status"]) == (4, {"size": 4, "phase": "Live"})
 
 
+@pytest.mark.integration
 def test_a_label_selector_changes_and_deletes_all_objects_that_match(kube: LocalCluster):
     kube.create([builders.deployment(name) for name in "abc"])
     for name in "ab":
@@ -147,6 +148,7 @@ def test_logs_without_a_running_pod(kube: LocalCluster):
         kube.logs("configmap/c")
 
 
+@pytest.mark.integration
 def test_events_are_those_of_one_object_in_order(kube: LocalCluster):
     kube.create([builders.pod("web"), builders.deployment("web")])
     kube.advance(1)
@@ -157,6 +159,7 @@ def test_events_are_those_of_one_object_in_order(kube: LocalCluster):
     assert {"Pod", "ReplicaSet"} <= {event["involvedObject"]["kind"] for event in kube.events()}
 
 
+@pytest.mark.integration
 async def test_wait_by_selector_waits_for_objects_that_do_not_exist_yet(kube: LocalCluster):
     waiting = asyncio.create_task(kube.aio.wait("pods", "Ready", label_selector="app=web", count=3))
     await kube.aio.create([builders.pod("other", nodeSelector={"disk": "none"}), builders.deployment()])

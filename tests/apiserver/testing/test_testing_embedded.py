@@ -40,6 +40,7 @@ def test_the_classes_have_the_same_methods_and_arguments():
         assert not find_differences(blocking, awaitable)
 
 
+@pytest.mark.integration
 async def test_a_script_with_objects_faults_and_a_reset():
     async with AsyncLocalCluster(nodes=0) as kube, kube.client(user_agent="operator") as client:
         await kube.apply(SETTINGS)

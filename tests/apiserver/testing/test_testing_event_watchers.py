@@ -12,6 +12,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 EVENTS = "/api/v1/namespaces/default/events"
@@ -79,7 +80,7 @@ class Watcher:
                 self.watch_once(kube)
 
 
-@pytest.mark.parametrize("is_corrected", [False, True])
+@pytest.mark.parametrize("is_corrected", integration_after(1, [False, True]))
 def test_an_idle_watcher_of_events_must_handle_410(kube: LocalCluster, is_corrected: bool):
     """kube-rs/kube#1615."""
     watcher = Watcher(handles_410=is_corrected)

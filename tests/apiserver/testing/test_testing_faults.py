@@ -137,6 +137,7 @@ def test_the_response_to_a_successful_request_is_lost(kube: LocalCluster, core: 
     assert kube.get("secret/login") is not None
 
 
+@pytest.mark.integration
 def test_a_fault_can_affect_a_single_controller(kube: LocalCluster):
     with kube.fail(503, verb="create", user_agent="*/job-controller"):
         kube.apply(job("late", namespace=None))
@@ -165,6 +166,7 @@ def test_a_watch_is_interrupted(kube: LocalCluster, events: Any):
         next(events)
 
 
+@pytest.mark.integration
 def test_the_controllers_resume_a_broken_watch_at_once(kube: LocalCluster):
     """Backoff applies only to a watch that is rejected, or closes within a second without an event."""
     for number in range(4):

@@ -14,6 +14,7 @@ from cryptography import x509
 from apiserver import LocalCluster, StatusError
 from apiserver.client import ManifestError
 from tests.apiserver.testing.installations import deployment, installation
+from tests.repetitions import integration_after
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 WEBHOOKS = """
@@ -75,7 +76,7 @@ def kube() -> Iterator[LocalCluster]:
         yield cluster
 
 
-@pytest.mark.parametrize("is_argument", [True, False])
+@pytest.mark.parametrize("is_argument", integration_after(1, [True, False]))
 def test_an_installation_gets_what_it_presupposes(is_argument: bool, caplog: pytest.LogCaptureFixture):
     with LocalCluster(install=MANIFESTS if is_argument else ()) as kube:
         if not is_argument:
@@ -100,6 +101,7 @@ def test_an_installation_gets_what_it_presupposes(is_argument: bool, caplog: pyt
         assert note in caplog.text
 
 
+@pytest.mark.integration
 def test_a_chart_goes_into_the_namespace_that_only_its_binding_names(kube: LocalCluster):
     chart = [WEBHOOKS.split("---")[1], *({**obj, "metadata": {"name": "mirror"}} for obj in installation()[1:])]
     kube.install(chart, namespace="default")
@@ -108,7 +110,9 @@ def test_a_chart_goes_into_the_namespace_that_only_its_binding_names(kube: Local
     kube.wait("deployment/mirror", "Available", namespace="ops")
 
 
-@pytest.mark.parametrize("wrong", ["{name: other, namespace: ops}", "{name: root, namespace: default}"])
+@pytest.mark.parametrize(
+    "wrong", integration_after(1, ["{name: other, namespace: ops}", "{name: root, namespace: default}"])
+)
 def test_a_certificate_without_its_issuer_is_not_issued(
     kube: LocalCluster, wrong: str, caplog: pytest.LogCaptureFixture
 ):
@@ -117,11 +121,13 @@ def test_a_certificate_without_its_issuer_is_not_issued(
     assert "ops/serving was not issued, because its issuer does not exist" in caplog.text
 
 
+@pytest.mark.integration
 def test_the_crd_of_an_installation_counts_although_the_start_stores_it_separately():
     with LocalCluster(install=[EXAMPLES / "faulty_operators/site-crd.yaml", *installation()[1:]]) as kube:
         assert kube.get("deployment/mirror", namespace="ops")
 
 
+@pytest.mark.integration
 def test_the_setup_of_explore_needs_no_crd(tmp_path: Path):
     (path := tmp_path / "operator.yaml").write_text(yaml.safe_dump_all(installation()[1:]))
     with LocalCluster(install=[path]) as kube:
@@ -136,7 +142,7 @@ def test_other_manifests_fail_as_on_a_real_cluster(kube: LocalCluster):
         kube.apply([{**deployment("web"), "metadata": {"name": "web", "namespace": "shop"}}, *installation()])
 
 
-@pytest.mark.parametrize("write", ["apply", "create", "argument"])
+@pytest.mark.parametrize("write", integration_after(1, ["apply", "create", "argument"]))
 def test_only_install_adapts_the_manifests_of_an_operator(kube: LocalCluster, write: str):
     crd = yaml.safe_load(WEBHOOKS.split("---")[1])
     chart = [crd, *({**obj, "metadata": {"name": "mirror"}} for obj in installation()[1:])]
@@ -151,6 +157,7 @@ def test_only_install_adapts_the_manifests_of_an_operator(kube: LocalCluster, wr
             kube.apply([*installation(), crd, CERTIFICATES, MONITOR])
 
 
+@pytest.mark.integration
 def test_the_objects_of_apply_follow_those_of_install():
     settings = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings", "namespace": "ops"}}
     with LocalCluster(install=installation()[1:], apply=[settings]) as kube:

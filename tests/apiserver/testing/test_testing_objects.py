@@ -111,6 +111,7 @@ def test_waiting_ends_with_a_condition_a_phase_or_a_function(kube: LocalCluster)
     assert kube.wait("pod/web", "deleted") == {}
 
 
+@pytest.mark.integration
 def test_the_error_after_a_timeout_describes_the_object(kube: LocalCluster):
     pod = {"containers": [{"name": "web", "image": "nginx"}], "nodeSelector": {"disk": "ssd"}}
     kube.apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": pod})

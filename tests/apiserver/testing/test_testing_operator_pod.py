@@ -23,6 +23,7 @@ from tests.apiserver.testing.operator_pods import CERTIFICATE, MANIFESTS, PAIR, 
 from tests.apiserver.testing.operator_pods import free_port as free_port
 from tests.apiserver.testing.operator_pods import manager as manager
 from tests.apiserver.testing.operator_pods import namespaces as namespaces
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 CRD = """
@@ -53,6 +54,7 @@ def running() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.integration
 def test_the_process_has_what_its_deployment_says_also_after_a_restart(
     kube: LocalCluster, namespaces: None, manager: list[str]
 ):
@@ -67,6 +69,7 @@ def test_the_process_has_what_its_deployment_says_also_after_a_restart(
         assert create_site(kube, "shop") == {**seen, "config": "second", "greeting": "bye"}
 
 
+@pytest.mark.integration
 def test_mount_points_exist_only_in_the_pod_and_other_files_are_the_hosts(
     kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
@@ -84,6 +87,7 @@ def test_mount_points_exist_only_in_the_pod_and_other_files_are_the_hosts(
             assert not os.path.lexists(path)
 
 
+@pytest.mark.integration
 def test_a_symlink_at_a_sub_path_does_not_mount_the_hosts_files_after_a_restart(
     kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path
 ):
@@ -99,6 +103,7 @@ def test_a_symlink_at_a_sub_path_does_not_mount_the_hosts_files_after_a_restart(
         operator.restart()
 
 
+@pytest.mark.integration
 def test_an_operator_cannot_delete_the_hosts_temporary_files(
     kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path
 ):
@@ -115,6 +120,7 @@ def test_an_operator_cannot_delete_the_hosts_temporary_files(
         assert other.read_text() == "kept\n"
 
 
+@pytest.mark.integration
 def test_a_certificate_that_the_operator_writes_does_not_replace_the_developers(
     kube: LocalCluster, namespaces: None, manager: list[str], monkeypatch: pytest.MonkeyPatch
 ):
@@ -126,6 +132,7 @@ def test_a_certificate_that_the_operator_writes_does_not_replace_the_developers(
             assert key.read_text() == "the developer's"
 
 
+@pytest.mark.integration
 def test_the_start_waits_for_a_certificate_that_arrives_later(kube: LocalCluster, namespaces: None, manager: list[str]):
     install(kube, has_certificate=False)
 
@@ -138,6 +145,7 @@ def test_the_start_waits_for_a_certificate_that_arrives_later(kube: LocalCluster
         assert create_site(kube)
 
 
+@pytest.mark.integration
 def test_a_conversion_webhook_is_called(kube: LocalCluster, namespaces: None, manager: list[str]):
     install(kube, has_webhook=False)
     kube.apply(yaml.safe_load(CRD.replace("BUNDLE", base64.b64encode(PAIR.certificate).decode())))
@@ -154,6 +162,7 @@ def host_server() -> Iterator[str]:
         server.shutdown()
 
 
+@pytest.mark.integration
 def test_a_local_url_in_a_variable_leads_to_the_host(
     kube: LocalCluster, namespaces: None, manager: list[str], host_server: str
 ):
@@ -164,6 +173,7 @@ def test_a_local_url_in_a_variable_leads_to_the_host(
         assert "HTTP Error 501" in operator.logs()
 
 
+@pytest.mark.integration
 def test_the_operator_can_listen_at_a_local_url(
     kube: LocalCluster, namespaces: None, manager: list[str], free_port: int
 ):
@@ -172,6 +182,7 @@ def test_the_operator_can_listen_at_a_local_url(
         assert create_site(kube)
 
 
+@pytest.mark.integration
 def test_a_volume_that_would_hide_the_working_directory_is_named(
     kube: LocalCluster, namespaces: None, manager: list[str], caplog: pytest.LogCaptureFixture
 ):
@@ -180,7 +191,7 @@ def test_a_volume_that_would_hide_the_working_directory_is_named(
         assert f"volume node is not mounted at {os.getcwd()}" in caplog.text
 
 
-@pytest.mark.parametrize("reference", ["serviceaccount/operator", "deployment/operator"])
+@pytest.mark.parametrize("reference", integration_after(1, ["serviceaccount/operator", "deployment/operator"]))
 def test_a_pod_without_a_token_does_not_start(kube: LocalCluster, manager: list[str], reference: str):
     install(kube, has_webhook=False)
     setting = {"automountServiceAccountToken": False}
@@ -190,6 +201,7 @@ def test_a_pod_without_a_token_does_not_start(kube: LocalCluster, manager: list[
         kube.run_operator(manager).start()
 
 
+@pytest.mark.integration
 def test_without_user_namespaces_flags_lead_to_the_volumes(
     kube: LocalCluster,
     manager: list[str],
@@ -235,6 +247,7 @@ while True:
 """
 
 
+@pytest.mark.integration
 def test_the_process_reaches_the_api_server_again_after_an_outage(kube: LocalCluster, namespaces: None):
     install(kube, has_webhook=False)
     with kube.run_operator([sys.executable, "-c", RECONNECTING_OPERATOR]) as operator:

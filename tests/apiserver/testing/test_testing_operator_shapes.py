@@ -13,6 +13,8 @@ from tests.apiserver.testing.operator_pods import create_site, install
 from tests.apiserver.testing.operator_pods import free_port as free_port
 from tests.apiserver.testing.operator_pods import manager as manager
 
+pytestmark = pytest.mark.integration
+
 TOKEN_SECRET = """
 apiVersion: v1
 kind: Secret

@@ -85,6 +85,7 @@ def running() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.integration
 async def test_an_operator_has_only_the_permissions_of_its_service_account(kube: LocalCluster):
     kube.apply(RBAC)
     with kube.env(service_account="default/operator") as path:
@@ -96,6 +97,7 @@ async def test_an_operator_has_only_the_permissions_of_its_service_account(kube:
         kube.create(builders.config_map())  # the test itself remains the administrator
 
 
+@pytest.mark.integration
 def test_a_process_can_read_the_accounts_kubeconfig_after_the_block_and_after_a_reset():
     with LocalCluster(nodes=0, authorization="RBAC", apply=[RBAC]) as kube:
         with kube.env(service_account="default/operator") as path:
@@ -105,6 +107,7 @@ def test_a_process_can_read_the_accounts_kubeconfig_after_the_block_and_after_a_
     assert not path.exists()
 
 
+@pytest.mark.integration
 async def test_every_way_to_get_credentials_follows_the_service_account(kube: LocalCluster):
     kube.apply(RBAC)
     administrator = kube.kubeconfig_path
@@ -168,6 +171,7 @@ def serve(endpoint: WebhookEndpoint) -> Iterator[set[str]]:
             server.shutdown()
 
 
+@pytest.mark.integration
 def test_admission_and_conversion_webhooks_reach_the_local_server(kube: LocalCluster, tmp_path: Path):
     kube.apply(CRD)
     endpoint = kube.install_webhooks([WEBHOOKS, CRD], tmp_path / "certs")
@@ -177,6 +181,7 @@ def test_admission_and_conversion_webhooks_reach_the_local_server(kube: LocalClu
     assert endpoint.key_file.stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.integration
 def test_a_running_server_is_registered_again_after_a_reset(kube: LocalCluster, tmp_path: Path):
     endpoint = kube.install_webhooks(WEBHOOKS, tmp_path)
     with serve(endpoint) as paths:
@@ -193,6 +198,7 @@ def test_a_certificate_for_another_host_is_kept_and_rejected(kube: LocalCluster,
     assert (tmp_path / "tls.crt").read_bytes() == certificate
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_webhook_directory_of_kubebuilder_is_a_kustomization(kube: LocalCluster, tmp_path: Path):
     (tmp_path / "manifests.yaml").write_text(WEBHOOKS)

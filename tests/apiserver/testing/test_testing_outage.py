@@ -24,6 +24,7 @@ from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests import builders
 from tests.apiserver.testing.restart.probes import OBJECTS, PROBES, RECORDING, SECRETS, connect, send_probe
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.skipif(not ports.CAN_REFUSE, reason="only Linux can refuse connections and keep the port")
@@ -99,6 +100,7 @@ def test_the_objects_stay_but_a_client_must_list_again(kube: LocalCluster):
     assert read(kube, watch + after["metadata"]["resourceVersion"])["type"] == "DELETED"
 
 
+@pytest.mark.integration
 def test_commands_controllers_and_nodes_carry_on(kube: LocalCluster):
     with kube.outage():
         kube.apply(builders.deployment("web"))
@@ -167,6 +169,7 @@ async def test_the_port_of_an_operator_that_starts_during_an_outage_is_away_too(
         assert not is_refused(url)
 
 
+@pytest.mark.integration
 def test_a_client_with_http2_connects_again():
     with LocalCluster(tls=True) as kube:
         api = Client(KubeConfig.from_file(kube.kubeconfig_path), http2=True)
@@ -177,6 +180,7 @@ def test_a_client_with_http2_connects_again():
         assert api.get(Node, "node-0")
 
 
+@pytest.mark.integration
 async def test_a_client_in_the_same_process_is_cut_off_too():
     async with AsyncLocalCluster() as kube, kube.client() as api:
         async with await kube.outage():
@@ -226,6 +230,7 @@ def realistic() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.integration
 def test_the_server_starts_like_kube_apiserver(realistic: LocalCluster):
     with realistic.env(service_account="default/operator", optional=True):
         operator_token = realistic.kubeconfig()["users"][0]["user"]["token"]
@@ -251,6 +256,7 @@ def test_the_server_starts_like_kube_apiserver(realistic: LocalCluster):
     assert [response["status"] for response in seen["operator lists Sites"]] == [403, 503, 429, 200]
 
 
+@pytest.mark.integration
 def test_commands_work_while_the_server_starts(realistic: LocalCluster):
     realistic.outage().end()
     assert realistic.list("sites") == []
@@ -271,7 +277,7 @@ def list_secrets(retried_statuses: set[int], back_off: Callable[[], None]) -> li
     raise TimeoutError
 
 
-@pytest.mark.parametrize("is_faulty", [True, False])
+@pytest.mark.parametrize("is_faulty", integration_after(1, [True, False]))
 def test_refused_connections_and_then_403(realistic: LocalCluster, is_faulty: bool):
     """nolar/kopf#1034: an operator outlasts the outage, but takes the 403 of the starting server for final."""
 

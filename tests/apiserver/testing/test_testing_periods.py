@@ -16,6 +16,7 @@ from kubernetes.client import ApiException
 
 from apiserver import LocalCluster
 from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 HOUR_S = 3600
@@ -77,7 +78,9 @@ def read_error(request: Any, **options: Any) -> dict[str, Any]:
 @pytest.mark.parametrize("clock", ["manual", "real", "auto"], indirect=True)
 @pytest.mark.parametrize(
     ("options", "open_s", "ended_s"),
-    [({}, 1500, HOUR_S), ({"timeout_seconds": 900}, 600, 900), ({"timeout_seconds": 200_000}, 199_000, 200_000)],
+    integration_after_rows(
+        1, [({}, 1500, HOUR_S), ({"timeout_seconds": 900}, 600, 900), ({"timeout_seconds": 200_000}, 199_000, 200_000)]
+    ),
 )
 def test_a_watch_ends_cleanly_at_its_timeout_and_not_before(kube, api, options, open_s, ended_s):
     events = watch(api.list_namespaced_secret, **options)
@@ -95,7 +98,7 @@ def test_a_bookmark_comes_every_minute_and_before_the_timeout(kube, api):
     assert [event["type"] for event in events] == ["BOOKMARK"] * 5
 
 
-@pytest.mark.parametrize("first_s", [0, 299])
+@pytest.mark.parametrize("first_s", integration_after(1, [0, 299]))
 def test_a_watch_ends_after_the_advance_with_all_events_and_a_current_bookmark(first_s):
     spec = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "busybox", "command": ["sleep", "900"]}]}
     with LocalCluster(time="manual", nodes=1) as kube, connect(kube) as api:
@@ -222,7 +225,7 @@ def test_a_watch_loop_must_start_again(kube, api, restarts):
 # Continue tokens ------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("start_s", [0, 1, 299, 301, 100_000])
+@pytest.mark.parametrize("start_s", integration_after(1, [0, 1, 299, 301, 100_000]))
 def test_a_token_lasts_for_five_to_ten_minutes(kube, api, start_s):
     kube.advance(start_s)
     token = read_token(api)

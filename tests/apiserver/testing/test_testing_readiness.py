@@ -10,6 +10,7 @@ import pytest
 
 from apiserver import LocalCluster
 from tests.builders import workload
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 CONTROLLERS = "kube-controller-manager*"
@@ -61,7 +62,7 @@ KUBECTL_WAIT = [
 """The status of an object of generation 2, and whether `kubectl wait --for=condition=Ready` 1.34 returns."""
 
 
-@pytest.mark.parametrize(("status", "is_met"), KUBECTL_WAIT, ids=str)
+@pytest.mark.parametrize(("status", "is_met"), integration_after_rows(1, KUBECTL_WAIT), ids=str)
 def test_wait_judges_a_condition_as_kubectl_does(kube: LocalCluster, status: object, is_met: bool):
     reference = apply_custom_object(kube, status)
     if is_met:
@@ -72,7 +73,9 @@ def test_wait_judges_a_condition_as_kubectl_does(kube: LocalCluster, status: obj
             kube.wait(reference, "Ready", timeout_s=0)
 
 
-@pytest.mark.parametrize("status", [ready(observedGeneration=1), {"phase": "Ready", "observedGeneration": 1}], ids=str)
+@pytest.mark.parametrize(
+    "status", integration_after(1, [ready(observedGeneration=1), {"phase": "Ready", "observedGeneration": 1}]), ids=str
+)
 async def test_a_stale_status_is_reported_as_such(kube: LocalCluster, status: object):
     reference = apply_custom_object(kube, status)
     assert kube.why(reference) == "its status is stale: it describes generation 1, not 2"
@@ -106,13 +109,16 @@ def test_a_state_that_would_only_time_out_is_rejected(kube: LocalCluster, until:
 
 @pytest.mark.parametrize(
     ("fields", "shown"),
-    [
-        ({}, "Ready=True"),
-        ({"reason": "", "message": None}, "Ready=True"),
-        ({"reason": "Up"}, "Ready=True (Up)"),
-        ({"message": "it serves"}, "Ready=True (it serves)"),
-        ({"reason": "Up", "message": "it serves"}, "Ready=True (Up: it serves)"),
-    ],
+    integration_after_rows(
+        2,
+        [
+            ({}, "Ready=True"),
+            ({"reason": "", "message": None}, "Ready=True"),
+            ({"reason": "Up"}, "Ready=True (Up)"),
+            ({"message": "it serves"}, "Ready=True (it serves)"),
+            ({"reason": "Up", "message": "it serves"}, "Ready=True (Up: it serves)"),
+        ],
+    ),
 )
 def test_a_timeout_shows_only_the_fields_that_a_condition_has(kube: LocalCluster, fields: dict[str, Any], shown: str):
     reference = apply_custom_object(kube, ready(**fields))
@@ -128,7 +134,7 @@ def test_the_timeout_for_a_missing_condition_shows_the_status(kube: LocalCluster
         kube.wait("statefulset/web", "Ready", timeout_s=0)
 
 
-@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
+@pytest.mark.parametrize("kind", integration_after(1, ["Deployment", "StatefulSet", "DaemonSet"]))
 def test_a_changed_workload_is_not_ready_before_its_rollout_is_finished(kube: LocalCluster, kind: str):
     kube.apply(workload(kind, namespace=None, image="nginx:1"))
     kube.advance(seconds=5)
@@ -178,7 +184,7 @@ def test_an_object_is_deleted_also_if_another_has_taken_its_name(kube: LocalClus
     assert kube.wait("serviceaccount/default")["metadata"]["uid"] != before["metadata"]["uid"]
 
 
-@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
+@pytest.mark.parametrize("kind", integration_after(1, ["Deployment", "StatefulSet", "DaemonSet"]))
 def test_a_rollout_is_not_finished_while_an_old_pod_serves(kube: LocalCluster, kind: str):
     def set_image(image: str) -> None:
         kube.patch(f"{kind}/web", {"spec": {"template": {"spec": {"containers": [{"name": "web", "image": image}]}}}})

@@ -71,6 +71,7 @@ def is_accepted(kube: LocalCluster, token: str) -> bool:
     return True
 
 
+@pytest.mark.integration
 def test_the_token_is_renewed_and_a_replaced_one_lasts_for_two_real_minutes(kube, pass_real_time):
     kube.apply(ACCOUNT)
     with kube.env(service_account="default/operator", optional=True) as path:
@@ -88,6 +89,7 @@ def test_the_token_is_renewed_and_a_replaced_one_lasts_for_two_real_minutes(kube
         assert [is_accepted(kube, token) for token in tokens] == [False, False, True]
 
 
+@pytest.mark.integration
 def test_a_client_that_reads_its_kubeconfig_once_works_for_a_year(kube, pass_real_time):
     kube.apply(ACCOUNT)
     with kube.env(service_account="default/operator") as path:
@@ -97,6 +99,7 @@ def test_a_client_that_reads_its_kubeconfig_once_works_for_a_year(kube, pass_rea
         assert is_accepted(kube, first)
 
 
+@pytest.mark.integration
 def test_other_tokens_expire_and_a_deleted_account_is_rejected(kube):
     kube.apply(ACCOUNT)
 
@@ -116,6 +119,7 @@ def test_other_tokens_expire_and_a_deleted_account_is_rejected(kube):
     assert not is_accepted(kube, read_token(path))
 
 
+@pytest.mark.integration
 def test_a_restore_revokes_a_renewed_token_only_with_the_first_one(kube):
     kube.apply(ACCOUNT)
     with kube.env(service_account="default/operator", optional=True) as earlier:
@@ -129,6 +133,7 @@ def test_a_restore_revokes_a_renewed_token_only_with_the_first_one(kube):
         kube.advance(days=400)
 
 
+@pytest.mark.integration
 def test_a_token_that_is_read_after_a_restore_lasts_for_a_year(kube, pass_real_time):
     kube.apply(ACCOUNT)
     with kube.env(service_account="default/operator") as path:
@@ -141,6 +146,7 @@ def test_a_token_that_is_read_after_a_restore_lasts_for_a_year(kube, pass_real_t
         assert is_accepted(kube, token)
 
 
+@pytest.mark.integration
 def test_a_restore_brings_back_a_token_that_another_restore_has_revoked(kube):
     kube.apply(ACCOUNT)
     before = kube.snapshot()
@@ -174,6 +180,7 @@ async def test_our_own_client_reads_the_renewed_token(kube, pass_real_time, monk
         await client.raw("/api")
 
 
+@pytest.mark.integration
 async def test_a_transport_keeps_the_token_of_the_file_when_it_connects_again(kube):
     await kube.aio.apply(ACCOUNT)
     async with kube.aio.env(service_account="default/operator") as path:
@@ -183,6 +190,7 @@ async def test_a_transport_keeps_the_token_of_the_file_when_it_connects_again(ku
                 await client.raw("/api")
 
 
+@pytest.mark.integration
 def test_the_tokens_in_the_pod_of_an_operator_are_renewed(kube, namespaces, manager, tmp_path):
     install(kube, has_webhook=False)
     sources = [{"serviceAccountToken": {"path": "own"}}]

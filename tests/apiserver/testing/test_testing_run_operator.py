@@ -12,6 +12,7 @@ import pytest
 from apiserver import AsyncLocalCluster, LocalCluster
 from tests.apiserver.testing.installations import BLOG, deployment, installation, mirror
 from tests.cancellations import PHASES, Phase, cancel_at_every_turn, list_children
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 ACCOUNT = "system:serviceaccount:ops:mirror"
@@ -23,6 +24,7 @@ def kube() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.integration
 def test_the_operator_is_watching_when_the_block_begins_and_can_be_restarted(kube: LocalCluster):
     kube.apply(installation())
     with kube.run_operator(mirror("all-or-nothing")) as operator:
@@ -37,6 +39,7 @@ def test_the_operator_is_watching_when_the_block_begins_and_can_be_restarted(kub
     assert [secret["metadata"]["name"] for secret in kube.list("secrets")] == ["blog-a"]
 
 
+@pytest.mark.integration
 def test_an_exit_fails_the_waiting_call_with_the_log_but_without_secrets(kube: LocalCluster):
     data = {"password": base64.b64encode(b"already in use").decode()}
     kube.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "data": data})
@@ -48,7 +51,7 @@ def test_an_exit_fails_the_waiting_call_with_the_log_but_without_secrets(kube: L
     assert not isinstance(raised.value.__context__, AssertionError)  # it is reported once
 
 
-@pytest.mark.parametrize("is_expected", [False, True])
+@pytest.mark.parametrize("is_expected", integration_after(1, [False, True]))
 def test_an_exit_that_the_test_catches_fails_the_block_unless_the_operator_is_killed(
     kube: LocalCluster, is_expected: bool
 ):
@@ -72,6 +75,7 @@ def test_an_operator_that_never_connects_times_out(kube: LocalCluster):
         kube.run_operator(["sleep", "3600"], timeout_s=0.2).start()
 
 
+@pytest.mark.integration
 async def test_a_denied_request_is_a_warning_that_names_the_rule(kube: LocalCluster):
     await kube.aio.apply(installation())
     with pytest.warns(UserWarning, match=r"resources: \[pods\], verbs: \[list\]"):
@@ -79,13 +83,16 @@ async def test_a_denied_request_is_a_warning_that_names_the_rule(kube: LocalClus
             await operator.kill()
 
 
-@pytest.mark.parametrize(("objects", "name"), [(installation(), "none"), ([deployment("unrelated")], None)])
+@pytest.mark.parametrize(
+    ("objects", "name"), integration_after_rows(1, [(installation(), "none"), ([deployment("unrelated")], None)])
+)
 def test_without_a_deployment_the_operator_is_an_administrator(kube: LocalCluster, objects: list, name: str | None):
     kube.apply([{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ops"}}, *objects])
     with kube.run_operator(mirror("probe"), deployment=name) as operator:
         assert [request.status for request in kube.requests.filter(process=operator.process, resource="pods")] == [200]
 
 
+@pytest.mark.integration
 def test_a_reset_restarts_the_operator(kube: LocalCluster):
     kube.apply(installation())
     kube.set_baseline()
@@ -95,6 +102,7 @@ def test_a_reset_restarts_the_operator(kube: LocalCluster):
         kube.wait("secret/blog-a")
 
 
+@pytest.mark.integration
 def test_waiting_for_idleness_includes_the_backoff_after_a_failed_request(kube: LocalCluster):
     with kube.run_operator(mirror("slow-retry=2")) as operator, kube.fail(verb="create", name="blog-b", times=1):
         kube.apply(BLOG)
@@ -119,6 +127,7 @@ keep_watching(api.list_namespaced_secret, 4)
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault", ["outage", "drop_watches"])
 def test_waiting_for_idleness_includes_the_backoff_of_each_interrupted_watch(kube: LocalCluster, fault: str):
     with kube.run_operator([sys.executable, "-c", UNEVEN_BACKOFFS], timeout_s=WAIT_S) as operator:
@@ -146,6 +155,7 @@ pods.read()
 """
 
 
+@pytest.mark.integration
 def test_waiting_for_idleness_includes_a_failed_list_that_is_not_the_last_request(kube: LocalCluster):
     kube.fail(500, verb="list", resource="secrets", times=3)
     with kube.run_operator([sys.executable, "-c", RETRIED_LIST], timeout_s=WAIT_S) as operator:
@@ -153,6 +163,7 @@ def test_waiting_for_idleness_includes_a_failed_list_that_is_not_the_last_reques
         assert kube.get("secret/done")
 
 
+@pytest.mark.integration
 async def test_a_cluster_in_the_callers_loop_runs_an_operator():
     async with AsyncLocalCluster() as cluster:
         await cluster.apply(installation())

@@ -18,6 +18,7 @@ import pytest
 from apiserver import AsyncFault, AsyncLocalCluster, LocalCluster
 from kvcluster.errors import UnusedFaultError
 from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.repetitions import integration_after
 
 CLOCK = VirtualClock("manual")
 SCRIPT = "echo first; sleep 10; echo second"
@@ -211,6 +212,7 @@ def test_every_fault_has_a_case():
     assert faults == {*FAULTS, "outage"}  # an outage selects no requests, and has a test of its own
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", KINDS)
 @in_cluster_loop
 async def test_a_fault_is_used_exactly_if_the_client_sees_it(kube: AsyncLocalCluster, kind: str):
@@ -222,7 +224,7 @@ async def test_a_fault_is_used_exactly_if_the_client_sees_it(kube: AsyncLocalClu
             assert is_used == (kind in effective), f"{name} {moment}"
 
 
-@pytest.mark.parametrize("kind", sorted(STREAMS))
+@pytest.mark.parametrize("kind", integration_after(1, sorted(STREAMS)))
 @pytest.mark.parametrize(("name", "end"), [("drop_watches", "broken"), ("end_watches", "complete")])
 @in_cluster_loop
 async def test_a_stream_breaks_or_ends_cleanly(kube: AsyncLocalCluster, kind: str, name: str, end: str):
@@ -233,7 +235,7 @@ async def test_a_stream_breaks_or_ends_cleanly(kube: AsyncLocalCluster, kind: st
         assert not any(frame.startswith(STATUS_CHANNEL) and frame[1:] for frame in seen.frames)
 
 
-@pytest.mark.parametrize("kind", sorted(STREAMS))
+@pytest.mark.parametrize("kind", integration_after(1, sorted(STREAMS)))
 @in_cluster_loop
 async def test_an_outage_ends_watches_and_breaks_other_streams(kube: AsyncLocalCluster, kind: str):
     call = Call(kube, KINDS[kind], await start_pod(kube))
@@ -242,6 +244,7 @@ async def test_an_outage_ends_watches_and_breaks_other_streams(kube: AsyncLocalC
     assert seen.end == ("complete" if kind in WATCHES else "broken")
 
 
+@pytest.mark.integration
 @in_cluster_loop
 async def test_a_silent_exec_goes_on_afterwards_and_new_ones_work(kube: AsyncLocalCluster):
     pod = await start_pod(kube)
@@ -257,7 +260,7 @@ async def test_a_silent_exec_goes_on_afterwards_and_new_ones_work(kube: AsyncLoc
         assert json.loads(silenced.frames[-1].removeprefix(STATUS_CHANNEL))["status"] == "Success"
 
 
-@pytest.mark.parametrize("resource", [None, "pods"])
+@pytest.mark.parametrize("resource", integration_after(1, [None, "pods"]))
 @pytest.mark.parametrize("kind", ["followed log", "exec"])
 @in_cluster_loop
 async def test_a_fault_for_watches_spares_other_streams(kube: AsyncLocalCluster, kind: str, resource: str | None):
@@ -276,6 +279,7 @@ async def test_the_log_of_a_pod_without_a_node_can_be_cut(kube: AsyncLocalCluste
         assert seen.end == "broken"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["watch", "followed log", "exec"])
 @pytest.mark.parametrize("ends_first", [0, 1], ids=["older ends first", "newer ends first"])
 @pytest.mark.parametrize(
@@ -317,6 +321,7 @@ async def test_a_stream_of_a_failed_node_is_closed_when_its_client_leaves(kube: 
         await kube.drop_watches(resource=KINDS[kind].resource)
 
 
+@pytest.mark.integration
 @in_cluster_loop
 async def test_a_silent_log_loses_nothing_of_a_large_output(kube: AsyncLocalCluster):
     pod = await start_pod(kube)

@@ -45,6 +45,7 @@ def test_a_pod_runs_in_a_cluster_with_default_options():
         assert kube.wait("pod/web", "Running")["status"]["podIP"]
 
 
+@pytest.mark.integration
 async def test_blocking_clients_and_subprocesses_work_inside_a_coroutine():
     async with LocalCluster() as kube:
         with kube.env():
@@ -126,6 +127,7 @@ def test_a_forked_process_cannot_use_the_cluster_of_its_parent():
         assert kube.kubeconfig_path.exists()
 
 
+@pytest.mark.integration
 def test_ctrl_c_ends_a_wait_and_the_cluster():
     script = """
 from apiserver import LocalCluster
@@ -154,6 +156,7 @@ def test_env_directs_subprocesses_to_this_cluster(monkeypatch: pytest.MonkeyPatc
     assert not path.exists()
 
 
+@pytest.mark.integration
 def test_reset_restores_the_baseline():
     with LocalCluster(time="auto") as kube:
         first = kube.dump("namespaces", "configmaps", "services", "nodes")
@@ -173,6 +176,7 @@ def test_reset_restores_the_baseline():
         kube.wait("pod/web", "Running")
 
 
+@pytest.mark.integration
 def test_a_snapshot_can_be_restored_several_times():
     with LocalCluster(time="auto") as kube:
         kube.apply(DEPLOYMENT)
@@ -194,6 +198,7 @@ def test_a_restored_node_has_the_labels_of_the_snapshot():
         assert labels.items() <= kube.get("node/node-0")["metadata"]["labels"].items()
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("nodes failed")
 def test_restore_fails_if_the_snapshot_rejects_the_nodes():
     leases = {"apiGroups": ["coordination.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["leases"]}

@@ -107,6 +107,7 @@ def has_taken_effect(name: str, result: Any, cluster: Any) -> bool:
     return getattr(result, "is_over", True) is False  # a fault or a rule for pods is active
 
 
+@pytest.mark.integration
 def test_every_method_that_returns_a_context_manager_takes_effect_or_fails():
     tried = set()
     for label, (create_cluster, get_receiver) in RECEIVERS.items():
@@ -132,6 +133,7 @@ def test_every_method_that_returns_a_context_manager_takes_effect_or_fails():
         assert not untried, f"add a {cls.__name__} to RECEIVERS"
 
 
+@pytest.mark.integration
 def test_env_without_a_block_lasts_until_the_cluster_stops(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("KUBECONFIG", "mine")
     with LocalCluster(nodes=0) as one, LocalCluster(nodes=0) as other:
@@ -148,6 +150,7 @@ def test_the_block_of_a_cluster_fails_if_its_operator_has_never_run():
         kube.run_operator(["false"])
 
 
+@pytest.mark.integration
 def test_pytest_reports_a_failure_and_the_next_test_is_not_affected(tmp_path: Path):
     suite = """
 import asyncio, os
@@ -203,6 +206,7 @@ def test_await(kube):
     assert "1 failed, 1 passed" in report and "apply(…) was never awaited" in report, report
 
 
+@pytest.mark.integration
 def test_the_first_test_of_a_run_is_checked_too(tmp_path: Path):
     report = run_pytest(tmp_path, "def test_first(kube_session):\n    kube_session.fail(verb='delete')\n")
     assert "1 failed" in report and " error" not in report, report

@@ -156,6 +156,7 @@ def test_leaving_the_cluster_checks_its_faults():
         raise KeyError
 
 
+@pytest.mark.integration
 def test_pytest_reports_a_failure_only_if_the_test_otherwise_passes(tmp_path: Path):
     suite = """
 @pytest.fixture

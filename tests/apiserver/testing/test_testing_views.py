@@ -41,6 +41,7 @@ def test_a_misspelt_method_is_an_attribute_error():
         LocalCluster().aply  # noqa: B018
 
 
+@pytest.mark.integration
 def test_a_test_with_a_config_map_imports_neither_the_simulation_nor_the_operators_pod():
     output = subprocess.check_output([sys.executable, "-c", WITHOUT_PODS], text=True, timeout=WAIT_S)
     modules = set(output.split())
@@ -63,6 +64,7 @@ def test_the_repr_of_a_cluster_shows_its_state_and_no_credentials():
     assert repr(kube) == f"<LocalCluster: stopped, {arguments}>"
 
 
+@pytest.mark.integration
 async def test_the_repr_of_an_asynchronous_cluster_shows_its_state():
     async with AsyncLocalCluster(nodes=0, version="1.36") as cluster:
         assert repr(cluster) == f"<AsyncLocalCluster: running at {cluster.url}, version=1.36, nodes=0, time=real>"

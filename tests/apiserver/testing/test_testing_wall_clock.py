@@ -13,6 +13,7 @@ from apiserver.objects.meta import parse_time
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.steady_time import SteadyTime
 from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.repetitions import integration_after
 
 STEPS_S = [8 * 3600, -8 * 3600]
 SLACK_S = 100
@@ -44,7 +45,7 @@ def test_a_clock_that_passes_by_itself_steps_with_the_wall_clock(step_wall_clock
         assert clock.now_s() == pytest.approx(1e9 + followed_s, abs=SLACK_S)
 
 
-@pytest.mark.parametrize("step_s", STEPS_S)
+@pytest.mark.parametrize("step_s", integration_after(1, STEPS_S))
 def test_a_container_sleeps_for_its_time_and_its_timestamps_follow_the_step(step_wall_clock, step_s):
     container = {"name": "main", "image": "busybox", "command": ["sh", "-c", "echo begun; sleep 1000; echo done"]}
     spec = {"restartPolicy": "Never", "containers": [container]}
@@ -89,7 +90,7 @@ spec:
 """
 
 
-@pytest.mark.parametrize("step_s", STEPS_S)
+@pytest.mark.parametrize("step_s", integration_after(1, STEPS_S))
 def test_the_stabilization_window_of_an_autoscaler_keeps_its_length(step_wall_clock, step_s):
     with LocalCluster(nodes=1) as kube, kube.pods("app=web").use(memory="1Mi"):
         kube.apply(AUTOSCALED)

@@ -11,6 +11,7 @@ import pytest
 from apiserver import LocalCluster
 from kvcluster.errors import UnusedFaultError
 from tests.builders import pod
+from tests.repetitions import integration_after
 
 RULES: dict[str, dict[str, Any]] = {
     "crash_loop": {},
@@ -48,13 +49,16 @@ def run_command(name: str, *command: str) -> dict[str, Any]:
 
 @pytest.mark.parametrize(
     "predicate",
-    [
-        lambda obj: is_never_ready(obj),
-        lambda obj: (False for _ in obj),
-        lambda obj: filter(None, ()),
-        lambda obj: Future(),
-        lambda obj: obj["metadata"]["name"].isdigit,
-    ],
+    integration_after(
+        2,
+        [
+            lambda obj: is_never_ready(obj),
+            lambda obj: (False for _ in obj),
+            lambda obj: filter(None, ()),
+            lambda obj: Future(),
+            lambda obj: obj["metadata"]["name"].isdigit,
+        ],
+    ),
 )
 def test_a_predicate_whose_result_is_always_true_is_rejected(kube: LocalCluster, predicate: Callable[[Any], object]):
     with pytest.raises(TypeError, match="which is always true"):
@@ -91,6 +95,7 @@ def test_ordinary_queries_are_accepted(kube: LocalCluster, match: dict[str, Any]
     assert kube.requests.count(**match) == 0
 
 
+@pytest.mark.integration
 def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
     assert {*RULES, "write_log"} == {name for name in dir(kube.pods()) if not name.startswith("_")}
     kube.create(pod("web"))
@@ -115,6 +120,7 @@ def test_a_handler_must_be_called_unless_it_is_optional(kube: LocalCluster, meth
         add_handler(**RULES[method]).end()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("method", HANDLERS)
 def test_an_async_handler_is_rejected(kube: LocalCluster, method: str):
     with pytest.raises(TypeError, match="function must not be defined with `async def`"):

@@ -16,6 +16,7 @@ from apiserver.server.audit.policy import AuditPolicyError, parse_policy
 from tests.apiserver.server.crd_cases.cases import part_of
 from tests.apiserver.server.crd_cases.player import Player
 from tests.apiserver.versions.test_versions_api import serving
+from tests.repetitions import integration_after
 
 THINGS = "/apis/example.com/v1/things"
 THING = {"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}}
@@ -95,7 +96,7 @@ CHANGES: dict[str, tuple[KubernetesVersion, KubernetesVersion, Probe, str, str]]
 """{name: (the last version without a change, the first one with it, a probe, its result before, and its result after)}"""
 
 
-@pytest.mark.parametrize("name", CHANGES)
+@pytest.mark.parametrize("name", integration_after(1, CHANGES))
 async def test_a_change_of_custom_resources_appears_in_its_release(name: str):
     older, newer, probe, before, after = CHANGES[name]
     async with serving(older) as old, serving(newer) as new:

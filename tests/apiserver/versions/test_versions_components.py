@@ -17,6 +17,8 @@ from apiserver.server.http import Pipeline, Request, Response
 from tests import builders
 from tests.apiserver.cli.processes import ROOT, invoke, spawn
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def complaints(monkeypatch: pytest.MonkeyPatch) -> set[str]:
@@ -35,9 +37,7 @@ def complaints(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     return found
 
 
-@pytest.mark.parametrize(
-    "version", ["1.34", *(pytest.param(each, marks=pytest.mark.integration) for each in ("1.35", "1.36"))]
-)
+@pytest.mark.parametrize("version", ["1.34", "1.35", "1.36"])
 def test_components_use_only_what_the_version_has(
     version: KubernetesVersion, complaints: set[str], caplog: pytest.LogCaptureFixture
 ):
@@ -69,13 +69,11 @@ def read_from_cluster(directory: Path, path: str, *flags: str) -> Any:
     return body
 
 
-@pytest.mark.integration
 def test_the_version_of_a_data_directory_reaches_the_nodes_in_another_process(tmp_path: Path):
     node = read_from_cluster(tmp_path, "/api/v1/nodes/node-0", "--nodes=1")
     assert node["status"]["nodeInfo"]["kubeletVersion"] == "v1.35.0"
 
 
-@pytest.mark.integration
 def test_a_data_directory_can_be_upgraded_but_not_downgraded(tmp_path: Path):
     assert choose_version(tmp_path, "1.34") == "1.34", "a new directory takes any version"
     version = read_from_cluster(tmp_path, "/version", "--nodes=0", "--controllers=", "--kubernetes-version=1.36")
@@ -84,7 +82,6 @@ def test_a_data_directory_can_be_upgraded_but_not_downgraded(tmp_path: Path):
     assert (older.exit_code, "data has the data of Kubernetes 1.36" in older.stderr) == (2, True)
 
 
-@pytest.mark.integration
 def test_try_checks_manifests_against_the_version(tmp_path: Path):
     pod = {"apiVersion": "v1", "kind": "Pod", **builders.pod(schedulingGroup={"podGroupName": "g"})}
     (tmp_path / "pod.json").write_text(json.dumps(pod))

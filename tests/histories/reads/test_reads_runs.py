@@ -17,6 +17,7 @@ from tests.kvcluster.failover.virtual import in_virtual_time
 MORE_SEEDS = [pytest.param(seed, 3000, marks=pytest.mark.slow) for seed in range(2, 8)]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("seed", "changes"), [(1, 200), *MORE_SEEDS])
 def test_no_fault_causes_a_violation(seed, changes):
     async def run() -> ReadReport:

@@ -31,7 +31,7 @@ from kvcluster.bench.report import compare, encode_json, find_gate_claims, parse
 from kvcluster.bench.report.compare import Side
 from kvcluster.bench.sweep.steps import evaluate_step
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
-from tests.repetitions import slow_after
+from tests.repetitions import integration_after, slow_after
 
 GROUPS = (Watchers(name="a"), Watchers(name="b"))
 PLANS = {
@@ -114,7 +114,7 @@ def test_a_result_with_all_its_evidence_passes_and_its_json_says_why(workload: s
     assert Result.from_json(content).claims == result.claims
 
 
-@pytest.mark.parametrize("workload", PLANS)
+@pytest.mark.parametrize("workload", integration_after(1, PLANS))
 @pytest.mark.parametrize("combinations", slow_after(1, [5, 20]))
 def test_no_result_passes_after_its_evidence_is_removed(workload: str, combinations: int):
     random = Random(workload)

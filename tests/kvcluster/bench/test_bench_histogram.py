@@ -31,6 +31,7 @@ def test_one_slow_operation_in_a_thousand_is_above_p99_9():
     assert (histogram.percentile_us(99.9), histogram.percentile_us(99.99)) == (5, 900)
 
 
+@pytest.mark.integration
 def test_merging_encoded_histograms_adds_no_error():
     parts = [[], [7, 7, 5_000_000], [], [1, 7, 40_000]]
     merged = Histogram()

@@ -13,6 +13,7 @@ from kvcluster.bench.engine.events import UPDATE
 from kvcluster.bench.engine.history import REJECTED, WriteLog
 from kvcluster.bench.engine.outages import find_partial_outage
 from tests.kvcluster.bench.faulty_stub import WATCHES, Bug, run_once
+from tests.repetitions import integration_after
 
 WRITES = 300
 DATA = DataSet(keys=15, kinds=("configmaps", "secrets", "leases"), namespaces=5)
@@ -42,12 +43,13 @@ def test_a_part_fails_alone_and_until_the_end(failed: Container[int], part: str 
     assert find_part(failed) == part
 
 
-@pytest.mark.parametrize("errors", [3, 30, 140])
+@pytest.mark.parametrize("errors", integration_after(1, [3, 30, 140]))
 def test_random_errors_are_no_outage(errors: int):
     for seed in range(50):
         assert find_part(set(random.Random(seed).sample(range(WRITES), errors))) is None
 
 
+@pytest.mark.integration
 def test_a_run_fails_if_all_writes_of_its_slower_writer_fail():
     writers = (Writers(rate=50, keys=10), Writers(rate=10, first_key=10, keys=1))
     plan = replace(WATCHES, model=replace(WATCHES.model, writers=writers))

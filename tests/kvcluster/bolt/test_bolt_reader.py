@@ -23,6 +23,7 @@ def test_items_are_returned_in_order():
     assert list(reader.items(b"nothing")) == []
 
 
+@pytest.mark.integration
 @more_examples(4)
 @given(st.lists(st.tuples(st.integers(0, len(FILE) - 1), st.integers(0, 255)), min_size=1, max_size=20), st.booleans())
 @example([(len(FILE) - 1, 255)], False)

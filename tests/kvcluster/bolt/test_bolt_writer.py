@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -76,6 +77,7 @@ def test_files_without_buckets_or_items() -> None:
     assert read(write({b"empty": {}})) == {b"empty": {}}
 
 
+@pytest.mark.integration
 def test_many_items_need_several_levels_of_pages() -> None:
     items = {b"%0100d" % number: b"%d" % number for number in range(20_000)}
     assert read(write({b"many": items, b"few": {b"a": b""}})) == {b"many": items, b"few": {b"a": b""}}
@@ -90,6 +92,7 @@ names = st.binary(min_size=1, max_size=8)
 values = st.one_of(st.binary(max_size=20), st.integers(0, 9000).map(lambda size: b"v" * size))
 
 
+@pytest.mark.integration
 @given(st.dictionaries(names, st.dictionaries(st.binary(min_size=1, max_size=40), values, max_size=60), max_size=4))
 def test_random_buckets(buckets: dict[bytes, dict[bytes, bytes]]) -> None:
     assert read(write(buckets)) == buckets

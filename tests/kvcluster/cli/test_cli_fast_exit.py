@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from kvcluster.cli.running import run_command
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 SCRIPT = """
@@ -29,14 +30,17 @@ with fast_exit():
 
 @pytest.mark.parametrize(
     ("end", "code", "error"),
-    [
-        ("pass", 0, ""),
-        ("sys.exit()", 0, ""),
-        ("sys.exit(3)", 3, ""),
-        ("sys.exit('no')", 1, "no"),
-        ("raise KeyboardInterrupt", 130, ""),
-        ("1 / 0", 1, "ZeroDivisionError"),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("pass", 0, ""),
+            ("sys.exit()", 0, ""),
+            ("sys.exit(3)", 3, ""),
+            ("sys.exit('no')", 1, "no"),
+            ("raise KeyboardInterrupt", 130, ""),
+            ("1 / 0", 1, "ZeroDivisionError"),
+        ],
+    ),
 )
 def test_a_fast_exit_keeps_exit_code_output_and_atexit_functions(end: str, code: int, error: str):
     command = [sys.executable, "-c", SCRIPT.format(end=end)]
@@ -45,7 +49,7 @@ def test_a_fast_exit_keeps_exit_code_output_and_atexit_functions(end: str, code:
     assert error in run.stderr if error else not run.stderr
 
 
-@pytest.mark.parametrize("lines", [1, 100_000])
+@pytest.mark.parametrize("lines", integration_after(1, [1, 100_000]))
 def test_a_command_with_a_closed_stdout_exits_without_a_message(lines: int):
     script = f"""
 import sys
@@ -67,6 +71,7 @@ sys.exit(run_command(command, OSError))
         assert run.wait(WAIT_S) == 128 + signal.SIGPIPE
 
 
+@pytest.mark.integration
 def test_an_error_is_reported_although_stdout_is_closed():
     """An example is a server that was started with `| head -1`, and whose disk fails later."""
     script = """

@@ -17,7 +17,7 @@ import pytest
 from kvcluster import ProcessCluster
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")]
 
 UP = f"up --base-port=0 --data-dir=data --timeout={WAIT_S}"
 Command = Callable[..., subprocess.CompletedProcess[str]]
@@ -75,7 +75,6 @@ def test_a_forked_member_equals_one_that_is_started_later(kvcluster: Command, tm
     assert describe(state_dir, "m1") == forked
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     "obstacle",
     [

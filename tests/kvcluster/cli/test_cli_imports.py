@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from tests.processes import list_modules
 from tests.waiting import WAIT_S
 
@@ -32,6 +34,7 @@ sys.exit(serving.main_serve(["--listen-client-urls=http://127.0.0.1:0", "--liste
 """
 
 
+@pytest.mark.integration
 def test_serve_loads_only_what_it_needs():
     modules = list_modules(SERVE_UNTIL_READY)
     assert "kvcluster.server.member_server" in modules
@@ -47,11 +50,13 @@ def test_importing_the_package_loads_one_module():
     assert not {*LARGE_MODULES, "asyncio", "google.protobuf", "hpack"} & modules
 
 
+@pytest.mark.integration
 def test_help_loads_neither_the_load_tester_nor_the_server():
     modules = list_modules("import kvcluster.cli.app, sys; print(*sys.modules)")
     assert not {"kvcluster.bench", "kvcluster.server"} & modules
 
 
+@pytest.mark.integration
 def test_names_of_the_package_are_loaded_on_first_use():
     script = """
 import kvcluster

@@ -81,6 +81,7 @@ def test_members_are_added_disturbed_and_removed(kvcluster: Command):
     assert read("name") == ["m0"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("commands", "revision"),
     [
@@ -142,6 +143,7 @@ def test_up_keeps_the_changes_to_a_snapshot_when_all_members_have_exited(kvclust
         assert client.get(b"later").kv
 
 
+@pytest.mark.integration
 def test_up_starts_no_empty_store_if_the_data_directory_is_gone(kvcluster: Command):
     kvcluster(f"up --members 1 --data-dir data --base-port 0 --timeout {WAIT_S}")
     kvcluster("kill m0")
@@ -151,6 +153,7 @@ def test_up_starts_no_empty_store_if_the_data_directory_is_gone(kvcluster: Comma
     assert kvcluster(f"up --timeout {WAIT_S}").startswith("started m0\n")
 
 
+@pytest.mark.integration
 def test_flags_that_contradict_the_data_directory_are_rejected(kvcluster: Command):
     up = f"up --data-dir data --timeout {WAIT_S}"
     assert "--wal-dir is accepted and ignored" in kvcluster(f"{up} --members 1 --base-port 0 --wal-dir wal")
@@ -177,6 +180,7 @@ def test_flags_that_contradict_the_running_cluster_are_rejected(kvcluster: Comma
     assert kvcluster(up).startswith("started m1\n")
 
 
+@pytest.mark.integration
 def test_the_logs_are_kept_from_down_until_the_next_up(kvcluster: Command):
     up = f"up --members 1 --base-port 0 --timeout {WAIT_S}"
     assert "no cluster is running" in kvcluster("logs", code=1)

@@ -43,6 +43,7 @@ def test_failure_to_notify_is_logged(name: str, monkeypatch: pytest.MonkeyPatch,
     assert f"failed to notify systemd for readiness: NOTIFY_SOCKET={name}" in caplog.text
 
 
+@pytest.mark.integration
 async def test_member_is_ready_only_with_a_quorum_and_exits_with_0_when_removed(systemd: socket.socket, tmp_path: Path):
     urls = {f"m{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(free_ports(2))}
     other = MemberServer(build_member_config("m0", urls, strict_reconfig_check=False))

@@ -14,6 +14,7 @@ import pytest
 from etcd3gw.watch import Watcher
 
 from kvcluster import Cluster
+from tests.repetitions import integration_after_rows
 from tests.waiting import WAIT_S
 
 
@@ -28,6 +29,7 @@ def put_many(etcd: Cluster, count: int, value: bytes) -> int:
     return asyncio.run(put_all())
 
 
+@pytest.mark.integration
 def test_etcd3gw_gets_a_catch_up_of_1_mb(etcd: Cluster):
     """etcd3gw parses each HTTP chunk by itself. If one is only a part of a response, its watch ends without an error."""
     last = put_many(etcd, 100, b"v" * 10_000)
@@ -61,7 +63,9 @@ def read_one_response(etcd: Cluster, start_revision: int) -> Any:
         return next(result for result in results if "events" in result)
 
 
-@pytest.mark.parametrize(("resume_after", "lost_events"), [(revision_of_header, 100), (revision_of_last_event, 0)])
+@pytest.mark.parametrize(
+    ("resume_after", "lost_events"), integration_after_rows(1, [(revision_of_header, 100), (revision_of_last_event, 0)])
+)
 def test_a_client_that_resumes_from_the_header_loses_events(
     etcd: Cluster, resume_after: Callable[[Any], int], lost_events: int
 ):

@@ -16,6 +16,8 @@ from kvcluster.errors import TooManyLearnersError
 from kvcluster.support.process.inspection import is_alive
 from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 
+pytestmark = pytest.mark.integration
+
 FAST = ("--heartbeat-interval", "50", "--election-timeout", "500")
 
 
@@ -24,7 +26,6 @@ async def states(cluster: ProcessCluster) -> dict[str, str]:
     return {row.name: row.state for row in await cluster.status()}
 
 
-@pytest.mark.integration
 async def test_an_isolated_leader_is_replaced_and_becomes_a_follower(tmp_path: Path):
     async with ProcessCluster(base_port=0, state_dir=tmp_path, serve_args=FAST, faults=True) as cluster:
         old = await cluster.wait_leader()
@@ -46,7 +47,6 @@ async def test_partitions_need_the_proxy_of_up_faults(tmp_path: Path):
             await cluster.faults.partition("m0")
 
 
-@pytest.mark.integration
 async def test_members_can_be_added_promoted_and_removed(tmp_path: Path):
     """`second` stands for another process, which has only the state directory. The first also stops the members it adds."""
     async with ProcessCluster(base_port=0, state_dir=tmp_path, serve_args=FAST, faults=True) as cluster:
@@ -100,7 +100,6 @@ async def test_impossible_commands_are_rejected(tmp_path: Path):
                 await method("m0")
 
 
-@pytest.mark.integration
 async def test_a_replaced_learner_is_a_learner_again(tmp_path: Path):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
         await cluster.add_member(learner=True)
@@ -132,7 +131,6 @@ async def test_a_paused_member_exits_with_the_cluster(tmp_path: Path):
     assert not is_alive(member.pid, member.started)
 
 
-@pytest.mark.integration
 async def test_members_with_disks_keep_their_data_and_identity(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data", "serve_args": FAST}
     async with ProcessCluster(**options) as cluster:

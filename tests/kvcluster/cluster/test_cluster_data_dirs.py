@@ -19,11 +19,12 @@ from kvcluster.server import extract_database, restore_snapshot
 from kvcluster.support.process.daemon import is_running
 from kvcluster.support.process.private_dir import open_private_file
 from tests.ports import free_ports
-from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
 
-@pytest.mark.parametrize("faults", integration_after(1, [False, True]))
+
+@pytest.mark.parametrize("faults", [False, True])
 async def test_a_cluster_whose_members_were_all_killed_starts_again(tmp_path: Path, faults: bool):
     """With `faults`, the proxy between the members still runs."""
     directories = {"state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
@@ -59,7 +60,6 @@ async def test_a_data_directory_belongs_to_one_cluster_at_a_time(tmp_path: Path)
         await second.stop()
 
 
-@pytest.mark.integration
 async def test_a_failed_start_loses_no_member(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with ProcessCluster(**options):
@@ -77,7 +77,6 @@ async def test_a_failed_start_loses_no_member(tmp_path: Path):
         assert [member.name for member in cluster.members] == ["m0", "m1", "m2"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("names", [["default"], ["m0", "m1", "m2"]])
 async def test_restored_members_are_started_with_their_data(tmp_path: Path, names: list[str]):
     """`kvcluster snapshot restore` puts a single member in the data directory itself, and several in subdirectories."""
@@ -105,7 +104,6 @@ async def test_restored_members_are_started_with_their_data(tmp_path: Path, name
                 assert (await client.get(b"a")).kv
 
 
-@pytest.mark.integration
 async def test_members_begin_with_a_snapshot(tmp_path: Path):
     """Without a data directory they keep the data until the cluster is stopped, also when they are killed."""
     snapshot, state = tmp_path / "backup.db", tmp_path / "state"
@@ -127,7 +125,6 @@ async def test_members_begin_with_a_snapshot(tmp_path: Path):
         await ProcessCluster(base_port=0, state_dir=state, data_dir=data, snapshot=snapshot).start()
 
 
-@pytest.mark.integration
 async def test_the_last_member_needs_no_vote_of_those_that_were_removed(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with ProcessCluster(members=2, **options) as cluster:
@@ -138,7 +135,6 @@ async def test_the_last_member_needs_no_vote_of_those_that_were_removed(tmp_path
         assert await cluster.wait_leader() == "m0"
 
 
-@pytest.mark.integration
 async def test_a_member_with_an_older_copy_of_its_directory_exits_with_the_reason(tmp_path: Path):
     """The next leader would not notice it, so there must be no election."""
     data, copy = tmp_path / "data", tmp_path / "copy"
@@ -163,7 +159,6 @@ async def test_a_member_with_an_older_copy_of_its_directory_exits_with_the_reaso
         assert await cluster.add_member() == "m3"
 
 
-@pytest.mark.integration
 async def test_members_without_their_data_do_not_vote_but_are_replaced(tmp_path: Path):
     """A quorum with empty logs would begin an empty store, and ignore the member that still has the data."""
     data = tmp_path / "data"
@@ -184,7 +179,6 @@ async def test_members_without_their_data_do_not_vote_but_are_replaced(tmp_path:
         assert await cluster.start_member("m1"), "it came back with its old identity"
 
 
-@pytest.mark.integration
 async def test_a_cluster_starts_without_a_member_whose_files_are_damaged(tmp_path: Path):
     """Only a running cluster can replace it."""
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
@@ -200,7 +194,6 @@ async def test_a_cluster_starts_without_a_member_whose_files_are_damaged(tmp_pat
             assert (await client.get(b"a")).kv
 
 
-@pytest.mark.integration
 async def test_a_cluster_with_a_learner_starts_again(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data", "ready_s": WAIT_S}
     async with ProcessCluster(members=1, **options) as cluster:

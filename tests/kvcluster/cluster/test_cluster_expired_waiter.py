@@ -13,6 +13,7 @@ import pytest
 from etcd3gw.exceptions import InternalServerError
 
 from kvcluster import Cluster
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.etcd(time="manual")
@@ -59,7 +60,7 @@ def check_a_long_wait(etcd: Cluster, kind: type[Contender], path: str) -> None:
     assert etcd.keys("job/") == [f"job/{waiter.lease.id:x}"], "the waiter works without a key"
 
 
-@pytest.mark.parametrize("path", ["/lock/lock", "/election/campaign"])
+@pytest.mark.parametrize("path", integration_after(1, ["/lock/lock", "/election/campaign"]))
 def test_a_waiter_that_renews_its_lease_gets_its_turn(etcd: Cluster, path: str) -> None:
     check_a_long_wait(etcd, RenewingContender, path)
 

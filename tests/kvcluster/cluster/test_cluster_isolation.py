@@ -181,6 +181,7 @@ def test_no_long_use_of_a_cluster_changes_the_next_one(first: dict[int, Any], me
 # -- single leaks ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 def test_a_token_is_valid_neither_after_a_reset_nor_in_the_next_cluster():
     def log_in(etcd: Cluster) -> str:
         with connect(etcd.url) as client:

@@ -85,6 +85,7 @@ async def test_a_stopped_leader_is_replaced():
         assert await read_until(watcher, second.revision) == [first.revision, second.revision]
 
 
+@pytest.mark.integration
 async def test_a_restarted_member_keeps_its_log_and_catches_up():
     async with AsyncCluster(members=3, server=ServerConfig(snapshot_count=50)) as cluster:
         client = cluster.client()
@@ -118,6 +119,7 @@ async def test_a_restarted_single_member_keeps_its_data():
         assert await read_until(watcher, second.revision) == [first.revision, second.revision]
 
 
+@pytest.mark.integration
 async def test_a_remote_client_reconnects_to_a_restarted_member():
     async with AsyncCluster() as cluster:
         url = await cluster.listen()
@@ -146,6 +148,7 @@ async def test_a_remote_client_and_its_watch_fail_over():
             assert await read_until(watcher, second.revision) == [first.revision, second.revision]
 
 
+@pytest.mark.integration
 async def test_an_isolated_leader_accepts_no_writes_and_is_replaced():
     async with AsyncCluster(members=3, request_timeout_s=5.0) as cluster:
         old = await cluster.wait_leader()
@@ -283,6 +286,7 @@ async def test_a_reset_frees_the_old_members():
         assert before() is None
 
 
+@pytest.mark.integration
 @pytest.mark.pure
 async def test_members_frozen_by_the_garbage_collector_are_freed_after_some_resets():
     async with AsyncCluster(tune_gc=True) as cluster:

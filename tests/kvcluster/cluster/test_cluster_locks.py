@@ -29,6 +29,7 @@ def build_cluster(state_dir: Path, members: int = 1, data_dir: Path | None = Non
     return ProcessCluster(members=members, base_port=0, state_dir=state_dir, data_dir=data_dir, ready_s=WAIT_S)
 
 
+@pytest.mark.integration
 async def test_two_commands_start_an_exited_member_once(tmp_path: Path):
     async with build_cluster(tmp_path) as cluster:
         await cluster.faults.kill("m0")
@@ -61,6 +62,7 @@ async def begin_start(cluster: ProcessCluster) -> asyncio.Task[None]:
     return starting
 
 
+@pytest.mark.integration
 async def test_a_second_start_and_a_stop_wait_for_the_first_start(tmp_path: Path):
     first, second = build_cluster(tmp_path), build_cluster(tmp_path)
     starting = await begin_start(first)
@@ -93,6 +95,7 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("damage", DAMAGES)
 async def test_a_member_that_runs_is_neither_started_again_nor_forgotten(tmp_path: Path, damage: str):
     async with build_cluster(tmp_path) as cluster:
@@ -105,6 +108,7 @@ async def test_a_member_that_runs_is_neither_started_again_nor_forgotten(tmp_pat
         assert tmp_path.name not in os.listdir(tmp_path.parent)
 
 
+@pytest.mark.integration
 async def test_a_cluster_starts_after_a_crash_that_has_lost_the_record(tmp_path: Path):
     async with build_cluster(tmp_path) as first:
         (tmp_path / "cluster.json").rename(tmp_path / "kept")
@@ -117,6 +121,7 @@ async def test_a_cluster_starts_after_a_crash_that_has_lost_the_record(tmp_path:
             assert second.is_running("m0")
 
 
+@pytest.mark.integration
 async def test_a_stopped_cluster_leaves_its_successor_alone(tmp_path: Path):
     async with build_cluster(tmp_path) as first:
         attached = ProcessCluster.attach(tmp_path)
@@ -129,6 +134,7 @@ async def test_a_stopped_cluster_leaves_its_successor_alone(tmp_path: Path):
             assert second.is_running("m0")
 
 
+@pytest.mark.integration
 async def test_the_end_of_the_block_stops_members_whose_state_directory_is_gone(tmp_path: Path):
     async with build_cluster(tmp_path) as cluster:
         (member,) = cluster.members
@@ -136,6 +142,7 @@ async def test_the_end_of_the_block_stops_members_whose_state_directory_is_gone(
     assert not is_alive(member.pid, member.started)
 
 
+@pytest.mark.integration
 async def test_a_relative_state_directory_may_hold_the_data_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.chdir(tmp_path)
     async with build_cluster(Path("both"), data_dir=Path("both")):

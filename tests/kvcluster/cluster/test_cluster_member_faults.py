@@ -85,6 +85,7 @@ async def test_a_dead_member_responds_to_no_pending_call(etcd: Cluster, http: ai
             await over_grpc
 
 
+@pytest.mark.integration
 async def test_a_reset_ends_a_silent_watch_without_a_traceback(
     etcd: Cluster, http: aiohttp.ClientSession, caplog: pytest.LogCaptureFixture
 ):

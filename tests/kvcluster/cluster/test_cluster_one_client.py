@@ -14,6 +14,7 @@ from etcd3gw.exceptions import ConnectionFailedError
 
 from kvcluster import AsyncCluster, Cluster, ServerConfig, UnavailableError, connect, errors, pb
 from kvcluster.errors import UnusedFaultError
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.etcd(time="manual", server=ServerConfig(bcrypt_cost=4))
@@ -76,7 +77,7 @@ async def test_a_stream_of_renewals_that_is_already_open_is_cut_off(etcd: Cluste
 
 
 @pytest.mark.parametrize("field", ["client", "user"])
-@pytest.mark.parametrize("fault", ["fail", "lose_response", "apply_late"])
+@pytest.mark.parametrize("fault", integration_after(1, ["fail", "lose_response", "apply_late"]))
 async def test_a_client_of_the_gateway_is_selected(etcd: Cluster, field: str, fault: str):
     if field == "client":
         alice, bob = (etcd3gw.client(etcd.host, port_of(etcd.url_for(name))) for name in ("alice", "bob"))
@@ -126,6 +127,7 @@ async def test_the_log_shows_the_client_and_the_user(etcd: Cluster):
     assert etcd.requests.count(user="*") == 2  # not the requests that have added the users
 
 
+@pytest.mark.integration
 @pytest.mark.etcd(members=3)
 async def test_a_client_has_a_private_url_on_each_member_that_survives_restarts(etcd: Cluster):
     urls = [etcd.url_for("holder", member) for member in range(3)]

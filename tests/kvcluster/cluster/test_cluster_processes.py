@@ -86,6 +86,7 @@ def urls_beginning_with(cluster: ProcessCluster, name: str) -> list[str]:
     return [member.client_url for member in sorted(cluster.members, key=lambda member: member.name != name)]
 
 
+@pytest.mark.integration
 async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         killed = await cluster.wait_leader()
@@ -140,6 +141,7 @@ async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_pa
             assert writer.acknowledged.items() <= stored.items()
 
 
+@pytest.mark.integration
 def test_an_exited_process_is_never_reported_alive():
     """This holds even while its parent reaps it."""
     with ThreadPoolExecutor(1) as executor:
@@ -202,6 +204,7 @@ async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
             await cluster.faults.resume(paused)
 
 
+@pytest.mark.integration
 async def test_pause_returns_only_when_the_member_has_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
         delay_sigstop(monkeypatch)
@@ -209,6 +212,7 @@ async def test_pause_returns_only_when_the_member_has_stopped(tmp_path: Path, mo
         assert is_paused(cluster.member("m0").pid)
 
 
+@pytest.mark.integration
 async def test_a_leader_transfers_leadership_before_it_stops(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         leader = await cluster.move_leader(0)
@@ -235,6 +239,7 @@ async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
         assert await cluster.wait_exited(leader) == 0
 
 
+@pytest.mark.integration
 async def test_members_require_the_secret_in_the_state_directory(tmp_path: Path):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
         assert cluster.peer_secret_file.stat().st_mode & 0o777 == 0o600
@@ -277,6 +282,7 @@ async def test_a_new_cluster_is_only_advised_if_the_quorum_is_lost_for_good(tmp_
             await cluster.start_member("m0")
 
 
+@pytest.mark.integration
 async def test_status_shows_exited_members(tmp_path: Path):
     directory = StateDir(tmp_path / "state")
     async with ProcessCluster(members=3, base_port=0, state_dir=directory.path) as cluster:
@@ -289,6 +295,7 @@ async def test_status_shows_exited_members(tmp_path: Path):
         assert (ended.alive, ended.id, ended.error) == (False, 0, "the process exited")
 
 
+@pytest.mark.integration
 async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):
     directory = tmp_path / "state"
     async with ProcessCluster(members=1, base_port=0, state_dir=directory) as cluster:
@@ -311,6 +318,7 @@ async def test_a_state_directory_with_files_of_the_user_is_rejected(tmp_path: Pa
     assert (tmp_path / name).read_text() == '{"mine": true}'
 
 
+@pytest.mark.integration
 async def test_a_second_cluster_in_the_same_directory_is_rejected(tmp_path: Path):
     directory = tmp_path / "state"
     async with ProcessCluster(members=1, base_port=0, state_dir=directory) as cluster:
@@ -321,6 +329,7 @@ async def test_a_second_cluster_in_the_same_directory_is_rejected(tmp_path: Path
         assert [row.alive for row in await cluster.status()] == [True], "the first cluster was affected"
 
 
+@pytest.mark.integration
 async def test_a_cluster_can_start_after_one_that_was_killed(tmp_path: Path):
     directory = tmp_path / "state"
     first = ProcessCluster(members=1, base_port=0, state_dir=directory)
@@ -349,6 +358,7 @@ async def test_a_used_port_is_reported_before_anything_is_started(tmp_path: Path
     assert not (tmp_path / "state").exists()
 
 
+@pytest.mark.integration
 async def test_outgoing_connections_do_not_take_the_ports_of_members(tmp_path: Path):
     """A member that has exited needs its port again. Systems give outgoing connections ports from 32768 on."""
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path) as cluster:
@@ -356,6 +366,7 @@ async def test_outgoing_connections_do_not_take_the_ports_of_members(tmp_path: P
         assert all(urlsplit(flags[name]).port < 32768 for name in ("listen-client-urls", "listen-peer-urls"))
 
 
+@pytest.mark.integration
 async def test_port_0_in_a_client_url_means_any_free_port(tmp_path: Path):
     urls = [f"unix://{tmp_path}/m0.sock", "http://127.0.0.1:0"]
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state", client_urls=[urls]) as cluster:
@@ -365,6 +376,7 @@ async def test_port_0_in_a_client_url_means_any_free_port(tmp_path: Path):
             await client.put(b"k", b"v")
 
 
+@pytest.mark.integration
 async def test_the_error_of_a_member_that_fails_to_start_is_reported(tmp_path: Path):
     cluster = ProcessCluster(
         members=1, base_port=0, state_dir=tmp_path / "state", serve_args=["--heartbeat-interval", "0"]
@@ -388,6 +400,7 @@ def test_the_default_state_directory_follows_xdg_state_home(monkeypatch: pytest.
     assert default_state_dir() == Path.home() / ".local/state/kvcluster"
 
 
+@pytest.mark.integration
 async def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
     """Each process has a pipe, which makes it exit with its parent."""
     children = Children()
@@ -400,6 +413,7 @@ async def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
     assert len(set(open_files)) == 1
 
 
+@pytest.mark.integration
 async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: Path):
     """`start` then tries other ports."""
     directory = StateDir(tmp_path)
@@ -412,6 +426,7 @@ async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: P
             await wait_applied(directory, proxy)
 
 
+@pytest.mark.integration
 async def test_a_new_member_gets_other_ports_if_another_process_takes_them_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from kvcluster import AsyncCluster, Cluster, ProcessCluster
 from kvcluster.client.sync import connect
 
@@ -25,6 +27,7 @@ async def test_a_cluster_without_ports():
         assert repr(cluster) == "<AsyncCluster: running, members=1, time=real>"
 
 
+@pytest.mark.integration
 async def test_a_cluster_of_processes(tmp_path: Path):
     cluster = ProcessCluster(members=1, base_port=0, state_dir=tmp_path, credentials=("root", "secret"))
     not_running = f"<ProcessCluster: not running, state_dir={tmp_path}>"

@@ -292,6 +292,7 @@ def test_leaving_the_cluster_checks_its_faults():
         etcd.put("a", "1")
 
 
+@pytest.mark.integration
 def test_the_fixture_fails_a_test_with_an_unused_fault(tmp_path: Path):
     suite = """
 def test_unused(etcd):
@@ -306,6 +307,7 @@ def test_optional(etcd):
     assert "you asked for Txn; the client sent Put" in report and "Keys: a\nLast requests:" in report
 
 
+@pytest.mark.integration
 def test_the_search_for_unused_faults_runs_no_code_of_other_fixtures(tmp_path: Path):
     suite = """
 class Proxy:
@@ -327,6 +329,7 @@ def test_other(etcd, other):
     assert "= 2 passed in" in run_pytest(tmp_path, suite)
 
 
+@pytest.mark.integration
 def test_a_fixture_of_the_user_adds_no_error_to_a_test_that_has_failed(tmp_path: Path):
     suite = """
 from kvcluster import Cluster
@@ -378,6 +381,7 @@ async def test_a_late_write_is_applied_when_its_fault_has_ended(ends_all: bool):
         assert await etcd.get("a") == "late"
 
 
+@pytest.mark.integration
 async def test_a_late_write_keeps_its_user(etcd: Cluster, client: RemoteClient):
     await client.user_add("root", "secret")
     await client.user_grant_role("root", "root")
@@ -408,6 +412,7 @@ async def test_only_writes_are_applied_late(etcd: Cluster, client: RemoteClient)
         etcd.apply_late(method="Watch")
 
 
+@pytest.mark.integration
 async def test_a_silent_watch_catches_up_after_its_last_fault(etcd: Cluster, client: RemoteClient):
     watcher = await client.watch(b"a")
     first_batch = asyncio.ensure_future(anext(watcher))

@@ -29,6 +29,7 @@ def with_three_members(test: Callable[[AsyncCluster], Awaitable[None]]) -> Calla
     return run_in_virtual_time
 
 
+@pytest.mark.integration
 @with_three_members
 async def test_an_embedded_client_times_out_and_its_write_is_applied(etcd: AsyncCluster):
     client = etcd.client("m1")
@@ -63,6 +64,7 @@ async def test_a_stalled_member_votes_and_counts_towards_the_quorum(etcd: AsyncC
     assert (await etcd.client("m0").get(b"a")).kv.value == b"1"
 
 
+@pytest.mark.integration
 @with_three_members
 async def test_a_member_that_has_missed_a_snapshot_catches_up_after_the_stall(etcd: AsyncCluster):
     async with await etcd.stall_storage("m2"):

@@ -117,6 +117,7 @@ def test_a_forked_process_cannot_use_the_cluster():
         etcd.put("a", "1")
 
 
+@pytest.mark.integration
 def test_a_process_can_exit_without_stopping_its_cluster():
     script = "from kvcluster import Cluster; etcd = Cluster(members=3); etcd.start(); etcd.put('a', '1'); print('end')"
     ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=WAIT_S)

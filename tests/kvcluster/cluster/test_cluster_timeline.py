@@ -104,6 +104,7 @@ async def test_slow_applies_are_logged(caplog: pytest.LogCaptureFixture):
     assert "apply request took too long" in caplog.text
 
 
+@pytest.mark.integration
 def test_an_embedded_cluster_prints_nothing():
     script = """
 from kvcluster import Cluster

@@ -42,6 +42,7 @@ def ordinary_user() -> Iterator[None]:
 CREATE_DIR = "from kvcluster.support.process.private_dir import *; f = PrivateDir(); print(f.name, flush=True); input()"
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform == "win32", reason="directories cannot be locked there")
 def test_only_directories_of_exited_processes_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
@@ -82,6 +83,7 @@ def test_a_record_removes_nothing_outside_the_private_parent(tmp_path: Path, mon
         assert own_file.exists() and shared.exists() and not (parent / "abandoned").exists()
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has real nodes")
 def test_a_directory_of_any_depth_is_removed(tmp_path: Path):
     subprocess.run(["mkdir", "-p", "/".join("d" * 1500)], cwd=tmp_path, check=True)
@@ -124,6 +126,7 @@ print("removed", not pathlib.Path(directory.name).exists())
 """
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="needs namespaces")
 def test_the_contents_of_mounts_stay(tmp_path: Path):
     """An example is the volumes of pods, if a cluster was killed while it started them."""

@@ -12,7 +12,7 @@ from kvcluster import pb
 from tests.kvcluster.differential.sides import Connection, connect, serving
 from tests.processes import find_binary
 
-pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")]
 
 GARBAGE = (b"\xff", b"\x0a\xff", b"\x08")
 """An invalid tag, a length beyond the end, and a missing number."""

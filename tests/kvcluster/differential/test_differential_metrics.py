@@ -12,7 +12,7 @@ import pytest
 from tests.kvcluster.differential.sides import connect, serving
 from tests.processes import find_binary
 
-pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")]
 
 MISSING = {
     r"go_.*|promhttp_.*|etcd_server_go_version|process_virtual_memory_max_bytes": "measured by Go's runtime and libraries",

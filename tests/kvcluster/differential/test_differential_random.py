@@ -24,7 +24,8 @@ pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not
 @pytest.mark.parametrize(
     ("transport", "operations"),
     [
-        ("native", 1_000),
+        ("native", 200),
+        pytest.param("native", 1_000, marks=pytest.mark.integration),
         pytest.param("grpcio", 500, marks=pytest.mark.integration),
         pytest.param("native", 20_000, marks=pytest.mark.slow),
     ],

@@ -9,12 +9,11 @@ import pytest
 from tests.kvcluster.differential.range_stream import RECORDED, RECORDED_SEED, play
 from tests.kvcluster.differential.sides import serving
 from tests.processes import find_binary
-from tests.repetitions import integration_after
 
-pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")]
 
 
-@pytest.mark.parametrize("transport", integration_after(1, ["native", "grpcio"]))
+@pytest.mark.parametrize("transport", ["native", "grpcio"])
 async def test_errors_and_chunks_equal_those_of_etcd(tmp_path: Path, transport: str):
     async with serving(transport, tmp_path) as port:
         lines = await play(port, RECORDED_SEED)

@@ -19,6 +19,7 @@ from kvcluster.apply.txn_plan import TxnPlan
 from kvcluster.client import Client, Compare, DeleteOp, PutOp, RangeOp, connect
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import EtcdError
+from tests.repetitions import integration_after
 
 
 class ShortBytes(bytes):
@@ -73,6 +74,7 @@ def describe(request: Any) -> Any:
     return type(request), request
 
 
+@pytest.mark.integration
 @given(st.lists(WRITES, min_size=10, max_size=20))
 @example([("put_if", {"key": b"k", "value": b"v", "mod_revision": 2**64})])
 @example([("put", {"key": b"k", "value": b"v", "lease": 2**64})])
@@ -116,7 +118,7 @@ async def find_error(client: Client, method: str, arguments: dict[str, Any]) -> 
     return None
 
 
-@pytest.mark.parametrize("method", VALID_ARGUMENTS)
+@pytest.mark.parametrize("method", integration_after(3, VALID_ARGUMENTS))
 async def test_the_embedded_and_the_remote_client_reject_the_same_arguments(method: str):
     async with (
         AsyncCluster(members=1) as cluster,

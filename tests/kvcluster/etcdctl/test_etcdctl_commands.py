@@ -9,6 +9,8 @@ from itertools import takewhile
 
 import pytest
 
+from tests.repetitions import integration_after
+
 
 def b64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
@@ -20,6 +22,7 @@ def rows(lines: list[str]) -> list[list[str]]:
     return cells[1:]
 
 
+@pytest.mark.integration
 def test_put_get_del(etcdctl, prefix):
     key = prefix + "a"
     assert etcdctl("put", key, "1") == ["OK"]
@@ -36,6 +39,7 @@ def test_put_reads_the_value_from_standard_input(etcdctl, prefix):
     assert etcdctl("get", prefix + "a", "--print-value-only") == ["from stdin"]
 
 
+@pytest.mark.integration
 def test_get_prefix_limit_order_and_count(etcdctl, prefix):
     for name in "cab":
         etcdctl("put", prefix + name, name.upper())
@@ -52,6 +56,7 @@ def test_get_prefix_limit_order_and_count(etcdctl, prefix):
     assert etcdctl("del", prefix, "--prefix") == ["3"]
 
 
+@pytest.mark.integration
 def test_get_at_a_revision(etcdctl, prefix):
     key = prefix + "a"
     revision = etcdctl.json("put", key, "old")["header"]["revision"]
@@ -80,6 +85,7 @@ def test_serializable_reads(etcdctl, prefix):
     assert etcdctl.try_("get", prefix + "a", "--consistency", "s").code == 0
 
 
+@pytest.mark.integration
 def test_txn(etcdctl, prefix):
     key = prefix + "a"
     etcdctl("put", key, "1")
@@ -100,6 +106,7 @@ def test_invalid_txns_are_rejected(etcdctl, prefix):
     assert etcdctl("get", prefix, "--prefix") == []
 
 
+@pytest.mark.integration
 def test_watch_from_a_revision_with_previous_values(etcdctl, prefix):
     key = prefix + "a"
     revision = etcdctl.json("put", key, "1")["header"]["revision"]
@@ -135,6 +142,7 @@ def test_watch_from_now(etcdctl, prefix):
             putting.join()
 
 
+@pytest.mark.integration
 def test_watch_from_a_compacted_revision_fails(etcdctl, prefix):
     first = etcdctl.json("put", prefix + "a", "1")["header"]["revision"]
     last = etcdctl.json("put", prefix + "a", "2")["header"]["revision"]
@@ -144,6 +152,7 @@ def test_watch_from_a_compacted_revision_fails(etcdctl, prefix):
     assert "etcdserver: mvcc: required revision has been compacted" in watch.out + watch.err
 
 
+@pytest.mark.integration
 def test_leases(etcdctl, prefix):
     (granted,) = etcdctl("lease", "grant", "300")
     match = re.fullmatch(r"lease ([0-9a-f]{16}) granted with TTL\(300s\)", granted)
@@ -164,6 +173,7 @@ def test_leases(etcdctl, prefix):
     assert unknown.code == 1 and "etcdserver: requested lease not found" in unknown.err
 
 
+@pytest.mark.integration
 def test_compaction(etcdctl, prefix):
     key = prefix + "a"
     first = etcdctl.json("put", key, "1")["header"]["revision"]
@@ -212,6 +222,7 @@ def test_endpoint_health(etcdctl):
     assert all(entry["health"] for entry in etcdctl.json("endpoint", "health"))
 
 
+@pytest.mark.integration
 def test_endpoint_hashkv_is_equal_on_all_members(etcdctl, prefix):
     etcdctl("put", prefix + "a", "1")
     for endpoint in etcdctl.endpoints:  # after this linearizable read the member has applied the put
@@ -225,11 +236,12 @@ def test_endpoint_health_of_an_unreachable_server(etcdctl, tmp_path):
     assert output.code == 1 and "unhealthy" in output.out + output.err
 
 
-@pytest.mark.parametrize("command", [["alarm", "list"], ["alarm", "disarm"], ["defrag"]])
+@pytest.mark.parametrize("command", integration_after(1, [["alarm", "list"], ["alarm", "disarm"], ["defrag"]]))
 def test_maintenance_commands_succeed_if_there_is_nothing_to_do(etcdctl, command):
     assert etcdctl.try_(*command).code == 0
 
 
+@pytest.mark.integration
 def test_move_leader(etcdctl):
     members = etcdctl.json("member", "list")["members"]
     leader = etcdctl.json("endpoint", "status")[0]["Status"]["leader"]

@@ -14,6 +14,8 @@ import pytest
 
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 AETCD_SCRIPT = """
 import asyncio, sys
 import aetcd
@@ -112,7 +114,6 @@ def test_aetcd_works_with_our_server(processes, members):
     assert run(AETCD_SCRIPT, arguments=(processes(members).client_urls[0],)) == "done\n"
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("other", [USE_AETCD, REGISTER_LIKE_ETCD3], ids=["aetcd", "like etcd3"])
 def test_other_clients_can_be_imported_before_and_after_kvcluster(other):
     run(other, USE_KVCLUSTER, other if other is USE_AETCD else "")

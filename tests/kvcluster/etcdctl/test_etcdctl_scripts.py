@@ -1,7 +1,7 @@
 """Runs the etcdctl commands in scripts/*.txt on a real etcd 3.5.1 and on our server: output and exit codes must be the same.
 
 script.py describes the scripts. All of them run with etcdctl 3.5. If the system has another etcdctl, such as Debian's 3.4,
-`make integration` runs them with it, too; `make test` shows in test_etcdctl_commands.py that it works.
+they run with it, too. `make test` runs etcdctl in test_etcdctl_commands.py.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from tests.kvcluster.etcdctl.conftest import find_etcdctls
 from tests.kvcluster.etcdctl.script import Normalizer, Script, parse
 from tests.kvcluster.etcdctl.sides import KINDS, Player, Side, run_script, serving, wait_ready
 
+pytestmark = pytest.mark.integration
+
 DIR = Path(__file__).parent / "scripts"
 BINARIES = find_etcdctls()
 
@@ -24,12 +26,9 @@ BINARIES = find_etcdctls()
 def cases() -> Iterator[object]:
     """Returns the parameters (script, label of the etcdctl) of the test."""
     for file in sorted(DIR.glob("*.txt")):
-        for number, script in enumerate(parse(file.read_text())):
+        for script in parse(file.read_text()):
             for label in BINARIES if script.old else ["bundled"]:
                 marks = [pytest.mark.xfail(reason=script.xfail, strict=True)] if script.xfail else []
-                # `make test` runs the first script of each file, unless that script starts two clusters of its own.
-                if number > 0 or script.fresh or label == "system":
-                    marks.append(pytest.mark.integration)
                 yield pytest.param(script, label, id=f"{file.stem}: {script.title} ({label})", marks=marks)
 
 

@@ -106,6 +106,7 @@ async def check_users(client: RemoteClient, url: str) -> None:
             await alice.put(b"b", b"1")
 
 
+@pytest.mark.integration
 @needs_etcd
 async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
     async with running() as server, await connect(server.client_url) as client:

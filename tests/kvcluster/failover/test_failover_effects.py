@@ -16,6 +16,7 @@ from kvcluster import pb
 from tests.kvcluster.failover import processes, virtual
 from tests.kvcluster.failover.player import Cluster, StatusError, ask, wait_until_serving
 from tests.kvcluster.failover.table import Call, Fault, Moment, Role, Row, Scenario
+from tests.repetitions import integration_after
 
 KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 RENEWAL = pb.LeaseKeepAliveRequest(ID=7).SerializeToString()
@@ -76,7 +77,7 @@ def test_a_frozen_leader_does_not_renew_a_lease_that_its_successor_has_revoked()
     run(Fault.FREEZE, test)
 
 
-@pytest.mark.parametrize("call", [Call.PUT, Call.TXN, Call.REVOKE, Call.LOCK])
+@pytest.mark.parametrize("call", integration_after(1, [Call.PUT, Call.TXN, Call.REVOKE, Call.LOCK]))
 def test_a_write_that_is_cancelled_while_its_member_has_no_leader_is_never_applied(call: Call) -> None:
     async def test(cluster: Cluster) -> None:
         await ask(cluster, Role.LEADER, "Lease/LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=600))

@@ -12,6 +12,7 @@ import pytest
 from tests.kvcluster.failover import leases, virtual
 from tests.kvcluster.failover.leases import FROZEN_LEADER, Api
 from tests.kvcluster.failover.table import Role
+from tests.repetitions import integration_after, integration_after_rows
 
 
 class InlineExecutor(ThreadPoolExecutor):
@@ -23,7 +24,7 @@ class InlineExecutor(ThreadPoolExecutor):
         return future
 
 
-@pytest.mark.parametrize(("api", "role"), leases.ROUTES)
+@pytest.mark.parametrize(("api", "role"), integration_after_rows(1, leases.ROUTES))
 def test_responses_and_remaining_keys_and_leases_are_those_of_etcd(api: Api, role: Role) -> None:
     async def replay() -> leases.Outcomes:
         asyncio.get_running_loop().set_default_executor(InlineExecutor())
@@ -37,7 +38,7 @@ def test_responses_and_remaining_keys_and_leases_are_those_of_etcd(api: Api, rol
     assert not differences, "\n\n".join(differences)
 
 
-@pytest.mark.parametrize("stall_s", [0, 0.06, 0.25, 1.5])
+@pytest.mark.parametrize("stall_s", integration_after(1, [0, 0.06, 0.25, 1.5]))
 @pytest.mark.parametrize("is_stalled_first", [True, False])
 def test_a_lease_lasts_exactly_its_ttl_even_if_the_event_loop_stalls(stall_s: float, is_stalled_first: bool) -> None:
     """The stall comes before the renewal, whose member has then not counted some ticks yet, or right after it."""

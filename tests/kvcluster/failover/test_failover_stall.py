@@ -13,6 +13,8 @@ from kvcluster import AsyncCluster
 from tests.kvcluster.failover import stall, virtual
 from tests.kvcluster.failover.table import Recording, Result, Role
 
+pytestmark = pytest.mark.integration
+
 
 async def replay(scenario: stall.Scenario, directory: Path, fast_elections: bool) -> dict[str, Result]:
     async with AsyncCluster(members=3, seed=0, fast_elections=fast_elections, intercept_requests=True) as etcd:

@@ -18,6 +18,7 @@ from tests.kvcluster.failover import virtual
 from tests.kvcluster.failover.player import StatusError, ask
 from tests.kvcluster.failover.table import CONNECTION_LOST, Role
 from tests.open_watch import End, OpenWatch
+from tests.repetitions import integration_after
 
 PUT = "/etcdserverpb.KV/Put", pb.PutRequest(key=b"a").SerializeToString(), {}
 TICK_S = 0.1
@@ -131,7 +132,7 @@ async def test_an_old_grpc_connection_accepts_calls_while_the_gateway_has_an_ope
         watch_writer.close()
 
 
-@pytest.mark.parametrize("role", [Role.LEADER, Role.FOLLOWER])
+@pytest.mark.parametrize("role", integration_after(1, [Role.LEADER, Role.FOLLOWER]))
 @pytest.mark.parametrize("path", ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"])
 @in_virtual_time
 async def test_a_waiter_that_outlasts_the_wait_leaves_its_queue(role: Role, path: str) -> None:

@@ -22,6 +22,7 @@ from tests.kvcluster.failover.table import (
     Scenario,
     rows_of,
 )
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 BY_NAME = {scenario.name: scenario for scenario in SCENARIOS}
@@ -47,14 +48,14 @@ def test_the_recording_has_exactly_the_rows_of_the_table(recording: Recording) -
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize("name", BY_NAME)
+@pytest.mark.parametrize("name", integration_after(1, BY_NAME))
 def test_status_message_duration_and_effect_are_those_of_etcd(recording: Recording, name: str, seed: int) -> None:
     for row, result in replay(BY_NAME[name], seed).items():
         recorded = recording.rows[row]
         assert recorded.agrees(result), f"{row}: {result}; etcd: {recorded}"
 
 
-@pytest.mark.parametrize("name", [name for name in BY_NAME if not name.endswith("-briefly")])
+@pytest.mark.parametrize("name", integration_after(1, [name for name in BY_NAME if not name.endswith("-briefly")]))
 def test_the_fast_elections_of_the_fixture_change_only_durations(recording: Recording, name: str) -> None:
     """The brief faults are left out, because they last many of the fixture's election timeouts."""
     scenario = replace(BY_NAME[name], early_s=0.04)
@@ -63,6 +64,7 @@ def test_the_fast_elections_of_the_fixture_change_only_durations(recording: Reco
         assert any(outcome.matches(result) for outcome in recorded.outcomes), f"{row}: {result}; etcd: {recorded}"
 
 
+@pytest.mark.integration
 def test_when_the_quorum_returns_most_runs_lose_the_pending_writes_of_the_leader(recording: Recording) -> None:
     """Both results are in the recording, so the table alone would accept a store that always has the better one."""
     row = "leader-alone-briefly/leader/early/put"

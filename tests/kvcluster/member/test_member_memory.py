@@ -16,6 +16,7 @@ from kvcluster.mvcc import Image, Store, TierLimits
 from kvcluster.wal import DirFiles
 from kvcluster.watch import WatchHub
 from tests.kvcluster.member.network import Network, put
+from tests.repetitions import integration_after
 
 LIMITS = TierLimits(min_keys=20, hot_revisions=0, slab_records=16, min_slab_records=1)
 SHAPES = {"large values": (400, 400, 20_000), "hot keys": (4000, 10, 400), "cold keys": (4000, 4000, 1000)}
@@ -53,7 +54,7 @@ def test_a_snapshot_is_no_copy_of_the_store(shape: str):
     assert peak_bytes(lambda: sum(map(len, build_image(state).chunks()))) < state.store.size_bytes / 4
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("shape", integration_after(1, SHAPES))
 def test_a_backup_is_no_copy_of_the_store(shape: str):
     state = build_state(*SHAPES[shape])
     state.store.compact(state.store.revision // 2)
@@ -91,7 +92,7 @@ def test_the_decoder_can_wait_at_every_byte():
     assert encode_state(loaded) == encode_state(state)
 
 
-@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize("has_snapshot", integration_after(1, [False, True]))
 def test_a_restart_does_not_hold_its_files_in_memory(tmp_path: Path, has_snapshot: bool):
     network = Network(1)
     host = network.hosts[1]

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from kvcluster import pb
 
 PRINT_ENCODED_REQUEST = (
@@ -29,6 +31,7 @@ def test_all_messages_and_services_are_exported():
     assert {"KV", "Watch", "Lease", "Cluster", "Maintenance", "Auth"} <= services
 
 
+@pytest.mark.integration
 def test_protobufs_python_implementation_encodes_the_same_bytes():
     code = f"from kvcluster import pb; {PRINT_ENCODED_REQUEST}"
     outputs = [

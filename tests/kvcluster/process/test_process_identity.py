@@ -96,6 +96,7 @@ async def test_an_identity_that_cannot_be_checked_any_more_permits_no_signal(tmp
     assert stranger.poll() is None
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("without_proc")
 async def test_without_identities_a_cluster_starts_and_its_parent_controls_it(tmp_path: Path, stranger):
     record(tmp_path / "state", stranger.pid, "")  # from before a reboot
@@ -108,6 +109,7 @@ async def test_without_identities_a_cluster_starts_and_its_parent_controls_it(tm
     assert stranger.poll() is None
 
 
+@pytest.mark.integration
 def test_the_clusters_of_the_fixtures_do_not_load_psutil():
     modules = list_modules(
         "import sys, kvcluster.testing.fixture, apiserver.testing.fixture, apiserver, kvcluster\n"

@@ -10,6 +10,7 @@ import pytest
 
 from kvcluster.support.process.lifecycle import Lifecycle
 from tests.cancellations import PHASES, Phase, cancel_at_every_turn
+from tests.repetitions import integration_after
 
 
 class Listener:
@@ -43,7 +44,7 @@ class NaiveListener(Listener):
         await self.close_one()
 
 
-@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("phase", integration_after(1, PHASES))
 async def test_a_cancellation_in_any_turn_leaves_nothing(phase: Phase):
     assert await cancel_at_every_turn(Listener, phase) >= 2
 

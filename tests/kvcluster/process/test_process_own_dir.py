@@ -133,6 +133,7 @@ async def test_a_link_in_a_state_directory_is_rejected(tmp_path: Path, name: str
     assert letter.read_text() == "{}"
 
 
+@pytest.mark.integration
 async def test_a_log_that_has_become_a_link_is_not_written(tmp_path: Path):
     (letter := tmp_path / "letter").write_text("precious")
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:

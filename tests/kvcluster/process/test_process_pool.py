@@ -26,6 +26,7 @@ def listen(connection: Connection) -> asyncio.Queue[object]:
     return received
 
 
+@pytest.mark.integration
 async def test_a_message_may_be_larger_than_the_buffer_of_the_connection(workers: WorkerPool):
     """The result of a load tester's worker with 500 watchers has some hundred kilobytes, and arrives in chunks."""
     worker = workers.start_worker(echo)
@@ -37,6 +38,7 @@ async def test_a_message_may_be_larger_than_the_buffer_of_the_connection(workers
     worker.connection.send("too late")
 
 
+@pytest.mark.integration
 async def test_the_exit_code_of_a_worker_is_kept(workers: WorkerPool):
     worker = workers.start_worker(exit_with, 7)
     assert await listen(worker.connection).get() == "end"
@@ -53,6 +55,7 @@ async def test_each_worker_has_the_current_directory_and_environment(workers: Wo
         worker.kill()
 
 
+@pytest.mark.integration
 async def test_a_fork_server_that_was_killed_is_replaced(workers: WorkerPool):
     first = workers.start_worker(echo)
     received = listen(first.connection)

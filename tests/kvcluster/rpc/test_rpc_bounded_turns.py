@@ -22,7 +22,7 @@ from kvcluster.mvcc import KeyValue, TierLimits
 from kvcluster.rpc import AuthOptions
 from kvcluster.steps import RECORD_COST
 from kvcluster.wire import UNARY
-from tests.repetitions import integration_if
+from tests.repetitions import integration_after, integration_if
 
 from .conftest import Bench, FakeCall
 
@@ -243,7 +243,7 @@ def find_growth(path: str, requests: list[dict[str, Any]], seen_keys: set[bytes]
 
 
 @pytest.mark.parametrize("combinations", [10, pytest.param(200, marks=pytest.mark.slow)])
-@pytest.mark.parametrize("path", integration_if(lambda path: path.endswith(("/Txn", "/Watch")), METHODS))
+@pytest.mark.parametrize("path", integration_if(lambda path: not path.endswith(("/Put", "/RangeStream")), METHODS))
 def test_the_work_of_a_turn_does_not_grow_with_the_store(path: str, combinations: int, seen_keys: set[bytes]) -> None:
     assert find_growth(path, generate_requests(path, combinations), seen_keys) == []
 
@@ -258,7 +258,7 @@ def test_every_rpc_of_the_store_is_measured(bench: Bench) -> None:
     assert {path.decode() for path in bench.services.methods if not path.startswith(b"/grpc.")} == set(METHODS)
 
 
-@pytest.mark.parametrize("name", ["KV/Range", "KV/DeleteRange", "Lease/LeaseLeases"])
+@pytest.mark.parametrize("name", integration_after(1, ["KV/Range", "KV/DeleteRange", "Lease/LeaseLeases"]))
 def test_work_in_one_piece_is_noticed(name: str, seen_keys: set[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(globals(), "STEP_RECORDS", 100 * N)
     path = f"/etcdserverpb.{name}"

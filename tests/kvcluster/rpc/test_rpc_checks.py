@@ -5,6 +5,8 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+import pytest
+
 from kvcluster import pb
 from kvcluster.apply import plan_txn
 from kvcluster.errors import DuplicateKeyError
@@ -82,6 +84,7 @@ def is_rejected(check: Any, *arguments: Any) -> bool:
     return False
 
 
+@pytest.mark.integration
 def test_duplicate_keys_are_found_in_random_transactions() -> None:
     random = Random(1)
     rejected = 0

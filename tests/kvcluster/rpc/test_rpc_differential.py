@@ -220,6 +220,7 @@ async def assert_same_responses(etcd: Client, ours: Client, requests: list[tuple
     assert not differences, f"{len(differences)} responses differ\n" + "\n\n".join(differences)
 
 
+@pytest.mark.integration
 async def test_selected_requests_get_the_same_responses(etcd: Client, ours: Client) -> None:
     await assert_same_responses(etcd, ours, selected_requests())
 

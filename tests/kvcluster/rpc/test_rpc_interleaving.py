@@ -100,6 +100,7 @@ def draw_write(random: Random, revision: int) -> tuple[str, Any]:
     ])  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", slow_after(4, range(100)))
 def test_responses_equal_those_of_a_member_that_never_pauses(seed: int) -> None:
     random = Random(seed)

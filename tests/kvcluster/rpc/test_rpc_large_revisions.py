@@ -110,6 +110,7 @@ def draw_range(random: Random, overlap: str, number: int, watcher_count: int, ke
     return range(start, start + random.choice([1, key_count // 10, key_count]))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", slow_after(16, range(200)))
 def test_watchers_get_their_events_despite_a_compaction_and_cost_what_is_sent(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -8,6 +8,7 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.rpc.range_stream import MAX_STALL_S
+from tests.repetitions import integration_after
 
 from .conftest import Bench, FakeCall
 
@@ -41,21 +42,24 @@ def filled(bench: Bench) -> Bench:
 
 @pytest.mark.parametrize(
     "request_",
-    [
-        pb.RangeRequest(key=b"k", range_end=b"l"),
-        pb.RangeRequest(key=b"k010", range_end=b"k020"),
-        pb.RangeRequest(key=b"k", range_end=b"l", limit=1),
-        pb.RangeRequest(key=b"k", range_end=b"l", limit=10),
-        pb.RangeRequest(key=b"k", range_end=b"l", limit=77),
-        pb.RangeRequest(key=b"k", range_end=b"l", limit=300),
-        pb.RangeRequest(key=b"k", range_end=b"l", revision=100),
-        pb.RangeRequest(key=b"k", range_end=b"l", keys_only=True, serializable=True),
-        pb.RangeRequest(key=b"k", range_end=b"l", count_only=True),
-        pb.RangeRequest(key=b"k007"),
-        pb.RangeRequest(key=b"none"),
-        pb.RangeRequest(key=b"\0", range_end=b"\0"),
-        pb.RangeRequest(key=b"k2", range_end=b"\0", limit=150),
-    ],
+    integration_after(
+        5,
+        [
+            pb.RangeRequest(key=b"k", range_end=b"l"),
+            pb.RangeRequest(key=b"k010", range_end=b"k020"),
+            pb.RangeRequest(key=b"k", range_end=b"l", limit=1),
+            pb.RangeRequest(key=b"k", range_end=b"l", limit=10),
+            pb.RangeRequest(key=b"k", range_end=b"l", limit=77),
+            pb.RangeRequest(key=b"k", range_end=b"l", limit=300),
+            pb.RangeRequest(key=b"k", range_end=b"l", revision=100),
+            pb.RangeRequest(key=b"k", range_end=b"l", keys_only=True, serializable=True),
+            pb.RangeRequest(key=b"k", range_end=b"l", count_only=True),
+            pb.RangeRequest(key=b"k007"),
+            pb.RangeRequest(key=b"none"),
+            pb.RangeRequest(key=b"\0", range_end=b"\0"),
+            pb.RangeRequest(key=b"k2", range_end=b"\0", limit=150),
+        ],
+    ),
 )
 def test_chunks_together_equal_the_range_response(filled: Bench, request_: Any) -> None:
     stream = start_stream(filled, request_)

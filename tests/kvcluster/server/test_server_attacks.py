@@ -12,9 +12,8 @@ import pytest_asyncio
 
 from tests.fuzz.measuring import Target, withstand
 from tests.fuzz.store_attacks import STORE, STORE_WITH_USERS
-from tests.repetitions import integration_after
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -24,12 +23,11 @@ async def store() -> AsyncIterator[Target]:
         yield target
 
 
-@pytest.mark.parametrize("name", integration_after(2, STORE.attacks))
+@pytest.mark.parametrize("name", STORE.attacks)
 async def test_attack_does_not_stop_other_clients(store: Target, name: str) -> None:
     await withstand(store, STORE.attacks[name])
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("name", STORE_WITH_USERS.attacks)
 async def test_attack_on_a_server_with_users_does_not_stop_others(name: str) -> None:
     async with STORE_WITH_USERS.start() as target:

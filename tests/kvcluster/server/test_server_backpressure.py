@@ -12,6 +12,7 @@ from kvcluster import pb
 from kvcluster.server import MemberServer, connections
 from kvcluster.server.keepalive import RunningClock
 from kvcluster.wire import codes
+from tests.repetitions import integration_after
 
 from .conftest import StartServer
 from .in_memory import Client
@@ -59,7 +60,7 @@ WRITES = {
 }
 
 
-@pytest.mark.parametrize("name", READS)
+@pytest.mark.parametrize("name", integration_after(2, READS))
 async def test_reads_wait_until_their_client_reads(server: MemberServer, name: str):
     client = Client(server)
     for _ in range(30):

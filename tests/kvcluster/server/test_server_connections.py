@@ -49,6 +49,7 @@ async def open_caller(server: MemberServer) -> Caller:
     return Caller(*await dial(server))
 
 
+@pytest.mark.integration
 async def test_socket_buffer_of_a_client_that_does_not_read_is_limited(server: MemberServer):
     """The other responses wait until the client reads, and other clients are served meanwhile."""
     caller = await open_caller(server)
@@ -71,6 +72,7 @@ async def test_socket_buffer_of_a_client_that_does_not_read_is_limited(server: M
     other.writer.close()
 
 
+@pytest.mark.integration
 async def test_thousands_of_requests_in_one_packet_take_several_turns(server: MemberServer):
     """So other clients get responses in between."""
     caller = await open_caller(server)
@@ -93,6 +95,7 @@ async def test_thousands_of_requests_in_one_packet_take_several_turns(server: Me
     caller.writer.close()
 
 
+@pytest.mark.integration
 async def test_slow_watcher_uses_limited_memory_and_misses_nothing(server: MemberServer):
     """When its buffer is full, the server stops sending events, and continues once the client reads."""
     slow, writer = await open_caller(server), await open_caller(server)

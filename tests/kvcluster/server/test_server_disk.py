@@ -14,6 +14,7 @@ from kvcluster.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.server import MemberServer, extract_database, restore_snapshot
+from tests.repetitions import integration_after
 
 from .conftest import StartServer
 
@@ -113,7 +114,7 @@ async def test_corrupt_files_are_rejected_with_path_and_position(start: StartSer
         await start(data_dir=str(tmp_path))
 
 
-@pytest.mark.parametrize("lost", ["00000001.log", "*.log", "member.json", "synced", "*"])
+@pytest.mark.parametrize("lost", integration_after(1, ["00000001.log", "*.log", "member.json", "synced", "*"]))
 async def test_member_that_has_lost_files_does_not_start_with_less(start: StartServer, tmp_path: Path, lost: str):
     """Its snapshot stays, because it may be all that is left, and can be restored."""
     data, restored = tmp_path / "data", tmp_path / "restored"

@@ -17,6 +17,7 @@ from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import KvClusterError, NoSpaceError
 from kvcluster.server import MemberServer
 from tests.ports import free_ports
+from tests.repetitions import integration_after
 
 from .conftest import StartServer
 
@@ -61,7 +62,7 @@ async def free(server: MemberServer, key_count: int) -> None:
 
 
 @pytest.mark.parametrize("deleted_share", [1.0, 0.2])
-@pytest.mark.parametrize("restarts_first", [False, True])
+@pytest.mark.parametrize("restarts_first", integration_after(1, [False, True]))
 async def test_a_disk_that_the_log_has_filled_can_be_freed(
     start: StartServer, small_disk: Path, deleted_share: float, restarts_first: bool
 ):
@@ -90,6 +91,7 @@ async def test_a_burst_that_is_larger_than_the_disk_does_not_block_the_log(start
     await server.stop()
 
 
+@pytest.mark.integration
 async def test_a_small_store_can_write_more_than_its_disk_holds(start: StartServer, small_disk: Path):
     server = await start(data_dir=str(small_disk / "m"))
     client = client_of(server)
@@ -99,6 +101,7 @@ async def test_a_small_store_can_write_more_than_its_disk_holds(start: StartServ
     await server.stop()
 
 
+@pytest.mark.integration
 async def test_a_cluster_of_processes_starts_again_on_a_full_disk(small_disk: Path, tmp_path: Path):
     options = {"members": 1, "base_port": 0, "state_dir": tmp_path / "state", "data_dir": small_disk / "data"}
     async with ProcessCluster(**options) as cluster, await connect(cluster.client_urls) as client:
@@ -138,6 +141,7 @@ def plan_cluster(start: StartServer, small_disk: Path, large_disk: Path) -> Call
     return start_member
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_a_follower_with_a_small_disk_catches_up_once_the_store_fits(
     start: StartServer, small_disk: Path, tmp_path: Path, restarts: bool
@@ -164,6 +168,7 @@ async def test_a_follower_with_a_small_disk_catches_up_once_the_store_fits(
     await small.stop()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_leader_full", [False, True])
 async def test_a_cluster_spares_and_frees_the_disk_of_one_member(
     start: StartServer, small_disk: Path, tmp_path: Path, is_leader_full: bool

@@ -224,6 +224,7 @@ async def test_member_stops_after_a_failed_fsync(disk: Disk):
             await asyncio.shield(driver.failed)
 
 
+@pytest.mark.integration
 async def test_no_turn_ends_in_the_middle_of_the_replay(disk: Disk):
     """A serializable read would return a revision from long before the restart."""
     async with running(disk) as (_, client):

@@ -38,6 +38,7 @@ from kvcluster.errors import (
 )
 from tests.cancellations import PHASES, Phase, cancel_at_every_turn, list_resources
 from tests.ports import free_ports
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 from .conftest import address_of, build_config, build_member_config
@@ -353,7 +354,7 @@ async def test_a_stop_inside_a_session_interrupts_the_session():
     assert asyncio.current_task().cancelling() == 0
 
 
-@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("phase", integration_after(1, PHASES))
 async def test_a_cancellation_at_any_turn_leaves_nothing(phase: Phase, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """All servers use the same directory and ports, so each start also shows that the previous server has released them."""
     monkeypatch.chdir(tmp_path)  # for a short path of the Unix socket
@@ -369,6 +370,7 @@ async def test_a_cancellation_at_any_turn_leaves_nothing(phase: Phase, tmp_path:
     assert not (tmp_path / "client.sock").exists()
 
 
+@pytest.mark.integration
 async def test_a_cancelled_start_leaves_no_connection_that_was_just_accepted(tmp_path: Path):
     """The first member connects to the second one during the start of the second one."""
     a, b, _ = build_cluster(tmp_path)

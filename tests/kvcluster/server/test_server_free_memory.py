@@ -9,6 +9,8 @@ import pytest
 
 from kvcluster import AsyncCluster
 
+pytestmark = pytest.mark.integration
+
 VALUE_BYTES, VALUES = 100_000, 1_500
 
 

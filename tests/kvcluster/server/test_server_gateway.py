@@ -21,6 +21,7 @@ from .conftest import StartServer, address_of, dial
 from .gateway_cases import RECORDING, responses_of
 
 
+@pytest.mark.integration
 async def test_gateway_gives_the_same_responses_as_etcd(start: StartServer):
     """By default, etcd accepts requests from every origin. Ours does that with --cors=*."""
     server = await start(cors=("*",), bcrypt_cost=4)
@@ -70,6 +71,7 @@ async def test_stream_requests_may_arrive_byte_by_byte(server: MemberServer):
     writer.close()
 
 
+@pytest.mark.integration
 async def test_watch_that_is_not_read_becomes_unsynced(server: MemberServer, session: aiohttp.ClientSession):
     """So its events do not pile up in the server's memory."""
     reader, writer = await asyncio.open_connection(*address_of(server), limit=1024)

@@ -13,6 +13,7 @@ from kvcluster import pb
 from kvcluster.server import MemberServer
 from kvcluster.server.gateway_json import encode_response
 from kvcluster.server.gateway_pieces import BATCH_ELEMENTS, encode_pieces
+from tests.repetitions import integration_after
 
 KVS = [{"key": b"k%d" % number, "value": bytes(number % 200), "lease": -number} for number in range(600)]
 RANGE = pb.RangeResponse(header={"revision": 7}, kvs=KVS, more=True, count=900)
@@ -29,7 +30,7 @@ MESSAGES = {
 
 
 @pytest.mark.parametrize("chunk_bytes", [1, 1000, 10**6])
-@pytest.mark.parametrize("name", MESSAGES)
+@pytest.mark.parametrize("name", integration_after(1, MESSAGES))
 def test_pieces_are_small_and_add_up_to_the_whole(name: str, chunk_bytes: int):
     message = MESSAGES[name]
     data = message.SerializeToString()
@@ -39,6 +40,7 @@ def test_pieces_are_small_and_add_up_to_the_whole(name: str, chunk_bytes: int):
     assert max(piece.count('"key"') for piece in pieces) <= BATCH_ELEMENTS
 
 
+@pytest.mark.integration
 async def test_large_responses_arrive_whole_although_they_exceed_the_backlog(
     server: MemberServer, session: aiohttp.ClientSession
 ):

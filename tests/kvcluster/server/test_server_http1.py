@@ -287,6 +287,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.integration
 async def test_libraries_for_http1_are_imported_on_another_thread():
     """The import takes up to a second, in which the event loop could serve no other client."""
     process = await asyncio.create_subprocess_exec(

@@ -19,6 +19,7 @@ from kvcluster.config import TlsFiles
 from kvcluster.errors import ConfigError, PeerRejectedError, UnhealthyClusterError
 from kvcluster.server import extract_database, restore_snapshot
 from tests.ports import free_ports
+from tests.repetitions import integration_after, integration_after_rows
 
 from .conftest import build_member_config
 
@@ -155,11 +156,14 @@ def write_secret(path: Path) -> Path:
 
 @pytest.mark.parametrize(
     ("flags", "cause"),
-    [
-        ({}, "was emptied or replaced"),
-        ({"data_dir": ""}, "without --data-dir"),
-        ({"initial_cluster_state": "existing"}, "is empty"),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ({}, "was emptied or replaced"),
+            ({"data_dir": ""}, "without --data-dir"),
+            ({"initial_cluster_state": "existing"}, "is empty"),
+        ],
+    ),
     ids=["empty directory", "no directory", "existing"],
 )
 async def test_a_restarted_peer_rejects_a_member_without_its_data(admin: Administrator, flags: dict, cause: str):
@@ -177,6 +181,7 @@ async def test_a_restarted_peer_rejects_a_member_without_its_data(admin: Adminis
     assert await admin.has_key("c", b"order")
 
 
+@pytest.mark.integration
 async def test_a_member_returns_with_its_directory_after_a_start_without_it(admin: Administrator):
     await admin.found()
     await admin.stop("b")
@@ -185,6 +190,7 @@ async def test_a_member_returns_with_its_directory_after_a_start_without_it(admi
     await admin.assert_serving("abc")
 
 
+@pytest.mark.integration
 async def test_a_new_member_rejects_an_emptied_one_that_only_its_sponsor_has_met(admin: Administrator):
     await admin.found()
     await admin.stop("b")
@@ -228,6 +234,7 @@ async def test_an_emptied_member_cannot_join_through_a_peer_that_has_never_met_i
 # ---- strangers ----
 
 
+@pytest.mark.integration
 async def test_a_member_of_another_cluster_stops_no_healthy_member(admin: Administrator):
     await admin.found()
     await admin.stop("c")
@@ -243,7 +250,7 @@ async def test_a_member_of_another_cluster_stops_no_healthy_member(admin: Admini
         await admin.start("ab")
 
 
-@pytest.mark.parametrize("voters", ["a", "abc"])
+@pytest.mark.parametrize("voters", integration_after(1, ["a", "abc"]))
 async def test_a_learner_with_the_url_of_a_stranger_stops_no_voter(admin: Administrator, voters: str):
     await admin.start("d", "d", peer_secret_file=write_secret(admin.directory / "secret"))
     await admin.start(voters, voters)
@@ -266,6 +273,7 @@ async def test_a_new_founder_with_another_token_stops_and_says_why(admin: Admini
     await admin.assert_serving("ab")
 
 
+@pytest.mark.integration
 async def test_a_member_that_has_been_accepted_outlasts_a_majority_with_another_secret(admin: Administrator):
     await admin.found()
     await admin.stop("abc")
@@ -293,6 +301,7 @@ async def test_a_copy_of_the_only_voter_cannot_join(admin: Administrator):
     assert "needs an empty data directory" in await admin.start_rejected("b", "ab", initial_cluster_state="existing")
 
 
+@pytest.mark.integration
 async def test_a_program_that_closes_each_connection_causes_one_warning(admin: Administrator):
     port = int(admin.urls["c"].rpartition(":")[2])
     async with await asyncio.start_server(lambda reader, writer: writer.close(), "127.0.0.1", port):
@@ -304,6 +313,7 @@ async def test_a_program_that_closes_each_connection_causes_one_warning(admin: A
 # ---- other histories ----
 
 
+@pytest.mark.integration
 async def test_the_directory_of_an_earlier_cluster_with_the_same_flags_gets_no_entries(admin: Administrator):
     await admin.found()
     await admin.stop("abc")
@@ -318,6 +328,7 @@ async def test_the_directory_of_an_earlier_cluster_with_the_same_flags_gets_no_e
     assert (await admin.servers["c"].client().get(b"new", serializable=True)).kv is None
 
 
+@pytest.mark.integration
 async def test_a_member_that_was_restored_from_another_snapshot_stops(admin: Administrator):
     await admin.found()
     older = await admin.save_snapshot("a")
@@ -333,7 +344,7 @@ async def test_a_member_that_was_restored_from_another_snapshot_stops(admin: Adm
     assert await admin.has_key("c", b"newer")
 
 
-@pytest.mark.parametrize("is_second_restore", [False, True])
+@pytest.mark.parametrize("is_second_restore", integration_after(1, [False, True]))
 async def test_a_member_that_has_missed_the_restore_stops_no_restored_member(admin: Administrator, is_second_restore):
     await admin.found()
     database = await admin.save_snapshot("a")
@@ -362,6 +373,7 @@ async def test_new_founders_do_not_serve_an_empty_store_beside_a_member_that_has
 # ---- what is no mistake ----
 
 
+@pytest.mark.integration
 async def test_the_scheme_of_each_peer_url_decides_on_tls(admin: Administrator):
     """Each rolling change to TLS passes through this state. The last member joins through an http URL."""
     admin.flags["peer_tls"] = TlsFiles(is_auto=True, prefix="peer-")
@@ -374,6 +386,7 @@ async def test_the_scheme_of_each_peer_url_decides_on_tls(admin: Administrator):
     assert admin.caplog.text.count("are not encrypted") == 3
 
 
+@pytest.mark.integration
 async def test_each_member_is_replaced_in_turn_at_its_old_address(admin: Administrator):
     await admin.found()
     await admin.put("a", b"order")
@@ -387,7 +400,7 @@ async def test_each_member_is_replaced_in_turn_at_its_old_address(admin: Adminis
     assert "cannot use" not in admin.caplog.text
 
 
-@pytest.mark.parametrize("state", ["new", "existing"])
+@pytest.mark.parametrize("state", integration_after(1, ["new", "existing"]))
 async def test_a_founder_that_starts_late_is_a_voter(admin: Administrator, state: str):
     await admin.start("ab")
     await admin.assert_serving("ab")

@@ -14,6 +14,7 @@ from kvcluster.server import MemberServer
 from kvcluster.server.metering import RequestMeter
 from kvcluster.wire import Grants, ServerIntake
 from kvcluster.wire.intake import SLOW_CHECKS
+from tests.repetitions import integration_after
 
 from .conftest import StartServer, Stubs, dial, grpc_channel
 
@@ -36,6 +37,7 @@ async def post_put(server: MemberServer, session: aiohttp.ClientSession, body: d
         return response.status
 
 
+@pytest.mark.integration
 async def test_concurrent_large_requests_all_succeed(server: MemberServer, session: aiohttp.ClientSession):
     async with grpc_channel(server) as channel:
         puts = [Stubs(channel).Put(key=b"a", value=VALUE) for _ in range(12)]
@@ -56,7 +58,7 @@ UNFINISHED = {
 WEBSOCKET_FRAME_HEADER = b"\x81\xff" + (900_000).to_bytes(8, "big") + bytes(4)
 
 
-@pytest.mark.parametrize("kind", UNFINISHED)
+@pytest.mark.parametrize("kind", integration_after(1, UNFINISHED))
 async def test_stalled_http_requests_wait_and_are_dropped_for_other_clients(
     server: MemberServer, session: aiohttp.ClientSession, kind: str
 ):

@@ -18,6 +18,7 @@ from kvcluster.member import membership
 from kvcluster.server import MemberServer
 from tests.kvcluster.member.network import Network
 from tests.ports import free_ports
+from tests.repetitions import integration_after
 
 from .conftest import Stubs, build_member_config, grpc_channel
 
@@ -135,6 +136,7 @@ async def until_applied(server: MemberServer, other: MemberServer) -> None:
     await server.driver.until(lambda: server.member.applied_index >= index)
 
 
+@pytest.mark.integration
 async def test_members_that_join_receive_the_data(cluster: Cluster, client: RemoteClient):
     await client.put(b"before", b"1")
     for name in ("m1", "m2"):
@@ -149,6 +151,7 @@ async def test_members_that_join_receive_the_data(cluster: Cluster, client: Remo
     assert len(cluster.first.member.membership.voters) == 3
 
 
+@pytest.mark.integration
 async def test_joining_member_receives_a_snapshot_if_the_log_is_truncated(cluster: Cluster, client: RemoteClient):
     for number in range(7000):
         if number % 500 == 0:
@@ -171,6 +174,7 @@ async def test_peer_url_can_be_added_only_once(cluster: Cluster):
     assert await cluster.error_of("MemberUpdate", ID=cluster.id_of("m0"), peerURLs=[cluster.urls["m1"]]) == taken
 
 
+@pytest.mark.integration
 async def test_joining_needs_only_one_member_that_knows_the_new_one(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
     """Another one may be behind."""
     await cluster.join("m1")
@@ -216,6 +220,7 @@ async def test_last_member_cannot_be_removed_or_promoted(cluster: Cluster):
     )
 
 
+@pytest.mark.integration
 async def test_removed_member_stops(cluster: Cluster, client: RemoteClient):
     for name in ("m1", "m2"):
         await cluster.join(name)
@@ -227,6 +232,7 @@ async def test_removed_member_stops(cluster: Cluster, client: RemoteClient):
     await client.put(b"k", b"v")
 
 
+@pytest.mark.integration
 async def test_leader_can_be_removed(cluster: Cluster):
     for name in ("m1", "m2"):
         await cluster.join(name)
@@ -243,6 +249,7 @@ async def test_leader_can_be_removed(cluster: Cluster):
     assert await cluster.names() == ["m1", "m2"]
 
 
+@pytest.mark.integration
 async def test_lost_member_is_replaced_at_the_same_url(cluster: Cluster, client: RemoteClient):
     """A member without a data directory cannot restart: it has lost its log. So it is removed, and a new one is added."""
     for name in ("m1", "m2"):
@@ -303,6 +310,7 @@ async def test_learner_that_has_not_started_cannot_be_promoted(cluster: Cluster)
     assert error == ("FAILED_PRECONDITION", "can only promote a learner member which is in sync with leader")
 
 
+@pytest.mark.integration
 async def test_learner_can_be_promoted_through_a_follower(cluster: Cluster):
     for name in ("m1", "m2"):
         await cluster.join(name)
@@ -334,6 +342,7 @@ async def test_members_can_be_added_only_after_the_others_have_been_connected_fo
         assert await cluster.error_of("MemberAdd", **new, isLearner=is_learner) == UNHEALTHY
 
 
+@pytest.mark.integration
 async def test_member_that_was_down_follows_a_leader_that_it_does_not_know(tmp_path: Path):
     async with running(Cluster(free_ports(4), tmp_path), strict_reconfig_check=False) as cluster:
         for name in ("m1", "m2"):
@@ -366,6 +375,7 @@ async def test_member_update_changes_the_peer_urls(cluster: Cluster):
     assert listed[cluster.id_of("m0")] == [url]
 
 
+@pytest.mark.integration
 async def test_concurrent_changes_do_not_overwrite_each_other(cluster: Cluster):
     for name in ("m1", "m2"):
         await cluster.join(name)
@@ -410,7 +420,7 @@ async def test_members_restart_from_snapshots_with_all_members(durable_cluster: 
         await server.ready()
 
 
-@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize("has_snapshot", integration_after(1, [False, True]))
 async def test_force_new_cluster_continues_with_one_member(durable_cluster: Cluster, has_snapshot: bool, caplog):
     for name in ("m1", "m2"):
         await durable_cluster.join(name)

@@ -60,6 +60,7 @@ async def exchange(server: MemberServer, request: bytes) -> bytes:
     return re.sub(rb"(Date|Server): .*\r\n", b"", received)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("has_alarm", [False, True])
 async def test_generated_probes_get_the_responses_of_aiohttp(start: StartServer, has_alarm: bool):
     server = await start(cors=("http://good.example",))

@@ -45,6 +45,7 @@ async def test_put_and_range(server: MemberServer, stubs: Any):
     assert (await stubs.Range(key=b"a", serializable=True)).count == 1
 
 
+@pytest.mark.integration
 async def test_concurrent_calls_all_get_their_response(stubs: Any):
     responses = await asyncio.gather(*(stubs.Put(key=b"k%d" % number, value=b"v") for number in range(300)))
     assert sorted(response.header.revision for response in responses) == list(range(2, 302))

@@ -34,6 +34,7 @@ from kvcluster.support.security.tls import (
     extract_common_name,
 )
 from tests.ports import free_ports
+from tests.repetitions import integration_after
 
 from .conftest import StartServer, Stubs, address_of, build_member_config
 
@@ -159,7 +160,7 @@ async def test_cipher_suites_are_limited_to_the_configured_ones(start: StartServ
 
 
 @pytest.mark.parametrize("encoding", [serialization.Encoding.PEM, serialization.Encoding.DER])
-@pytest.mark.parametrize("days_ago", [0, 3])
+@pytest.mark.parametrize("days_ago", integration_after(1, [0, 3]))
 async def test_revoked_client_certificate_is_rejected(
     start: StartServer, authority: Authority, encoding: serialization.Encoding, days_ago: int
 ):
@@ -355,6 +356,7 @@ async def test_metrics_and_http_can_have_their_own_ports(start: StartServer):
             assert response.status == 200
 
 
+@pytest.mark.integration
 async def test_members_reject_peers_without_a_certificate_of_their_authority(authority: Authority, tmp_path: Path):
     urls = {f"m{number}": f"https://127.0.0.1:{port}" for number, port in enumerate(free_ports(3))}
     servers = []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -81,6 +82,7 @@ valid_and_invalid_frames = st.one_of(
 )
 
 
+@pytest.mark.integration
 @more_examples(2)
 @given(st.lists(valid_and_invalid_frames, max_size=25))
 def test_server_never_raises_and_closes_with_goaway(sent: list[bytes]):
@@ -95,6 +97,7 @@ def test_random_bytes_instead_of_a_preface_close_the_connection(noise: bytes):
     assert is_closed == (last_frame_kind(output) == GOAWAY)
 
 
+@pytest.mark.integration
 @more_examples(2)
 @given(st.lists(valid_and_invalid_frames, max_size=25))
 def test_client_never_raises_and_ends_every_call_once(sent: list[bytes]):

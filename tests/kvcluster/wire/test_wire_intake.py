@@ -22,6 +22,7 @@ from kvcluster.wire.http2 import HEADER_BLOCK_CHECKS
 from kvcluster.wire.intake import SILENT_CHECKS, SLOW_CHECKS
 from kvcluster.wire.unfinished import CALL_BYTES, CONNECTION_HEADER_FACTOR
 from tests.call_counter import CountedCalls
+from tests.repetitions import integration_after
 
 from .conftest import NewClient, Toy, headers_frame, message, parse_frames
 
@@ -109,7 +110,7 @@ def test_interleaved_requests_of_a_connection_stay_within_its_limit(toy: Toy):
     assert_empty(intake)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", integration_after(1, range(8)))
 def test_healthy_clients_only_wait(toy: Toy, intake: ServerIntake, seed: int):
     dice = random.Random(seed)
     sizes = (0, 100, 1019, 1020, 5000, SMALL_BYTES, REQUEST_BYTES, 2 * SERVER_BYTES if seed == 0 else REQUEST_BYTES)

@@ -205,6 +205,7 @@ class GrpcioToy(grpc.GenericRpcHandler):
         return grpc.stream_stream_rpc_method_handler(chat) if details.method == "/toy/Chat" else None
 
 
+@pytest.mark.integration
 async def test_client_with_a_server_of_grpcio():
     server = grpc.aio.server(options=[("grpc.max_receive_message_length", -1)])
     server.add_generic_rpc_handlers((GrpcioToy(),))

@@ -89,6 +89,7 @@ async def test_a_session_does_not_wait_for_the_controller_of_a_deleted_or_reject
     assert not replies
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seconds_per_request", [0, 1])
 def test_the_recorder_marks_the_writes_that_have_reached_a_new_second(seconds_per_request: int):
     async def record_one(transport: Transport, clock: VirtualClock) -> Recorded:
@@ -104,6 +105,7 @@ def test_the_recorder_marks_the_writes_that_have_reached_a_new_second(seconds_pe
     assert all(request.method != "GET" for request in marked)
 
 
+@pytest.mark.integration
 def test_planted_faults_are_found():
     faults: dict[str, Callable[[Object], object]] = {
         "managedFields": lambda body: body["metadata"].pop("managedFields", None),

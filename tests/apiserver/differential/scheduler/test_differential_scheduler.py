@@ -13,7 +13,7 @@ from tests.apiserver.differential import recordings
 from tests.apiserver.differential.scheduler.coverage import INPUTS, without
 from tests.apiserver.differential.scheduler.decisions import Decision, compare
 from tests.apiserver.differential.scheduler.replay import replay
-from tests.repetitions import integration_after
+from tests.repetitions import integration_after, integration_after_rows
 
 TESTDATA = Path(__file__).parent / "testdata"
 
@@ -38,10 +38,13 @@ def test_a_scheduler_that_ignores_an_input_is_found(input_name: str):
 
 @pytest.mark.parametrize(
     ("module", "name", "wrong_value"),
-    [
-        (image_locality, "MIN_BYTES", 0),
-        (default_preemption, "_importance", lambda pod: (-pod.priority, pod.name)),
-    ],
+    integration_after_rows(
+        1,
+        [
+            (image_locality, "MIN_BYTES", 0),
+            (default_preemption, "_importance", lambda pod: (-pod.priority, pod.name)),
+        ],
+    ),
     ids=["threshold of a score", "order of victims"],
 )
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, module: object, name: str, wrong_value: object):

@@ -22,7 +22,7 @@ def load() -> list[Any]:
     return list(recordings.load(Path(__file__).parent / "testdata" / "sample.jsonl.xz"))
 
 
-@pytest.mark.parametrize("number", divide_seeds(test=8, ci=SCENARIOS_IN_CI, total=SCENARIOS))
+@pytest.mark.parametrize("number", divide_seeds(test=3, ci=SCENARIOS_IN_CI, total=SCENARIOS))
 def test_each_step_ends_as_on_kube_scheduler(number: int):
     differences = replay(load()[number])
     assert not differences, "\n".join(differences)

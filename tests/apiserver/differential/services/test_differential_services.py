@@ -12,10 +12,10 @@ from tests.apiserver.differential.services.run import TESTDATA, replay
 from tests.apiserver.differential.services.scenarios import Step
 from tests.apiserver.differential.services.session import NETWORKS, play
 from tests.apiserver.servers import running
-from tests.repetitions import integration_after
 
 
-@pytest.mark.parametrize("cluster", integration_after(1, NETWORKS))
+@pytest.mark.integration
+@pytest.mark.parametrize("cluster", NETWORKS)
 async def test_changes_of_a_service_get_the_recorded_responses(cluster: str):
     differences = await replay(cluster, recordings.load(TESTDATA / f"{cluster}.jsonl.xz"))
     assert not differences, "\n".join(differences)

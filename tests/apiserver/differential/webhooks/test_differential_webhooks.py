@@ -51,6 +51,7 @@ async def test_reviews_responses_and_stored_objects_equal_those_of_kube_apiserve
     assert report.reviews > report.codes.total() > 0
 
 
+@pytest.mark.integration
 async def test_a_difference_in_a_review_is_found(player: Player):
     scenario, report = next(recordings.load(SAMPLE)), Report()
     review = next(review for outcome in scenario["outcomes"] for review in outcome["reviews"])

@@ -288,6 +288,7 @@ EXTRAS = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.integration
 @more_examples(3)
 @given(data=st.data())
 def test_a_deleted_pod_terminates_within_its_grace_period(data: st.DataObject):

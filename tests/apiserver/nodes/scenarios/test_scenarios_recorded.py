@@ -14,6 +14,7 @@ import pytest
 from apiserver import LocalCluster
 from tests.apiserver.nodes.scenarios.player import Player, Target
 from tests.apiserver.nodes.scenarios.scenarios import EXCLUSIVE_SCENARIOS, RECORDING, SCENARIOS
+from tests.repetitions import integration_after
 
 # docs/simulated-pods.md names these two differences.
 WORDS_OF_CONTAINERD = (
@@ -62,7 +63,7 @@ def target() -> Iterator[Target]:
         yield target
 
 
-@pytest.mark.parametrize("name", SCENARIOS | EXCLUSIVE_SCENARIOS)
+@pytest.mark.parametrize("name", integration_after(6, SCENARIOS | EXCLUSIVE_SCENARIOS))
 def test_a_simulated_node_responds_as_recorded(target: Target, name: str):
     player = Player(target, name)
     try:

@@ -17,6 +17,7 @@ from apiserver.nodes.simulated.behaviors import SIMULATIONS
 from apiserver.nodes.simulated.pod_rules import RULES
 from tests.apiserver.nodes.sequences.kinds import KINDS, RECORDING, Kind, describe_event
 from tests.builders import container, pod
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 # A kubelet sometimes merges two states. A simulated pod has them all, so the longest sequence of each kind counts.
@@ -154,10 +155,8 @@ def check_sequence(name: str, actual: list[str], effect: str) -> None:
             assert all(state in remaining for state in restarts), after  # in this order; probes add states
 
 
-@pytest.mark.parametrize(
-    "change",
-    [name if name in ("nothing", "finish") else pytest.param(name, marks=pytest.mark.integration) for name in CHANGES],
-)
+@pytest.mark.integration
+@pytest.mark.parametrize("change", CHANGES)
 def test_with_realistic_delays_every_kind_of_pod_has_the_recorded_states(change: str):
     for name, actual in simulate(KINDS, CHANGES[change], "realistic").items():
         print(name, *actual, sep="\n  ")  # The output of a failed test ends with the pod that differs.
@@ -166,17 +165,21 @@ def test_with_realistic_delays_every_kind_of_pod_has_the_recorded_states(change:
 
 @pytest.mark.parametrize(
     ("name", "rule", "becomes"),
-    [
-        ("init-fails", "finish", "job-with-init"),
-        ("job-with-init", "fail", "init-fails"),
-        ("init-crash-loop", "crash_loop", "init-crash-loop"),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("init-fails", "finish", "job-with-init"),
+            ("job-with-init", "fail", "init-fails"),
+            ("init-crash-loop", "crash_loop", "init-crash-loop"),
+        ],
+    ),
 )
 def test_a_rule_for_an_init_container_removes_no_state(name: str, rule: str, becomes: str):
     sequences = simulate({name: KINDS[name]}, Change(rule=rule, container="init"), "realistic")
     assert sequences[name] == RECORDED[becomes]
 
 
+@pytest.mark.integration
 def test_a_container_that_reads_a_config_map_starts_together_with_the_others():
     probed = container("probed", readinessProbe={"tcpSocket": {"port": 80}})
     configured = container(command=["sleep", "3600"], envFrom=[{"configMapRef": {"name": "kube-root-ca.crt"}}])
@@ -188,6 +191,7 @@ def test_a_container_that_reads_a_config_map_starts_together_with_the_others():
     assert sequences["configured"] == sequences["plain"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("change", ["nothing", "finish", "simulate-fail", "crash_loop", annotations.COMPLETE_AFTER])
 def test_by_default_each_run_of_a_container_is_reported_as_running(change: str):
     hooked = container("main", "busybox", command=["true"], lifecycle={"postStart": {"exec": {"command": ["true"]}}})
@@ -202,7 +206,7 @@ def test_by_default_each_run_of_a_container_is_reported_as_running(change: str):
             assert ended[1] != "main" or "Running;" in earlier, name
 
 
-@pytest.mark.parametrize("delays", ["fast", "realistic"])
+@pytest.mark.parametrize("delays", integration_after(1, ["fast", "realistic"]))
 def test_a_server_that_cannot_work_is_never_ready(delays: str):
     broken = container("broken", "busybox", command=["false"])
     kinds = {
@@ -229,7 +233,7 @@ def test_finish_and_fail_take_a_duration(rule: str, phase: str):
         assert kube.get("pod/p")["status"]["phase"] == phase
 
 
-@pytest.mark.parametrize("has_callback", [False, True])
+@pytest.mark.parametrize("has_callback", integration_after(1, [False, True]))
 def test_a_waiting_container_has_no_log(has_callback: bool):
     """The messages are those of kubelet 1.34.3."""
     reasons = {

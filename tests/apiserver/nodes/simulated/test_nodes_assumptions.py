@@ -14,6 +14,7 @@ from apiserver.nodes.reports.assumptions import Assumptions, Outcome
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.local_backend import fail_unknown_outcomes
 from tests.builders import container, deployment, job, pod
+from tests.repetitions import integration_after, integration_after_rows
 from tests.simulation_failures import take_failures
 
 
@@ -51,6 +52,7 @@ def strict() -> Iterator[LocalCluster]:
         yield kube
 
 
+@pytest.mark.integration
 def test_the_record_outlives_the_pod_and_is_restored_with_the_cluster(lenient: LocalCluster):
     run(lenient, pod("first", restartPolicy="Never", containers=[script("./migrate $(HOME)")]))
     lenient.delete("pod/first")
@@ -66,6 +68,7 @@ def test_the_record_outlives_the_pod_and_is_restored_with_the_cluster(lenient: L
     assert describe_assumptions(read_record(lenient)) == ""
 
 
+@pytest.mark.integration
 def test_only_what_is_neither_certain_nor_stated_is_recorded(lenient: LocalCluster):
     lenient.pods(name="ruled").finish()
     run(
@@ -92,6 +95,7 @@ def test_a_rule_can_state_the_outcome_of_a_running_pod(lenient: LocalCluster):
     assert list_outcomes(lenient) == set()
 
 
+@pytest.mark.integration
 @pytest.mark.pure
 def test_a_full_record_counts_what_it_drops(lenient: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(assumptions, "MAX_ASSUMPTIONS", 2)
@@ -117,20 +121,23 @@ def test_a_job_with_an_unknown_outcome_fails_without_a_retry(strict: LocalCluste
 
 @pytest.mark.parametrize(
     ("containers", "phase", "reason"),
-    [
-        ([script("./check && echo PASSED")], "Failed", "OutcomeUnknown"),
-        ([script("./check"), script("sleep infinity", "proxy")], "Failed", "OutcomeUnknown"),
-        ([script("i=0; while [ $i -lt 5000 ]; do i=$((i + 1)); done; echo PASSED")], "Failed", "OutcomeUnknown"),
-        ([script("coproc ./check; echo PASSED")], "Failed", "OutcomeUnknown"),
-        ([container("c", "tests:1", args=["test", "./..."])], "Failed", "OutcomeUnknown"),
-        ([container("c", "tests:1", args=["export", "report"])], "Failed", "OutcomeUnknown"),
-        ([container("c", "tests:1", args=["sh", "-c", "test a = a"])], "Succeeded", None),
-        ([container("c", "busybox", args=["test", "a", "=", "a"])], "Succeeded", None),
-        ([script("./check; exit 3")], "Failed", None),
-        ([script("echo hello")], "Succeeded", None),
-        ([script("while true; do ./work; sleep 1; done")], "Running", None),
-        ([container(image="nginx")], "Running", None),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ([script("./check && echo PASSED")], "Failed", "OutcomeUnknown"),
+            ([script("./check"), script("sleep infinity", "proxy")], "Failed", "OutcomeUnknown"),
+            ([script("i=0; while [ $i -lt 5000 ]; do i=$((i + 1)); done; echo PASSED")], "Failed", "OutcomeUnknown"),
+            ([script("coproc ./check; echo PASSED")], "Failed", "OutcomeUnknown"),
+            ([container("c", "tests:1", args=["test", "./..."])], "Failed", "OutcomeUnknown"),
+            ([container("c", "tests:1", args=["export", "report"])], "Failed", "OutcomeUnknown"),
+            ([container("c", "tests:1", args=["sh", "-c", "test a = a"])], "Succeeded", None),
+            ([container("c", "busybox", args=["test", "a", "=", "a"])], "Succeeded", None),
+            ([script("./check; exit 3")], "Failed", None),
+            ([script("echo hello")], "Succeeded", None),
+            ([script("while true; do ./work; sleep 1; done")], "Running", None),
+            ([container(image="nginx")], "Running", None),
+        ],
+    ),
 )
 def test_only_an_unknown_exit_code_fails_a_pod(
     strict: LocalCluster, containers: list[Object], phase: str, reason: str | None
@@ -146,7 +153,10 @@ def test_only_an_unknown_exit_code_fails_a_pod(
 
 @pytest.mark.parametrize("restart", ["Never", "OnFailure"])
 @pytest.mark.parametrize(
-    "check", [script("./check && echo PASSED", "check"), container("check", "tests:1"), container("check", "postgres")]
+    "check",
+    integration_after(
+        1, [script("./check && echo PASSED", "check"), container("check", "tests:1"), container("check", "postgres")]
+    ),
 )
 def test_an_init_container_with_an_unknown_exit_code_fails_its_job(strict: LocalCluster, restart: str, check: Object):
     checks = job(restart=restart)
@@ -165,16 +175,19 @@ def test_an_init_container_with_an_unknown_exit_code_fails_its_job(strict: Local
 
 @pytest.mark.parametrize(
     ("command", "suffix", "value", "outcome"),
-    [
-        ("./migrate", ".prepare", "0", "Succeeded"),
-        ("./migrate", ".prepare", "3", "Failed"),
-        ("until pg_isready; do sleep 1; done", ".prepare", "0", "Succeeded"),
-        ("until nc -z db 5432; do sleep 1; done", ".prepare", "0", "Pending"),
-        ("./migrate", ".prepare", "255", "Failed"),
-        ("./migrate", ".prepare", "256", "OutcomeUnknown"),
-        ("./migrate", "", "0", "OutcomeUnknown"),
-        ("./migrate", ".c", "0", "OutcomeUnknown"),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("./migrate", ".prepare", "0", "Succeeded"),
+            ("./migrate", ".prepare", "3", "Failed"),
+            ("until pg_isready; do sleep 1; done", ".prepare", "0", "Succeeded"),
+            ("until nc -z db 5432; do sleep 1; done", ".prepare", "0", "Pending"),
+            ("./migrate", ".prepare", "255", "Failed"),
+            ("./migrate", ".prepare", "256", "OutcomeUnknown"),
+            ("./migrate", "", "0", "OutcomeUnknown"),
+            ("./migrate", ".c", "0", "OutcomeUnknown"),
+        ],
+    ),
 )
 def test_an_annotation_states_the_exit_code_of_an_init_container(
     strict: LocalCluster, command: str, suffix: str, value: str, outcome: str
@@ -205,6 +218,7 @@ def test_the_init_container_of_a_server_is_assumed_to_succeed(strict: LocalClust
     assert ("Pod/p", "prepare", Outcome.SUCCEEDS) in list_outcomes(strict)
 
 
+@pytest.mark.integration
 def test_a_loop_that_counts_runs_for_as_long_as_it_can_be_interpreted(strict: LocalCluster):
     counter = script("i=0; while true; do echo $i; i=$((i + 1)); sleep 1; done")
     run(strict, pod(restartPolicy="Never", containers=[counter]), seconds=600)
@@ -214,7 +228,7 @@ def test_a_loop_that_counts_runs_for_as_long_as_it_can_be_interpreted(strict: Lo
     assert strict.get("pod/p")["status"]["reason"] == "OutcomeUnknown"
 
 
-@pytest.mark.parametrize("value", ["-1", "one", "1 ", "1000"])
+@pytest.mark.parametrize("value", integration_after(1, ["-1", "one", "1 ", "1000"]))
 def test_an_invalid_exit_code_in_an_annotation_states_no_outcome(strict: LocalCluster, value: str):
     metadata = {"annotations": {"nodes.kvcluster/exit-code": value}}
     run(

@@ -7,6 +7,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object
 from tests.builders import pod, pv, pvc
+from tests.repetitions import integration_after_rows
 
 pytestmark = pytest.mark.kube(nodes=2, time="manual")
 
@@ -27,6 +28,7 @@ def running(kube: LocalCluster) -> list[str]:
     return [pod["metadata"]["name"] for pod in kube.list("pods") if pod["status"]["phase"] == "Running"]
 
 
+@pytest.mark.integration
 def test_a_pod_on_another_node_waits_until_all_users_are_gone(kube: LocalCluster):
     kube.apply([pvc("data"), mounting("first", "node-0")])
     assert running(kube) == ["first"]
@@ -42,12 +44,15 @@ def test_a_pod_on_another_node_waits_until_all_users_are_gone(kube: LocalCluster
 
 @pytest.mark.parametrize(
     ("mode", "source", "others", "expected_pods"),
-    [
-        ("ReadWriteOnce", CSI, [], 1),
-        ("ReadWriteMany", CSI, [], 2),
-        ("ReadWriteOnce", CSI, [NO_ATTACH], 2),
-        ("ReadWriteOnce", {"nfs": {"server": "files.example.com", "path": "/"}}, [], 2),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("ReadWriteOnce", CSI, [], 1),
+            ("ReadWriteMany", CSI, [], 2),
+            ("ReadWriteOnce", CSI, [NO_ATTACH], 2),
+            ("ReadWriteOnce", {"nfs": {"server": "files.example.com", "path": "/"}}, [], 2),
+        ],
+    ),
 )
 def test_only_volumes_that_are_attached_are_exclusive(
     kube: LocalCluster, mode: str, source: Object, others: list[Object], expected_pods: int

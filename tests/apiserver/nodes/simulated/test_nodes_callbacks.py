@@ -58,6 +58,7 @@ def kubectl(kube: LocalCluster) -> Callable[..., subprocess.CompletedProcess[str
     return run
 
 
+@pytest.mark.integration
 def test_a_callback_provides_the_log_of_selected_pods(kube, kubectl):
     with kube.pods("app=web").on_logs(lambda pod, container: f"{pod['metadata']['name']}/{container}\nready"):
         assert kubectl("logs", "web", "-c", "nginx").stdout == "web/nginx\nready\n"
@@ -66,6 +67,7 @@ def test_a_callback_provides_the_log_of_selected_pods(kube, kubectl):
     assert kubectl("logs", "web", "-c", "nginx").stdout == "web/nginx\nready\n", "the lines are stored"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("log", ["one\ntwo", "one\ntwo\n", ["one", "two\n"]], ids=["text", "ended", "lines"])
 @pytest.mark.parametrize("options", [(), ("--follow", "--tail=2", "--limit-bytes=8")], ids=["", "follow"])
 def test_a_log_can_be_a_string_or_lines(kube, kubectl, log, options):
@@ -73,6 +75,7 @@ def test_a_log_can_be_a_string_or_lines(kube, kubectl, log, options):
     assert kubectl("logs", "db", *options).stdout == "one\ntwo\n"
 
 
+@pytest.mark.integration
 def test_each_line_is_sent_when_the_callback_yields_it(kube):
     lines: queue.Queue[str] = queue.Queue()
     kube.pods().on_logs(lambda pod, container: iter(lines.get, "end"))
@@ -86,11 +89,13 @@ def test_each_line_is_sent_when_the_callback_yields_it(kube):
         assert following.stdout.read() == ""
 
 
+@pytest.mark.integration
 def test_the_callback_can_use_the_cluster(kube, kubectl):
     kube.pods().on_logs(lambda pod, container: [node["metadata"]["name"] for node in kube.list("nodes")])
     assert kubectl("logs", "db").stdout == "node-0\n"
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("the on_(logs|exec) callback failed", "InvalidResultError")
 def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     kube.pods(name="db").on_logs(lambda pod, container: pod["nothing"])
@@ -106,6 +111,7 @@ def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     assert "KeyError: 'nothing'" in take_failures(kube)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "error", [StopIteration(), SystemExit(0), asyncio.CancelledError(), CancelledError()], ids=repr
 )
@@ -122,6 +128,7 @@ def test_an_error_that_asyncio_treats_specially_is_shown_to_the_client(kube, kub
     assert take_failures(kube).count(f"raised {type(error).__name__}") == 2
 
 
+@pytest.mark.integration
 def test_a_callback_runs_commands(kube, kubectl):
     def run(pod, container, command, stdin):
         return (3, "out\n", "err\n") if command == ["fail"] else f"{container}: {command} {stdin}"
@@ -134,6 +141,7 @@ def test_a_callback_runs_commands(kube, kubectl):
     assert failed.stderr == "err\ncommand terminated with exit code 3\n"
 
 
+@pytest.mark.integration
 def test_large_and_binary_data_pass_unchanged(kube):
     data = bytes(range(256)) * 4096
     kube.pods().on_exec(lambda pod, container, command, stdin: stdin)
@@ -159,6 +167,7 @@ def test_a_simple_command_needs_no_callback(kube):
     assert take_failures(kube).count("was rejected") == 1
 
 
+@pytest.mark.integration
 @pytest.mark.logs_errors("must return a string")
 def test_a_command_without_a_callback_is_rejected(kube, kubectl):
     error = kubectl("exec", "db", "--", "ls").stderr
@@ -188,6 +197,7 @@ subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: ann}]
 """
 
 
+@pytest.mark.integration
 def test_running_commands_requires_permission_to_create_pods_exec(tmp_path):
     with LocalCluster(authorization="RBAC") as kube:
         kube.apply(PODS)
@@ -214,6 +224,7 @@ def test_the_kubernetes_package_runs_commands(kube):
         assert (running.read_stdout(), running.read_stderr(), running.returncode) == ("['a', 'b'] input", "oh", 2)
 
 
+@pytest.mark.integration
 def test_a_cluster_stops_although_a_callback_never_returns():
     with LocalCluster() as kube:
         kube.apply(PODS)

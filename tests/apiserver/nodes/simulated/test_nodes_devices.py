@@ -7,6 +7,7 @@ import pytest
 from apiserver.client import ManifestError
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import DeviceSource
+from tests.repetitions import integration_after_rows
 
 CLAIMS = "resource.k8s.io/v1/resourceclaims"
 SLICES = "resource.k8s.io/v1/resourceslices"
@@ -60,8 +61,8 @@ async def create_gpu_pod(client) -> dict:
 
 @pytest.mark.parametrize(
     ("preset", "count", "resource"),
-    [("h100", 8, ""), ("h100-mig", 152, ""),
-        ("a100-mig", 152, ""), ("example-gpu", 8, ""), ("sriov", 16, ""), ("tpu", 4, ""), ("h100-plugin", 0, "8")],
+    integration_after_rows(1, [("h100", 8, ""), ("h100-mig", 152, ""),
+        ("a100-mig", 152, ""), ("example-gpu", 8, ""), ("sriov", 16, ""), ("tpu", 4, ""), ("h100-plugin", 0, "8")]),
 )  # fmt: skip
 async def test_each_node_has_the_devices_of_a_preset(fleet, api, preset: str, count: int, resource: str):
     await fleet(2, devices=DeviceSource(preset))
@@ -72,6 +73,7 @@ async def test_each_node_has_the_devices_of_a_preset(fleet, api, preset: str, co
     assert api.one("nodes", "node-1", "")["status"]["allocatable"].get("nvidia.com/gpu", "") == resource
 
 
+@pytest.mark.integration
 async def test_a_gpu_fails_with_all_its_slices(fleet, api):
     node = (await fleet(1, devices=DeviceSource("h100-mig"))).node("node-0")
 
@@ -87,6 +89,7 @@ async def test_a_gpu_fails_with_all_its_slices(fleet, api):
     assert failed() == []
 
 
+@pytest.mark.integration
 async def test_a_failed_device_is_tainted_and_a_removed_one_changes_the_generation(fleet, api):
     gpu = (await fleet(1, devices=DeviceSource("h100-mig"))).node("node-0").device("gpu-3-mig-3g40gb-9-4")
     first = api.all("resourceslices")

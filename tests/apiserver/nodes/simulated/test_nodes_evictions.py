@@ -12,6 +12,7 @@ import pytest
 from apiserver import LocalCluster
 from kvcluster.errors import UnusedFaultError
 from tests.builders import container, deployment, pod
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 MESSAGE = "The node was low on resource: memory. "
@@ -69,6 +70,7 @@ def test_a_pod_that_exits_with_0_has_succeeded(kube: LocalCluster):
     assert conditions_of(status)["DisruptionTarget"] == ("True", "TerminationByKubelet")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("arguments", "exit_code"), [({}, 137), ({"grace_period_s": 20}, 0)])
 def test_the_grace_period_is_that_of_the_eviction(kube: LocalCluster, arguments: dict[str, Any], exit_code: int):
     start(kube)
@@ -169,7 +171,7 @@ def test_an_eviction_counts_only_for_the_rule_that_has_caused_it(kube: LocalClus
         assert status_of(kube)["reason"] == "Evicted"
 
 
-@pytest.mark.parametrize("reason", ["critical", "exits first", "not yet due"])
+@pytest.mark.parametrize("reason", integration_after(1, ["critical", "exits first", "not yet due"]))
 def test_a_rule_that_evicts_nothing_is_reported(kube: LocalCluster, reason: str):
     kube.pods().finish(seconds=5 if reason == "exits first" else 1000)
     start(kube, restartPolicy="Never", priorityClassName="system-node-critical" if reason == "critical" else "")
@@ -193,7 +195,9 @@ def test_invalid_arguments_are_rejected(kube: LocalCluster, arguments: dict[str,
 
 
 @pytest.mark.parametrize("phase", ["Failed", "Succeeded"])
-@pytest.mark.parametrize("spec", [{}, {"activeDeadlineSeconds": 1000}], ids=["idle", "with a pending step"])
+@pytest.mark.parametrize(
+    "spec", integration_after(1, [{}, {"activeDeadlineSeconds": 1000}]), ids=["idle", "with a pending step"]
+)
 def test_the_containers_stop_if_a_test_sets_a_terminal_phase(kube: LocalCluster, phase: str, spec: dict[str, Any]):
     start(kube, **spec)
     kube.set_status("pod/p", {"phase": phase, "reason": "Staged"})

@@ -31,6 +31,7 @@ from tests.apiserver.nodes.simulated.test_nodes_streams import (
     start_pod,
 )
 from tests.builders import container, pod
+from tests.repetitions import integration_after, integration_after_rows
 from tests.simulation_failures import take_failures
 from tests.waiting import WAIT_S
 
@@ -113,6 +114,7 @@ def annotated(annotations: dict[str, str]) -> Object:
 # Requests -------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 def test_each_rejected_request_is_named_once_with_its_remedy(kube: LocalCluster):
     start_server(kube)
     for _ in range(2):
@@ -157,7 +159,9 @@ def test_a_chart_may_have_an_optional_webhook_and_an_api_service(kube: LocalClus
     assert take_failures(kube) == ""
 
 
-@pytest.mark.parametrize("state", ["absent", "pending", "finished", "node down", "injected fault"])
+@pytest.mark.parametrize(
+    "state", integration_after(2, ["absent", "pending", "finished", "node down", "injected fault"])
+)
 def test_an_error_that_kubernetes_gives_too_is_no_failure(kube: LocalCluster, state: str):
     if state == "pending":
         kube.pods().hold()
@@ -228,7 +232,7 @@ def fail_midway(pod: Object, *_: object) -> Iterator[str]:
 
 @pytest.mark.logs_errors("callback failed")
 @pytest.mark.parametrize("callback", [fail_at_once, fail_midway])
-@pytest.mark.parametrize("rule", ["on_logs", "on_exec"])
+@pytest.mark.parametrize("rule", integration_after(1, ["on_logs", "on_exec"]))
 def test_the_error_of_a_callback_has_its_place(kube: LocalCluster, rule: str, callback):
     getattr(kube.pods(), rule)(callback)
     start_pod(kube)
@@ -316,6 +320,7 @@ INVALID = [
 ]
 
 
+@pytest.mark.integration
 def test_an_invalid_annotation_of_a_new_or_a_running_pod(kube: LocalCluster):
     for key, value, problem in INVALID:
         kube.create(annotated({key: value}))
@@ -400,7 +405,7 @@ HOOK = {"postStart": {"exec": {"command": ["sh", "-c", GUESSED_FAILURE]}}}
 
 @pytest.mark.parametrize(
     ("main", "init", "rule", "phase", "warning"),
-    [
+    integration_after_rows(1, [
         (shell_container("c", GUESSED_FAILURE), "true", "", "Failed", "container c: `sh -c ./check && exit 1` fails"),
         (shell_container("c", "true"), GUESSED_FAILURE, "", "Failed", "container init: `sh -c ./check && exit 1` fails"),
         (shell_container("c", "true"), "./prepare", "", "Succeeded", "container init: `sh -c ./prepare` succeeds"),
@@ -408,7 +413,7 @@ HOOK = {"postStart": {"exec": {"command": ["sh", "-c", GUESSED_FAILURE]}}}
         (shell_container("c", "exit 1"), "true", "", "Failed", ""),
         (shell_container("c", GUESSED_FAILURE), "true", "fail", "Failed", ""),
         (shell_container("c", "./work"), "./prepare", "finish", "Succeeded", ""),
-    ],
+    ]),
 )  # fmt: skip
 def test_a_guess_that_decides_the_phase_is_a_warning(
     kube, main: Object, init: str, rule: str, phase: str, warning: str

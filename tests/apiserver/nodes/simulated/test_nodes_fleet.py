@@ -12,6 +12,7 @@ from apiserver.client import is_ready
 from apiserver.errors import StatusError, service_unavailable, unauthorized
 from apiserver.nodes.simulated import Fleet
 from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summarize
+from tests.repetitions import integration_after
 
 
 async def create_pod(client, name: str, node: str = "node-0", **extra) -> dict:
@@ -46,6 +47,7 @@ async def test_registered_nodes_have_the_fields_that_kubelets_set(fleet, api):
     assert lease["metadata"]["ownerReferences"][0]["uid"] == node["metadata"]["uid"]
 
 
+@pytest.mark.integration
 async def test_leases_are_renewed_every_ten_seconds_without_reads(fleet, api, clock, settle):
     await fleet(50)
     await settle()
@@ -68,6 +70,7 @@ async def test_a_pod_that_starts_costs_one_write_of_its_status(fleet, api, clien
     assert [request.partition(" ")[0] for request in writes] == ["PATCH", "PATCH"]
 
 
+@pytest.mark.integration
 async def test_a_pod_alone_starts_at_once_and_many_are_spread_over_a_tenth_of_a_second(
     fleet, api, client, clock, settle
 ):
@@ -98,6 +101,7 @@ async def test_conditions_lose_the_reasons_of_their_earlier_state(fleet, api, cl
     assert not ready.get("message")
 
 
+@pytest.mark.integration
 async def test_nodes_renew_their_leases_in_groups(fleet, api, clock, settle):
     await fleet(50)
     await settle()
@@ -138,6 +142,7 @@ async def test_a_bound_pod_runs_and_is_ready(fleet, client, api, eventually):
     assert status["initContainerStatuses"][0]["state"]["terminated"]["exitCode"] == 0
 
 
+@pytest.mark.integration
 async def test_pods_have_unique_addresses_or_that_of_the_node(fleet, client, api, eventually):
     await fleet(1)
     for number in range(20):
@@ -259,7 +264,7 @@ async def test_a_node_repairs_its_status(fleet, client, api, eventually, change)
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
-@pytest.mark.parametrize("change", POD_CHANGES, ids=str)
+@pytest.mark.parametrize("change", integration_after(1, POD_CHANGES), ids=str)
 async def test_a_node_repairs_the_status_of_its_pods(fleet, client, api, eventually, settle, change, is_busy):
     """With `is_busy`, the pod has a timer, so its simulation is still running."""
     await fleet(1)
@@ -325,6 +330,7 @@ async def test_the_status_follows_changes_of_the_spec(fleet, client, api, eventu
     await eventually(lambda: api.one("pods", "p")["status"]["observedGeneration"] == 2)
 
 
+@pytest.mark.integration
 async def test_nodes_report_their_status_regularly(fleet, api, clock, settle):
     await fleet(1)
     first = api.one("nodes", "node-0", "")["status"]["conditions"][0]["lastHeartbeatTime"]

@@ -39,6 +39,7 @@ def running(api) -> list[str]:
     return [pod["metadata"]["name"] for pod in live if pod["status"].get("phase") == "Running"]
 
 
+@pytest.mark.integration
 async def test_a_failed_node_is_not_ready_and_its_pods_are_replaced(fleet, controllers, client, api, eventually):
     nodes = await fleet(2)
     controllers("node-lifecycle-controller", "taint-eviction-controller", "replicaset-controller")

@@ -157,6 +157,7 @@ CASES = {
 }
 
 
+@pytest.mark.integration
 def test_what_is_certain_is_not_assumed(shop: LocalCluster) -> None:
     for number, text in enumerate(CASES):
         run(shop, f"case-{number}", text, has_values=True)
@@ -250,6 +251,7 @@ def test_a_client_or_a_check_exits_in_the_image_of_its_server(command: str) -> N
     assert shell.run_command(["mysqld"], environment, shell.Input()).after_s == inf
 
 
+@pytest.mark.integration
 def test_loops_end_when_the_endpoint_is_ready(cluster: LocalCluster) -> None:
     loop = "until nc -z db 80; do echo waiting; sleep 7; done; echo found"
     create_server(cluster, "init", initContainers=[script(loop, name="wait")])
@@ -290,6 +292,7 @@ def test_a_waiting_loop_costs_nothing_and_ends_even_after_an_hour(cluster: Local
     assert status_of(cluster, "client")["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 3
 
 
+@pytest.mark.integration
 def test_probes_follow_the_service_but_a_past_check_stays_passed(cluster: LocalCluster) -> None:
     probe = {"exec": {"command": ["nc", "-z", "db", "80"]}}
     create(cluster, "Pod", "readiness", spec={"containers": [script("sleep 9000", readinessProbe=probe)]})
@@ -352,6 +355,7 @@ def test_a_loop_still_waits_in_a_restored_cluster(cluster: LocalCluster) -> None
     assert status_of(cluster, "client")["phase"] == "Succeeded"
 
 
+@pytest.mark.integration
 def test_exec_knows_the_same(shop: LocalCluster) -> None:
     run(shop, "tools", "sleep infinity", has_values=True)
     shop.settle()
@@ -376,6 +380,7 @@ def test_exec_accepts_a_command_of_many_kilobytes(shop: LocalCluster) -> None:
     assert result.stdout == text + "\n", result.stderr
 
 
+@pytest.mark.integration
 def test_skipping_iterations_gives_the_result_of_running_them() -> None:
     random = Random(0)
     for _ in range(100):

@@ -14,6 +14,7 @@ from apiserver.diagnosis.assumptions import describe_assumptions
 from apiserver.errors import StatusError
 from apiserver.testing.access import backend_of, thread_of
 from tests.apiserver.changes import changed
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 STARTED = "c started"
@@ -175,15 +176,18 @@ async def test_a_node_cannot_direct_the_api_server_to_other_sockets(client, flee
 
 @pytest.mark.parametrize(
     "query",
-    [
-        {"sinceTime": "yesterday"},
-        {"sinceTime": "9999-99-99T00:00:00Z"},
-        {"tailLines": "many"},
-        {"limitBytes": "1e3"},
-        {"sinceSeconds": "9" * 40},
-        {"container": "a/../b"},
-        {"container": "\x00"},
-    ],
+    integration_after(
+        3,
+        [
+            {"sinceTime": "yesterday"},
+            {"sinceTime": "9999-99-99T00:00:00Z"},
+            {"tailLines": "many"},
+            {"limitBytes": "1e3"},
+            {"sinceSeconds": "9" * 40},
+            {"container": "a/../b"},
+            {"container": "\x00"},
+        ],
+    ),
 )
 async def test_invalid_log_requests_are_rejected(client, query):
     await add_pod(client)
@@ -239,6 +243,7 @@ def test_a_log_has_the_output_so_far_and_what_was_assumed():
         ]
 
 
+@pytest.mark.integration
 async def test_a_followed_log_gets_the_lines_of_a_loop(client):
     pod = command_pod("p", "i=0; while true; do i=$((i + 1)); echo $i; sleep 0.01; done", namespace="default")
     pod["spec"] |= {"nodeName": "node-0", "tolerations": [{"operator": "Exists"}]}

@@ -40,6 +40,7 @@ def kubectl():
         yield run
 
 
+@pytest.mark.integration
 def test_the_usage_of_a_pod_comes_from_an_annotation_or_its_requests(kubectl):
     assert kubectl("top", "pods") == [["db", "50m", "0Mi"], ["web", "250m", "64Mi"]]
     assert kubectl("top", "pods", "-l", "app=web", "--containers") == [["web", "web", "250m", "64Mi"]]
@@ -50,6 +51,7 @@ def test_the_usage_of_a_node_is_the_sum_of_its_pods(kubectl):
     assert (row[0], row[1], row[3]) == ("node-0", "300m", "64Mi")
 
 
+@pytest.mark.integration
 def test_both_versions_of_the_api_have_the_same_metrics(kubectl):
     names = "jsonpath={'\\n'}{range .items[*]}{.metadata.name} {.usage.memory}{'\\n'}{end}"
     new, old = (kubectl("get", f"nodes.{version}.metrics.k8s.io", "-o", names) for version in ("v1", "v1beta1"))

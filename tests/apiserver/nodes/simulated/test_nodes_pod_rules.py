@@ -6,6 +6,7 @@ import pytest
 
 from apiserver.errors import forbidden, service_unavailable
 from tests.apiserver.nodes.simulated.conftest import container_status, create_pod
+from tests.repetitions import integration_after_rows
 
 
 def events(api) -> list[tuple[str, str]]:
@@ -40,6 +41,7 @@ async def test_a_slow_start_takes_the_given_time(fleet, client, pod, eventually,
     await eventually(lambda: pod() == RUNNING, step_s=0.1)
 
 
+@pytest.mark.integration
 async def test_a_crash_loop_backs_off_as_a_kubelet_does(fleet, client, api, pod, eventually, clock):
     nodes = await fleet(1)
     await create_pod(client)
@@ -73,14 +75,17 @@ async def test_a_container_that_runs_out_of_memory_is_killed(fleet, client, api,
 
 @pytest.mark.parametrize(
     ("policy", "end", "result"),
-    [
-        ("Never", "fail", ("Failed", "Error", 0, "False")),
-        ("Never", "finish", ("Succeeded", "Completed", 0, "False")),
-        ("OnFailure", "fail", ("Running", "running", 1, "True")),
-        ("OnFailure", "finish", ("Succeeded", "Completed", 0, "False")),
-        ("Always", "fail", ("Running", "running", 1, "True")),
-        ("Always", "finish", ("Running", "running", 1, "True")),
-    ],
+    integration_after_rows(
+        2,
+        [
+            ("Never", "fail", ("Failed", "Error", 0, "False")),
+            ("Never", "finish", ("Succeeded", "Completed", 0, "False")),
+            ("OnFailure", "fail", ("Running", "running", 1, "True")),
+            ("OnFailure", "finish", ("Succeeded", "Completed", 0, "False")),
+            ("Always", "fail", ("Running", "running", 1, "True")),
+            ("Always", "finish", ("Running", "running", 1, "True")),
+        ],
+    ),
 )
 async def test_containers_exit_once_and_restart_as_their_policy_says(
     fleet, client, pod, eventually, settle, policy, end, result

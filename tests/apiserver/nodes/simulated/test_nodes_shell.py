@@ -83,6 +83,7 @@ def compare_with_dash(seed: int) -> None:
     assert compared > 0.8 * SCRIPTS_PER_SEED
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", divide_seeds(test=2, ci=4, total=8))
 def test_exit_code_and_output_are_those_of_dash(seed):
     compare_with_dash(seed)
@@ -126,6 +127,7 @@ def test_only_bash_adds_a_newline_to_a_here_document_that_is_cut_off(program, ex
     assert stdout_of(shell.run_command([program, "-c", "cat <<END\ntext"], ENVIRONMENT, shell.Input())) == expected
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=4))
 def test_a_script_exits_as_if_its_unknown_programs_succeed_and_says_when_that_matters(seed):
     random = Random(seed)

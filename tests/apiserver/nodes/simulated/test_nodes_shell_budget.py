@@ -21,7 +21,6 @@ from kvcluster.support.timing.steady_time import SteadyTime
 from tests import builders
 from tests.apiserver.nodes.simulated import costly_scripts
 from tests.call_counter import calls_of
-from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 ENVIRONMENT = shell.Environment("busybox", {}, has_other_variables=False, hostname="web", started_s=0.0)
@@ -69,18 +68,21 @@ def assert_pays_for_its_work(script: str) -> None:
     assert budget.lines < LINES_PER_UNIT * COUNTED_UNITS, script
 
 
-@pytest.mark.parametrize("text", integration_after(2, costly_scripts.TEXTS), ids=ascii)
+@pytest.mark.integration
+@pytest.mark.parametrize("text", costly_scripts.TEXTS, ids=ascii)
 def test_a_script_pays_for_the_size_of_its_values(text):
     for script in costly_scripts.scripts_with_text(text, size=512):
         assert_pays_for_its_work(script)
 
 
-@pytest.mark.parametrize("state", integration_after(1, costly_scripts.STATES))
+@pytest.mark.integration
+@pytest.mark.parametrize("state", costly_scripts.STATES)
 def test_a_script_pays_for_the_number_of_its_jobs_and_variables(state):
     for script in costly_scripts.scripts_with_state(state, size=100):
         assert_pays_for_its_work(script)
 
 
+@pytest.mark.integration
 def test_a_script_pays_for_parsing_and_for_long_commands():
     for script in costly_scripts.scripts_with_syntax(size=100):
         assert_pays_for_its_work(script)
@@ -114,6 +116,7 @@ def test_the_output_before_the_end_of_the_budget_is_kept():
     assert result.assumptions == ["the script runs forever, because it does too much to be interpreted"]
 
 
+@pytest.mark.integration
 def test_the_budget_is_enough_for_an_ordinary_loop():
     result = run("i=0; while [ $i -lt 1000 ]; do i=$((i + 1)); echo step $i; sleep 1; done; exit 3", shell.Budget())
     assert (result.after_s, result.exit_code, result.assumptions) == (1000, 3, [])

@@ -10,6 +10,7 @@ from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.controllers.initial_objects import IS_PROVISIONED_LOCALLY, KIND_PROVISIONER
 from apiserver.nodes.simulated.node_images import LOADED_IMAGES
+from tests.repetitions import integration_after_rows
 
 MOUNT = {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}
 
@@ -108,13 +109,16 @@ def test_an_inline_volume_waits_for_its_csi_driver(cluster: LocalCluster) -> Non
 
 @pytest.mark.parametrize(
     ("fields", "problem"),
-    [
-        ({"accessModes": ["ReadWriteOncePod"]}, ""),
-        ({"volumeMode": "Block"}, "rancher.io/local-path does not support block volume provisioning"),
-        ({"accessModes": ["ReadWriteOnce", "ReadWriteMany"]}, "NodePath only supports ReadWriteOnce"),
-        ({"accessModes": ["ReadOnlyMany"]}, "NodePath only supports ReadWriteOnce"),
-        ({"selector": {"matchLabels": {"disk": "fast"}}}, "claim.Spec.Selector is not supported"),
-    ],
+    integration_after_rows(
+        2,
+        [
+            ({"accessModes": ["ReadWriteOncePod"]}, ""),
+            ({"volumeMode": "Block"}, "rancher.io/local-path does not support block volume provisioning"),
+            ({"accessModes": ["ReadWriteOnce", "ReadWriteMany"]}, "NodePath only supports ReadWriteOnce"),
+            ({"accessModes": ["ReadOnlyMany"]}, "NodePath only supports ReadWriteOnce"),
+            ({"selector": {"matchLabels": {"disk": "fast"}}}, "claim.Spec.Selector is not supported"),
+        ],
+    ),
 )
 def test_the_provisioner_of_kind_has_its_limits(cluster: LocalCluster, fields: Object, problem: str) -> None:
     metadata = {"name": "kind", "annotations": {IS_PROVISIONED_LOCALLY: "true"}}

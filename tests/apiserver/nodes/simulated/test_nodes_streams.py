@@ -30,6 +30,7 @@ from apiserver.protocols import upgrading
 from kvcluster.support.faults.checks import find_checks
 from tests import builders
 from tests.processes import kubectl_command, run_process
+from tests.repetitions import integration_after
 from tests.simulation_failures import take_failures
 from tests.waiting import WAIT_S
 
@@ -238,6 +239,7 @@ def test_writing_needs_a_running_container(kube):
         kube.pods(name="p").write_log("lost")
 
 
+@pytest.mark.integration
 def test_written_lines_survive_a_restore_with_their_timestamps(kube):
     start_pod(kube, "echo own; sleep 3000")
     kube.pods().write_log("saved")
@@ -249,6 +251,7 @@ def test_written_lines_survive_a_restore_with_their_timestamps(kube):
     assert read_log(kube, timestamps="true") == before
 
 
+@pytest.mark.integration
 def test_a_log_keeps_only_its_latest_lines(kube, monkeypatch):
     start_pod(kube)
     kube.pods().write_log([str(number) for number in range(run_log.MAX_LINES + 1)])
@@ -283,7 +286,7 @@ ENDS: dict[str, Callable[[LocalCluster], object]] = {
 }
 
 
-@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize("end", integration_after(1, ENDS))
 @pytest.mark.parametrize("policy", ["Never", "Always"])
 @pytest.mark.parametrize("has_callback", [False, True])
 def test_an_exec_is_killed_with_its_container(kube, end, policy, has_callback):
@@ -306,7 +309,7 @@ def test_a_command_writes_nothing_after_the_exit_of_its_container(kube):
         assert receive_exit_code(session) == 137
 
 
-@pytest.mark.parametrize("uses_web_socket", ["true", "false"], ids=["WebSocket", "SPDY"])
+@pytest.mark.parametrize("uses_web_socket", integration_after(1, ["true", "false"]), ids=["WebSocket", "SPDY"])
 def test_kubectl_gets_137_while_a_plain_callback_still_runs(kube, uses_web_socket):
     called, released = threading.Event(), threading.Event()
     kube.pods().on_exec(lambda *_: called.set() or str(released.wait(WAIT_S)))
@@ -381,7 +384,7 @@ def test_an_endless_generator_is_closed_with_its_container(kube):
             pass
 
 
-@pytest.mark.parametrize("code", [256, -1, True, False])
+@pytest.mark.parametrize("code", integration_after(2, [256, -1, True, False]))
 @pytest.mark.logs_errors("must be a number between 0 and 255")
 def test_an_exit_code_that_no_process_has_fails_the_command(kube, code: int):
     def shell(pod, container, command, stdin):

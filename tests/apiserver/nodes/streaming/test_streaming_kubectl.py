@@ -37,27 +37,32 @@ def run(*command: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]
     return subprocess.run(command, input=stdin, capture_output=True, timeout=WAIT_S)
 
 
+@pytest.mark.integration
 def test_a_command_has_input_output_errors_and_an_exit_code(kubectl):
     ran = run(*kubectl, "exec", "-i", "web", "--", "sh", "-c", "cat; echo oh >&2; exit 7", stdin=b"text")
     assert (ran.returncode, ran.stdout) == (7, b"text")
     assert ran.stderr == b"oh\ncommand terminated with exit code 7\n"
 
 
+@pytest.mark.integration
 def test_large_data_passes_unchanged(kubectl):
     data = bytes(range(256)) * 8192
     assert run(*kubectl, "exec", "-i", "web", "--", "cat", stdin=data).stdout == data
 
 
+@pytest.mark.integration
 def test_a_command_can_exit_before_it_has_read_all_input(kubectl):
     assert run(*kubectl, "exec", "-i", "web", "--", "head", "-c", "3", stdin=b"x" * 2_000_000).stdout == b"xxx"
 
 
+@pytest.mark.integration
 def test_a_missing_binary_is_an_error(kubectl):
     ran = run(*kubectl, "exec", "web", "--", "no-such-binary")
     assert ran.returncode == 1
     assert b"cannot start no-such-binary: No such file or directory" in ran.stderr
 
 
+@pytest.mark.integration
 def test_files_are_copied(kubectl, tmp_path):
     (tmp_path / "here").write_bytes(b"content")
     copy = tmp_path / "there"
@@ -65,10 +70,12 @@ def test_files_are_copied(kubectl, tmp_path):
     assert copy.read_bytes() == b"content"
 
 
+@pytest.mark.integration
 def test_a_running_workload_can_be_attached_to(kubectl):
     assert run(*kubectl, "attach", "-i", "web", stdin=b"one\ntwo\n").stdout == b"heard: one\nheard: two\n"
 
 
+@pytest.mark.integration
 def test_a_command_outlives_its_client_and_gets_the_input_that_has_arrived(kubectl, kubelet, tmp_path):
     """Its output is dropped: it does not block the command, which writes more than fits into a pipe."""
     script = f"echo up; read line; head -c 300000 /dev/zero; (echo $line; cat) > {tmp_path}/input"
@@ -98,12 +105,14 @@ def send(address: tuple[str, int], name: str) -> bytes:
         return b"".join(iter(lambda: connection.recv(65536), b""))
 
 
+@pytest.mark.integration
 def test_a_port_is_forwarded_for_many_connections_at_once(kubectl):
     with forwarding(*kubectl, "port-forward", "web", ":80") as address, ThreadPoolExecutor(20) as pool:
         names = [f"{number}" * 1000 for number in range(100)]
         assert list(pool.map(send, [address] * len(names), names)) == [b"hello %b\n" % name.encode() for name in names]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("binary", KUBECTLS, ids=lambda path: Path(path).name)
 def test_kubectl_upgrades_over_http1_although_it_reads_the_pod_over_http2(kubelet, binary: str):
     with run_cluster(kubelet, tls=True) as kube, kube.goaway(verb="get", resource="pods"):  # it requires HTTP/2
@@ -113,6 +122,7 @@ def test_kubectl_upgrades_over_http1_although_it_reads_the_pod_over_http2(kubele
             assert send(address, "you") == b"hello you\n"
 
 
+@pytest.mark.integration
 def test_a_connection_to_a_port_without_a_server_is_closed(kubectl):
     # the client sends nothing: kubectl would reset a connection with data that it has not read
     with (
@@ -145,6 +155,7 @@ def test_input_arrives_although_the_kubernetes_package_hangs_up_at_once(kube, ku
     assert (tmp_path / "file").read_text() == "content\n" * 100_000
 
 
+@pytest.mark.integration
 @pytest.mark.filterwarnings("ignore:Kubernetes version")
 async def test_kr8s_runs_commands_and_forwards_ports(kube):
     api = await kr8s.asyncio.api(kubeconfig=str(kube.kubeconfig_path))

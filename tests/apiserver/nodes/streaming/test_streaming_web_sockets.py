@@ -70,6 +70,7 @@ COMMANDS = [
 PORTS = ["", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"]
 
 
+@pytest.mark.integration
 def test_an_invalid_terminal_size_is_ignored(kube):
     messages = Messages("v4.channel.k8s.io")
     query = "stdin=1&stdout=1&tty=1&command=head&command=-c2"

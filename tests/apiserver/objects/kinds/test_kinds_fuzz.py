@@ -11,6 +11,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -64,6 +65,7 @@ def damaged_objects(draw: st.DrawFn) -> dict[str, Any]:
     return obj
 
 
+@pytest.mark.integration
 @more_examples(8)
 @given(damaged_objects(), damaged_objects())
 def test_hooks_accept_corrupt_objects(obj: dict[str, Any], other: dict[str, Any]):

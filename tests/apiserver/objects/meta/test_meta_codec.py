@@ -24,6 +24,7 @@ def test_duplicate_fields_are_reported_with_their_path():
     assert decode_json(b'{"x":"\\u0022\\u0022","a":1,"a":2}').duplicates == ("a",)
 
 
+@pytest.mark.integration
 def test_duplicates_below_long_keys_take_little_memory():
     """The path of each inner key contains the long key. With all of them, this body would need 2 GB."""
     inner = ",".join(f'"{number}":1' for number in range(20_000))

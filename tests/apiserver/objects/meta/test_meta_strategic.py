@@ -171,6 +171,7 @@ def test_order_of_merged_lists(before: list[str], patch: list[str]):
     assert [name for name in result if name not in patch] == [name for name in before if name not in patch]
 
 
+@pytest.mark.integration
 def test_long_lists_are_merged_in_linear_time():
     """In quadratic time, this would take minutes."""
     count = 50_000

@@ -113,6 +113,7 @@ def test_depth_is_limited():
         decode_message("core.v1.Pod", b"\xa3\x1f" * 5000)
 
 
+@pytest.mark.integration
 @more_examples(6)
 @given(st.data())
 def test_corrupt_messages_are_decoded_or_rejected(data: st.DataObject):

@@ -184,6 +184,7 @@ async def test_a_port_is_released_by_a_server_that_has_not_allocated_it():
         await setup.client.create("services", explicit("next"))
 
 
+@pytest.mark.integration
 @virtual_time
 async def test_more_concurrent_writes_than_one_write_has_attempts_all_succeed():
     async with run_servers() as setup:

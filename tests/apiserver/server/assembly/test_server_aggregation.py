@@ -127,6 +127,7 @@ async def test_a_path_that_servers_read_differently_is_not_forwarded(cluster, pa
         await cluster.client().raw(f"/apis/shop.example.com/v1/namespaces/{path}")
 
 
+@pytest.mark.integration
 async def test_the_availability_is_checked_by_the_clock_of_the_cluster(shop, monkeypatch):
     monkeypatch.setattr(aggregator, "CHECK_S", 3600.0)  # so that no check is due in real time
     spec = {"group": "shop.example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10}

@@ -12,6 +12,7 @@ from kvcluster.support.security.pki import PkiError, find_pair, is_valid_for, is
 from kvcluster.support.security.trust import build_client_context, load_certificate
 from tests.apiserver.server.assembly.conftest import call_over_socket
 from tests.kvcluster.test_trust import issue
+from tests.repetitions import integration_after
 
 AUTHORITY = make_ca("mine")
 SERVING = issue_serving(AUTHORITY, ["127.0.0.1"])
@@ -30,7 +31,9 @@ def read(directory: Path, files: dict[str, bytes]) -> dict[str, bytes]:
 
 @pytest.mark.parametrize(
     "files",
-    [PAIR, {**PAIR, "ca.crt": AUTHORITY.certificate}, {**PAIR, "front-proxy-ca.key": AUTHORITY.key}],
+    integration_after(
+        1, [PAIR, {**PAIR, "ca.crt": AUTHORITY.certificate}, {**PAIR, "front-proxy-ca.key": AUTHORITY.key}]
+    ),
     ids=["alone", "with a CA that has no key", "with a key that has no certificate"],
 )
 async def test_the_users_serving_certificate_is_served_and_kept(start, tmp_path, files):

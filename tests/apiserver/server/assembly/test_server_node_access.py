@@ -10,6 +10,7 @@ from apiserver.config import AccessConfig
 from apiserver.server.auth import ADMIN_USER, User
 from tests.apiserver.objects.kinds.cases import MINIMAL
 from tests.apiserver.server.assembly.conftest import call
+from tests.repetitions import integration_after_rows
 
 NODES = AccessConfig(authorization_modes=("Node", "RBAC"))
 KUBELET = User("system:node:n1", groups=("system:nodes", "system:authenticated"))
@@ -128,24 +129,27 @@ async def test_a_node_loses_its_permissions_with_the_pod(server):
 
 @pytest.mark.parametrize(
     ("question", "reason"),
-    [
-        ("list core pods default other f=metadata.name=other,spec.nodeName=n1", ""),
-        ("create certificates.k8s.io podcertificaterequests default", ""),
-        ("watch certificates.k8s.io podcertificaterequests f=spec.nodeName=n1", ""),
-        (
-            "list certificates.k8s.io podcertificaterequests default",
-            "can only list/watch podcertificaterequests with nodeName field selector",
-        ),
-        ("get certificates.k8s.io podcertificaterequests default mine", ""),
-        (
-            "get certificates.k8s.io podcertificaterequests default theirs",
-            "no relationship found between node 'n1' and this object",
-        ),
-        (
-            "delete certificates.k8s.io podcertificaterequests default mine",
-            "nodes may not delete podcertificaterequests",
-        ),
-    ],
+    integration_after_rows(
+        2,
+        [
+            ("list core pods default other f=metadata.name=other,spec.nodeName=n1", ""),
+            ("create certificates.k8s.io podcertificaterequests default", ""),
+            ("watch certificates.k8s.io podcertificaterequests f=spec.nodeName=n1", ""),
+            (
+                "list certificates.k8s.io podcertificaterequests default",
+                "can only list/watch podcertificaterequests with nodeName field selector",
+            ),
+            ("get certificates.k8s.io podcertificaterequests default mine", ""),
+            (
+                "get certificates.k8s.io podcertificaterequests default theirs",
+                "no relationship found between node 'n1' and this object",
+            ),
+            (
+                "delete certificates.k8s.io podcertificaterequests default mine",
+                "nodes may not delete podcertificaterequests",
+            ),
+        ],
+    ),
 )
 async def test_nodes_read_only_their_own_pods_and_pod_certificates(server, question, reason):
     """Source: Kubernetes 1.37, plugin/pkg/auth/authorizer/node."""

@@ -119,6 +119,7 @@ def generate_spec(plural: str, rng: random.Random) -> Object:
     return {"nodeName": name(), "serviceAccountName": name(), "volumes": volumes}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(3))
 async def test_decisions_are_those_of_the_graph_of_all_objects(world: World, seed: int):
     rng = random.Random(seed)
@@ -163,6 +164,7 @@ async def test_a_decision_decodes_only_the_pods_of_its_node(world: World, monkey
     assert decoded == [b"p1"]
 
 
+@pytest.mark.integration
 async def test_a_lost_cache_relists_without_a_decision_even_after_an_error(
     world: World, monkeypatch: pytest.MonkeyPatch
 ):

@@ -244,6 +244,7 @@ async def test_access_reviews_name_the_binding_that_allows_the_request(server):
     assert obj["status"]["allowed"] is True
 
 
+@pytest.mark.integration
 async def test_a_second_server_does_not_rewrite_the_roles(server, start):
     _, before = await call(server, ADMIN_USER, "GET", f"{GROUP}/clusterroles")
     second = await start(RBAC, beside=server)

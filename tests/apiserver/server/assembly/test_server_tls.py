@@ -275,6 +275,7 @@ async def test_a_service_account_token_is_valid_until_the_account_is_deleted(sec
     assert obj["status"] == {"user": {}, "error": '[invalid bearer token, serviceaccounts "bot" not found]'}
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has nodes that run processes")
 async def test_pods_cannot_use_the_credentials_of_an_administrator(secure, start, bot, tmp_path):
     """They may have read a copy of the kubeconfig."""
@@ -397,6 +398,7 @@ async def test_the_client_ca_is_published_for_other_servers(secure):
     assert (status, obj["data"]["client-ca-file"].encode()) == (200, secure.credentials.ca)
 
 
+@pytest.mark.integration
 async def test_tokens_are_never_logged(secure, bot, caplog):
     caplog.set_level("DEBUG")
     _, obj = await call(secure, ADMIN_USER, "POST", TOKENS, token_request())
@@ -427,6 +429,7 @@ def issue_authority(authority, name):
     return KeyPair(builder.sign(key, hashes.SHA256()).public_bytes(pem), private)
 
 
+@pytest.mark.integration
 async def test_only_an_allowed_proxy_can_name_the_user_in_headers(start, tmp_path):
     proxies, clients = make_ca("front-proxy"), make_ca("clients")
     (tmp_path / "proxies.crt").write_bytes(proxies.certificate)
@@ -464,6 +467,7 @@ async def test_only_an_allowed_proxy_can_name_the_user_in_headers(start, tmp_pat
     assert obj["data"]["requestheader-client-ca-file"].encode() == proxies.certificate
 
 
+@pytest.mark.integration
 async def test_clients_that_do_not_read_a_list_get_no_copies_of_it(secure, tmp_path):
     path, list_bytes = "/api/v1/namespaces/default/configmaps", 8_000_000
     for number in range(8):

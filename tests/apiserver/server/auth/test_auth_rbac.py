@@ -149,6 +149,7 @@ def search_allows(policy, access):
     return any(map(allows, bindings))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", slow_after(1, [300, 1000]))
 def test_decisions_equal_those_of_a_simple_search_through_all_rules(seeds: int):
     for seed in range(seeds):
@@ -160,6 +161,7 @@ def test_decisions_equal_those_of_a_simple_search_through_all_rules(seeds: int):
             assert roles.allows(request) == roles.decide(request).allowed == expected, (seed, request)
 
 
+@pytest.mark.integration
 def test_an_updated_index_equals_a_new_one():
     plurals = {"roles": ROLES, "cluster_roles": CLUSTER_ROLES, "role_bindings": ROLE_BINDINGS,
                "cluster_role_bindings": CLUSTER_ROLE_BINDINGS}  # fmt: skip

@@ -71,6 +71,7 @@ def test_results_are_those_of_kubernetes(file: Path, version: str):
     assert not differences, "\n".join(differences)
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("default_version")
 def test_each_overload_has_a_recorded_case():
     """Only calls that the checker resolves to one overload count. Functions that only admission policies have are left out."""

@@ -19,7 +19,7 @@ from kvcluster import AsyncCluster
 from tests.apiserver.server.crd_cases import cases
 from tests.apiserver.server.crd_cases.player import Player
 from tests.apiserver.servers import running
-from tests.repetitions import integration_if
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 FILES = sorted(cases.TESTDATA.glob("*.jsonl"))
@@ -46,7 +46,7 @@ async def play(version: KubernetesVersion, played: Iterable[cases.Case], known: 
     return differences
 
 
-@pytest.mark.parametrize("file", integration_if(lambda file: file.stem == "general", FILES), ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", integration_after(1, FILES), ids=lambda file: file.stem)
 async def test_responses_are_those_of_kubernetes(file: Path):
     assert await play("1.34", cases.load(file)) == {}
 
@@ -58,6 +58,7 @@ async def test_the_default_version_differs_in_no_other_cases(file: Path):
     assert {name: text for name, text in differences.items() if name not in NEWER} == {}
 
 
+@pytest.mark.integration
 async def test_the_default_version_differs_in_the_listed_cases():
     listed = [case for file in FILES for case in cases.load(file) if case["name"] in NEWER]
     assert (await play(DEFAULT_VERSION, listed, NEWER)).keys() == NEWER

@@ -116,6 +116,7 @@ async def test_an_evaluation_ends_when_its_caller_is_cancelled(source: str):
     assert isinstance(await outcome, AbandonedError)
 
 
+@pytest.mark.integration
 def test_a_write_whose_time_is_up_does_not_finish_its_rules(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     """The rule is too costly for the event loop, and rejects the object if it is evaluated to its end."""
     digits = list(range(20))

@@ -8,6 +8,7 @@ import pytest
 import yaml
 
 from tests.apiserver.server.customresources.conftest import Api, make_crd, version
+from tests.repetitions import integration_after_rows
 
 # Like JobSet: pod templates in lists, lists by key, and rules that compare a list with its former value.
 JOB_GROUP = """
@@ -136,31 +137,39 @@ properties:
 
 @pytest.mark.parametrize(
     ("schema", "accepted", "rejected", "why"),
-    [
-        (
-            JOB_GROUP,
-            GROUP_SPEC,
-            {"jobs": [{**GROUP_SPEC["jobs"][0], "dependsOn": [{"name": "other", "status": "Ready"}]}]},
-            "unknown dependency",
-        ),
-        (
-            TRAINING,
-            {"runtime": {"name": "r"}, "nodes": "auto"},
-            {"runtime": {"name": "r", "namespace": "n"}},
-            "must be in",
-        ),
-        (TRAINING, {"nodes": 3, "policy": {"mpi": {}}}, {"policy": {"mpi": {}, "torch": {}}}, "Only one of"),
-        (
-            TRACING,
-            {
-                "probes": [
-                    {"call": "open", "return": True, "returnArg": {"type": "int"}, "selectors": [{"matchArgs": [{}]}]}
-                ]
-            },
-            {"probes": [{"call": "open", "returnArg": {"type": "int"}}]},
-            "a returnArg needs return",
-        ),
-    ],
+    integration_after_rows(
+        1,
+        [
+            (
+                JOB_GROUP,
+                GROUP_SPEC,
+                {"jobs": [{**GROUP_SPEC["jobs"][0], "dependsOn": [{"name": "other", "status": "Ready"}]}]},
+                "unknown dependency",
+            ),
+            (
+                TRAINING,
+                {"runtime": {"name": "r"}, "nodes": "auto"},
+                {"runtime": {"name": "r", "namespace": "n"}},
+                "must be in",
+            ),
+            (TRAINING, {"nodes": 3, "policy": {"mpi": {}}}, {"policy": {"mpi": {}, "torch": {}}}, "Only one of"),
+            (
+                TRACING,
+                {
+                    "probes": [
+                        {
+                            "call": "open",
+                            "return": True,
+                            "returnArg": {"type": "int"},
+                            "selectors": [{"matchArgs": [{}]}],
+                        }
+                    ]
+                },
+                {"probes": [{"call": "open", "returnArg": {"type": "int"}}]},
+                "a returnArg needs return",
+            ),
+        ],
+    ),
     ids=["job-group", "references", "alternatives", "tracing"],
 )
 async def test_crds_install(api: Api, schema: str, accepted: Any, rejected: Any, why: str):

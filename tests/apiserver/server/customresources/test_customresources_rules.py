@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.apiserver.server.customresources.conftest import WIDGETS, Api, make_crd, version, widget
+from tests.repetitions import integration_after, integration_after_rows
 
 TEXT = {"type": "string"}
 
@@ -15,7 +16,7 @@ def _with_rules(*rules: str, **properties):
     return make_crd(version(schema={"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}))
 
 
-@pytest.mark.parametrize("name", ["namespace", "return", "if", "import", "package", "const"])
+@pytest.mark.parametrize("name", integration_after(2, ["namespace", "return", "if", "import", "package", "const"]))
 async def test_rules_can_name_fields_that_are_keywords(api: Api, name: str):
     place = {"type": "object", "nullable": True, "properties": {name: TEXT}}
     same = f"!has(self.{name}) || self.{name} == self.__{name}__"
@@ -39,7 +40,10 @@ async def test_rules_are_not_checked_if_the_schema_rejects_a_value(api: Api):
     assert [cause["field"] for cause in error["details"]["causes"]] == ["spec"]
 
 
-@pytest.mark.parametrize(("text", "status"), [("1d", 201), ("2 days", 201), ("99h", 201), ("1w", 422), ("5d", 422)])
+@pytest.mark.parametrize(
+    ("text", "status"),
+    integration_after_rows(3, [("1d", 201), ("2 days", 201), ("99h", 201), ("1w", 422), ("5d", 422)]),
+)
 async def test_durations_in_rules_may_have_long_units(api: Api, text: str, status: int):
     await api.declare(_with_rules("self.limit < duration('100h')", limit={"type": "string", "format": "duration"}))
     assert (await api.call("POST", WIDGETS, widget(limit=text)))[0] == status

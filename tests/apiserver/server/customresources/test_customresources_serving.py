@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from random import Random
 
+import pytest
+
 from tests.apiserver.server.customresources.conftest import (
     APPLY,
     CRDS,
@@ -307,6 +309,7 @@ async def test_bodies_of_another_type(api: Api):
     assert (status, response["message"]) == (422, message)
 
 
+@pytest.mark.integration
 async def test_other_requests_are_served_while_a_slow_pattern_is_matched(api: Api):
     spec = {"type": "object", "properties": {"text": {"type": "string", "pattern": ".*a.{1000}.*b.{1000}.*c.{1000}$"}}}
     schema = {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}
@@ -321,6 +324,7 @@ async def test_other_requests_are_served_while_a_slow_pattern_is_matched(api: Ap
     assert served > 10, "the pattern takes half a second, enough for a hundred requests"
 
 
+@pytest.mark.integration
 async def test_objects_with_too_many_levels_are_rejected_and_do_not_break_lists(api: Api):
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     await api.declare(make_crd(version(schema=schema)))

@@ -15,6 +15,7 @@ from apiserver.objects.meta.result_cache import MAX_CACHE_BYTES
 from apiserver.objects.meta.structural import Schema, find_causes, find_duplicates
 from apiserver.objects.meta.structural.screening import MAX_INLINED
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
+from tests.repetitions import integration_after
 
 pytestmark = pytest.mark.usefixtures("default_version")
 
@@ -207,7 +208,7 @@ def _declare(spec: Any) -> Any:
     return resources.declare_custom({**crd, "status": {"acceptedNames": crd["spec"]["names"]}})
 
 
-@pytest.mark.parametrize("keywords", _DECODING_KEYWORDS)
+@pytest.mark.parametrize("keywords", integration_after(3, _DECODING_KEYWORDS))
 def test_objects_that_skip_decoding_would_not_be_changed_by_it(keywords: dict[str, Any]):
     spec = {"type": "array" if "items" in keywords else "object", **keywords}
     contents: list[dict[str, Any]] = [
@@ -234,7 +235,9 @@ _LIST_KEYWORDS: list[dict[str, Any]] = [
 ]
 
 
-@pytest.mark.parametrize("type_", ["", "string", "integer", "number", "boolean", "array", "object"])
+@pytest.mark.parametrize(
+    "type_", integration_after(1, ["", "string", "integer", "number", "boolean", "array", "object"])
+)
 def test_no_step_would_reject_or_change_a_field_that_conforms(type_: str):
     values = [*_STORED_VALUES, [1, 1], [{"a": 1}, {"a": 2}], [{"a": 1}, {"a": 1, "b": 1}]]
     conforming = 0

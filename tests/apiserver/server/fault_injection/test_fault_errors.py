@@ -14,6 +14,7 @@ from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
 from tests.builders import config_map
+from tests.repetitions import integration_after_rows
 
 
 async def status_of(call: Any) -> int:
@@ -55,22 +56,29 @@ async def test_clear_ends_every_rule(client: Client, faults: ApiFaults):
 
 @pytest.mark.parametrize(
     ("status", "reason", "message"),
-    [
-        (400, "BadRequest", "the server rejected our request for an unknown reason"),
-        (401, "Unauthorized", "Unauthorized"),
-        (403, "Forbidden", 'configmaps "a" is forbidden: User "system:unsecured" cannot update resource "configmaps"'),
-        (404, "NotFound", 'configmaps "a" not found'),
-        (
-            409,
-            "Conflict",
-            'Operation cannot be fulfilled on configmaps "a": the object has been modified; please apply',
-        ),
-        (410, "Expired", "The resourceVersion for the provided list is too old."),
-        (422, "Invalid", 'ConfigMap "a" is invalid: spec: Forbidden: '),
-        (500, "InternalError", "Internal error occurred: "),
-        (503, "ServiceUnavailable", "the server is currently unable to handle the request"),
-        (504, "Timeout", "Timeout: request did not complete within requested timeout"),
-    ],
+    integration_after_rows(
+        4,
+        [
+            (400, "BadRequest", "the server rejected our request for an unknown reason"),
+            (401, "Unauthorized", "Unauthorized"),
+            (
+                403,
+                "Forbidden",
+                'configmaps "a" is forbidden: User "system:unsecured" cannot update resource "configmaps"',
+            ),
+            (404, "NotFound", 'configmaps "a" not found'),
+            (
+                409,
+                "Conflict",
+                'Operation cannot be fulfilled on configmaps "a": the object has been modified; please apply',
+            ),
+            (410, "Expired", "The resourceVersion for the provided list is too old."),
+            (422, "Invalid", 'ConfigMap "a" is invalid: spec: Forbidden: '),
+            (500, "InternalError", "Internal error occurred: "),
+            (503, "ServiceUnavailable", "the server is currently unable to handle the request"),
+            (504, "Timeout", "Timeout: request did not complete within requested timeout"),
+        ],
+    ),
 )
 async def test_each_status_has_the_reason_and_message_of_kubernetes(
     client: Client, faults: ApiFaults, status: int, reason: str, message: str
@@ -198,21 +206,24 @@ async def test_discovery_fails_only_by_a_rule_without_selection(client: Client, 
 
 @pytest.mark.parametrize(
     ("arguments", "message"),
-    [
-        ({"verb": "post"}, "unknown verb 'post'; expected one of get, list, watch, create"),
-        ({"resource": "deplyments"}, "no resource 'deplyments' is served. Did you mean deployments"),
-        ({"resource": "pdos"}, "Did you mean pods\\?"),
-        ({"resource": "podz"}, "Write a custom resource as NAME.GROUP if its CRD comes later"),
-        ({"verb": "upd*x"}, "unknown verb"),
-        ({"subresource": "statuss"}, "the resources have no subresource 'statuss'"),
-        ({"resource": "pods/log", "subresource": "log"}, "already names a subresource"),
-        ({"status": 999}, "status 999: it must be one of 400, 401"),
-        ({"status": 200}, "status 200"),
-        ({"retry_after": 0.5}, "whole seconds"),
-        ({"times": 0}, "times 0: it must be a whole number, at least 1"),
-        ({"nth": 1, "times": 2}, "omit times"),
-        ({"probability": 30}, "above 0 and at most 1"),
-    ],
+    integration_after_rows(
+        6,
+        [
+            ({"verb": "post"}, "unknown verb 'post'; expected one of get, list, watch, create"),
+            ({"resource": "deplyments"}, "no resource 'deplyments' is served. Did you mean deployments"),
+            ({"resource": "pdos"}, "Did you mean pods\\?"),
+            ({"resource": "podz"}, "Write a custom resource as NAME.GROUP if its CRD comes later"),
+            ({"verb": "upd*x"}, "unknown verb"),
+            ({"subresource": "statuss"}, "the resources have no subresource 'statuss'"),
+            ({"resource": "pods/log", "subresource": "log"}, "already names a subresource"),
+            ({"status": 999}, "status 999: it must be one of 400, 401"),
+            ({"status": 200}, "status 200"),
+            ({"retry_after": 0.5}, "whole seconds"),
+            ({"times": 0}, "times 0: it must be a whole number, at least 1"),
+            ({"nth": 1, "times": 2}, "omit times"),
+            ({"probability": 30}, "above 0 and at most 1"),
+        ],
+    ),
 )
 async def test_the_error_for_an_invalid_argument_names_it(faults: ApiFaults, arguments: dict[str, Any], message: str):
     with pytest.raises(ValueError, match=message):

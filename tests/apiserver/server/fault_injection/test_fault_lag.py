@@ -15,6 +15,7 @@ from apiserver import AsyncLocalCluster
 from apiserver.client import Client, Object
 from apiserver.errors import StatusError
 from tests.apiserver.server.stores import virtual_time
+from tests.repetitions import integration_after_rows
 
 WATCH = "?watch=true&timeoutSeconds=2"
 STREAMING_LIST = f"{WATCH}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
@@ -90,12 +91,15 @@ async def test_all_reads_from_the_cache_have_one_view():
 
 @pytest.mark.parametrize(
     ("url", "expected"),
-    [
-        ("/new?resourceVersion={new}", ("new", 1)),
-        (WATCH, ("ADDED a, ADDED new", 3)),
-        (WATCH + "&resourceVersion={a}", ("ADDED old, ADDED new, DELETED old", 2)),
-        (ONLY_CHANGES + "&resourceVersion=0", ("ADDED new, DELETED old", 2)),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("/new?resourceVersion={new}", ("new", 1)),
+            (WATCH, ("ADDED a, ADDED new", 3)),
+            (WATCH + "&resourceVersion={a}", ("ADDED old, ADDED new, DELETED old", 2)),
+            (ONLY_CHANGES + "&resourceVersion=0", ("ADDED new, DELETED old", 2)),
+        ],
+    ),
 )
 @virtual_time
 async def test_a_waiting_read_continues_when_the_cache_catches_up(url: str, expected: tuple[str, int]):

@@ -182,6 +182,7 @@ async def test_an_incomplete_request_times_out(http, wire):
     assert await wire.is_closed()
 
 
+@pytest.mark.integration
 async def test_watches_end_when_their_clients_disappear(http):
     cache = await http.server.registry.cache(http.server.registry.catalog.find("", "v1", "configmaps"))
     wires = [await open_wire(http.server) for _ in range(5)]
@@ -216,6 +217,7 @@ async def test_a_connection_can_be_used_again_after_a_watch(http, wire):
     assert (await wire.response())[2] == b"ok"
 
 
+@pytest.mark.integration
 async def test_a_watcher_that_does_not_read_is_disconnected(http):
     cache = await http.server.registry.cache(http.server.registry.catalog.find("", "v1", "configmaps"))
     slow = await open_wire(http.server)

@@ -73,6 +73,7 @@ async def test_the_cost_of_a_create(http):
     assert await count(http, lambda number: request("POST", PODS, numbered_pod(number))) <= WRITE_CALLS
 
 
+@pytest.mark.integration
 async def test_the_cost_of_a_binding(http):
     for number in range(REQUESTS):
         await http.call("POST", PODS, numbered_pod(number))
@@ -94,6 +95,7 @@ async def test_the_cost_of_a_patch(http):
     assert await count(http, patch) <= PATCH_CALLS
 
 
+@pytest.mark.integration
 async def test_the_cost_of_a_status_from_a_node(http):
     await http.call("POST", PODS, numbered_pod(0))
 
@@ -108,6 +110,7 @@ async def test_the_cost_of_a_status_from_a_node(http):
     assert await count(http, patch) <= STATUS_CALLS
 
 
+@pytest.mark.integration
 async def test_lists_reuse_the_bytes_of_earlier_responses(http):
     """A list of pods uses the bytes that were built when the pods were created."""
     pods = 100

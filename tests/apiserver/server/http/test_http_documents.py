@@ -98,6 +98,7 @@ def _document_classes():
     return {name: message_factory.GetMessageClass(pool.FindMessageTypeByName(f"g.{name}")) for name in ("V2", "V3")}
 
 
+@pytest.mark.integration
 async def test_openapi_in_protobuf(http):
     classes = _document_classes()
     status, body, headers = await http.raw("GET", "/openapi/v2", Accept=V2_MEDIA_TYPE)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.apiserver.server.http.conftest import CONFIGMAPS, Http
+from tests.repetitions import integration_after_rows
 
 SECRETS = "/api/v1/namespaces/default/secrets"
 STORAGE_CLASSES = "/apis/storage.k8s.io/v1/storageclasses"
@@ -13,14 +14,17 @@ IMMUTABLE = {"immutable": True}
 
 @pytest.mark.parametrize(
     ("path", "content", "field", "code"),
-    [
-        (CONFIGMAPS, IMMUTABLE, "data", 200),
-        (CONFIGMAPS, IMMUTABLE, "binaryData", 422),
-        (SECRETS, IMMUTABLE, "data", 422),
-        (SECRETS, IMMUTABLE, "stringData", 200),
-        (SECRETS, {}, "data", 200),
-        (STORAGE_CLASSES, {"provisioner": "example.com/a"}, "parameters", 422),
-    ],
+    integration_after_rows(
+        2,
+        [
+            (CONFIGMAPS, IMMUTABLE, "data", 200),
+            (CONFIGMAPS, IMMUTABLE, "binaryData", 422),
+            (SECRETS, IMMUTABLE, "data", 422),
+            (SECRETS, IMMUTABLE, "stringData", 200),
+            (SECRETS, {}, "data", 200),
+            (STORAGE_CLASSES, {"provisioner": "example.com/a"}, "parameters", 422),
+        ],
+    ),
 )
 async def test_an_update_that_repeats_an_empty_map(http: Http, path: str, content: dict, field: str, code: int):
     obj = {"metadata": {"name": "a"}, **content, field: {}}

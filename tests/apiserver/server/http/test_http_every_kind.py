@@ -11,8 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import orjson
+import pytest
 
 from tests.apiserver.server.http.conftest import TABLE
+
+pytestmark = pytest.mark.integration
 
 DATA = Path(__file__).parents[2] / "objects/kinds" / "testdata" / "golden_defaults.json"
 

@@ -13,6 +13,7 @@ import pytest
 from apiserver.features import DEFAULT_VERSION
 from tests.apiserver.objects.kinds.cases import GOLDEN_DEFAULTS, RECORDED_DEFAULTS
 from tests.apiserver.server.http.recordings import differences, normalize
+from tests.repetitions import integration_after_rows
 
 NOT_COMPARABLE = {
     "create Pod generateName",  # the end of the name is random
@@ -37,7 +38,13 @@ def without_allocated(value: Any) -> Any:
 
 @pytest.mark.parametrize(
     ("http", "interactions"),
-    [("1.36", RECORDED_DEFAULTS), (DEFAULT_VERSION, [each for each in GOLDEN_DEFAULTS if each["name"] not in NEWER])],
+    integration_after_rows(
+        1,
+        [
+            ("1.36", RECORDED_DEFAULTS),
+            (DEFAULT_VERSION, [each for each in GOLDEN_DEFAULTS if each["name"] not in NEWER]),
+        ],
+    ),
     ids=["1.36", "default"],
     indirect=["http"],
 )

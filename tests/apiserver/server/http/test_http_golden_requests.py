@@ -22,6 +22,8 @@ from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import Http, serve
 from tests.apiserver.server.http.recordings import differences, normalize
 
+pytestmark = pytest.mark.integration
+
 protocol = each_protocol()
 
 RECORDED = Path(__file__).parent / "testdata/golden_requests.jsonl.gz"
@@ -67,9 +69,7 @@ def load(path: Path) -> list[list[Any]]:
     return [json.loads(line) for line in gzip.decompress(path.read_bytes()).splitlines()]
 
 
-@pytest.mark.parametrize(
-    "version", [DEFAULT_VERSION, *(pytest.param(each, marks=pytest.mark.integration) for each in ("1.34", "1.36"))]
-)
+@pytest.mark.parametrize("version", [DEFAULT_VERSION, "1.34", "1.36"])
 async def test_responses_to_recorded_requests_equal_those_of_kube_apiserver(version: KubernetesVersion):
     recorded = load(RECORDED)
     for number, *response in load(OLDER) if version == "1.34" else ():

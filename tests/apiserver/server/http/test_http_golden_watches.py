@@ -16,6 +16,7 @@ import pytest
 
 from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.recordings import normalize
+from tests.repetitions import integration_after
 
 protocol = each_protocol()
 
@@ -63,7 +64,7 @@ async def recorded_query(http, name: str, timeout_s: int) -> str:
 WITH_EVENTS = [name for name, each in RECORDED.items() if "watch" in name and len(each.get("events", ())) >= EVENTS]
 
 
-@pytest.mark.parametrize("name", WITH_EVENTS)
+@pytest.mark.parametrize("name", integration_after(2, WITH_EVENTS))
 async def test_a_watch_delivers_the_same_events(gw, name: str):
     recorded = RECORDED[name]
     await create(gw, "a", "1")
@@ -135,7 +136,7 @@ DOCUMENTS = (
 )
 
 
-@pytest.mark.parametrize("name", DOCUMENTS)
+@pytest.mark.parametrize("name", integration_after(4, DOCUMENTS))
 async def test_documents_about_the_server(http, name: str):
     recorded = RECORDED[name]
     status, found, headers = await http.call("GET", recorded["path"], Accept=recorded["accept"])

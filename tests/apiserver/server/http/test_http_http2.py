@@ -28,6 +28,7 @@ from kvcluster.wire.limits import WireLimits
 from tests.apiserver.http2_clients import Http2Client, Stream, StreamResetError, connect_http2, open_tls
 from tests.apiserver.server.http.conftest import CONFIGMAPS, Http, serve, until
 from tests.clocks import ManualTimerClock
+from tests.repetitions import integration_after, integration_after_rows
 
 WATCH = f"{CONFIGMAPS}?watch=1"
 JSON = [("content-type", "application/json")]
@@ -79,7 +80,7 @@ async def test_the_tls_port_offers_http2_unless_it_is_disabled(is_disabled: bool
         writer.transport.abort()
 
 
-@pytest.mark.parametrize(("setting", "limit"), [(0, 100), (3, 3)])
+@pytest.mark.parametrize(("setting", "limit"), integration_after_rows(1, [(0, 100), (3, 3)]))
 async def test_a_stream_beyond_the_limit_is_a_protocol_error(setting: int, limit: int):
     config = ApiServerConfig(access=AccessConfig(http2_max_streams_per_connection=setting))
     async with serve(config) as http, connect_http2(await open_tls(http.server)) as client:
@@ -112,6 +113,7 @@ async def test_a_reset_or_a_lost_connection_ends_the_watch(http: Http, client: H
     await until(lambda: count() == 0 and not http.connections.connections)
 
 
+@pytest.mark.integration
 async def test_a_large_body_is_received_and_a_large_response_is_sent_through_small_windows(http: Http):
     async with connect_http2(await open_tls(http.server), window_bytes=10_000) as client:
         data = {"a": "x" * 1_000_000}
@@ -123,14 +125,17 @@ async def test_a_large_body_is_received_and_a_large_response_is_sent_through_sma
 
 @pytest.mark.parametrize(
     "headers",
-    [
-        [("x-a", "b\r\nx-remote-user: root")],
-        [("X-Upper", "a")],
-        [("a b", "c")],
-        [("content-length", "five")],
-        [("content-length", "5")],
-        [(":path", "/again")],
-    ],
+    integration_after(
+        2,
+        [
+            [("x-a", "b\r\nx-remote-user: root")],
+            [("X-Upper", "a")],
+            [("a b", "c")],
+            [("content-length", "five")],
+            [("content-length", "5")],
+            [(":path", "/again")],
+        ],
+    ),
     ids=["line break", "upper case", "space", "length is no number", "length without a body", "repeated path"],
 )
 async def test_a_malformed_request_resets_only_its_stream(client: Http2Client, headers):
@@ -151,14 +156,17 @@ async def test_a_body_of_another_length_than_announced_is_not_stored(http: Http,
 
 @pytest.mark.parametrize(
     ("headers", "status", "body"),
-    [
-        ([("upgrade", "websocket"), ("connection", "Upgrade")], 400, '"Connection" is not valid in HTTP/2\n'),
-        ([("te", "gzip"), ("keep-alive", "1")], 400, '"Keep-Alive" is not valid in HTTP/2\n'),
-        ([("te", "gzip")], 400, '"TE" may only be "trailers" in HTTP/2\n'),
-        ([("te", "trailers"), ("te", "trailers")], 400, '"TE" may only be "trailers" in HTTP/2\n'),
-        ([("te", "trailers")], 200, "ok"),
-        ([("te", "")], 200, "ok"),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ([("upgrade", "websocket"), ("connection", "Upgrade")], 400, '"Connection" is not valid in HTTP/2\n'),
+            ([("te", "gzip"), ("keep-alive", "1")], 400, '"Keep-Alive" is not valid in HTTP/2\n'),
+            ([("te", "gzip")], 400, '"TE" may only be "trailers" in HTTP/2\n'),
+            ([("te", "trailers"), ("te", "trailers")], 400, '"TE" may only be "trailers" in HTTP/2\n'),
+            ([("te", "trailers")], 200, "ok"),
+            ([("te", "")], 200, "ok"),
+        ],
+    ),
 )
 async def test_upgrades_and_other_headers_of_a_connection_need_http1(client: Http2Client, headers, status, body):
     stream = client.open("GET", "/healthz", headers)
@@ -169,7 +177,9 @@ async def test_upgrades_and_other_headers_of_a_connection_need_http1(client: Htt
 # -- one client, or one stream, never stops the others ------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("connection_count", "is_delayed"), [(1, False), (4, False), (20, True)])
+@pytest.mark.parametrize(
+    ("connection_count", "is_delayed"), integration_after_rows(1, [(1, False), (4, False), (20, True)])
+)
 async def test_the_batching_delay_of_100_watches_follows_their_socket_writes(
     http: Http, monkeypatch: pytest.MonkeyPatch, connection_count: int, is_delayed: bool
 ):
@@ -191,6 +201,7 @@ async def test_the_batching_delay_of_100_watches_follows_their_socket_writes(
     assert (max(delays_s) > 0) is is_delayed
 
 
+@pytest.mark.integration
 async def test_an_event_for_all_streams_is_written_before_the_next_connection_is_served(
     http: Http, monkeypatch: pytest.MonkeyPatch
 ):
@@ -216,6 +227,7 @@ async def test_a_handshake_issues_no_session_ticket(client: Http2Client):
     assert not client.writer.get_extra_info("ssl_object").session.has_ticket
 
 
+@pytest.mark.integration
 async def test_a_watch_that_is_not_read_delays_no_other_and_ends_regularly(http: Http, client: Http2Client):
     unread, other = await watch(client, "large"), await watch(client, "small")
     await http.create("large", filler="x" * 100_000)
@@ -299,7 +311,7 @@ async def test_a_request_that_takes_too_long_gets_504(http: Http, client: Http2C
         assert await stream.status() == 504
 
 
-@pytest.mark.parametrize("flood", ["resets", "pings"])
+@pytest.mark.parametrize("flood", integration_after(1, ["resets", "pings"]))
 async def test_a_flood_closes_its_connection_and_no_other(http: Http, client: Http2Client, flood: str):
     async with connect_http2(await open_tls(http.server)) as flooding:
         for _ in range(1200):
@@ -313,6 +325,7 @@ async def test_a_flood_closes_its_connection_and_no_other(http: Http, client: Ht
         assert flooding.goaway[0] == frames.ENHANCE_YOUR_CALM
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("flood", ["malformed requests", "empty data", "long settings"])
 async def test_a_flood_of_raw_frames_leaves_nothing_behind(http: Http, client: Http2Client, flood: str):
     http.connections._sweeper.cancel()  # so no time passes, which would make up for some of the frames
@@ -402,6 +415,7 @@ async def test_the_limit_on_unread_responses_counts_header_blocks(http: Http, cl
     await client.wait(lambda: client.is_closed)
 
 
+@pytest.mark.integration
 async def test_a_client_that_keeps_opening_and_stopping_watches_stays_connected(http: Http, client: Http2Client):
     """Go sends a ping with a reset. No time passes for the server, so nothing but the responses makes up for them."""
     http.connections._sweeper.cancel()

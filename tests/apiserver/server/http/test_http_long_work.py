@@ -12,6 +12,7 @@ from apiserver.objects.kinds.apiextensions import crd_spec
 from apiserver.server.storage import LongWork
 from apiserver.server.storage.long_work import MAX_TURNS, QUIET_TURNS
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE, Http
+from tests.repetitions import integration_after, integration_after_rows
 
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 WATCH_LIST = "?watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan"
@@ -23,12 +24,15 @@ WRITE_TURNS = 15
 
 @pytest.mark.parametrize(
     ("query", "accept", "encoding"),
-    [
-        ("", PROTOBUF, "identity"),
-        ("", TABLE, "identity"),
-        ("", TABLE, "gzip"),
-        (WATCH_LIST, PROTOBUF, "identity"),
-    ],
+    integration_after_rows(
+        1,
+        [
+            ("", PROTOBUF, "identity"),
+            ("", TABLE, "identity"),
+            ("", TABLE, "gzip"),
+            (WATCH_LIST, PROTOBUF, "identity"),
+        ],
+    ),
 )
 async def test_writes_finish_between_the_steps_of_a_list(http: Http, query: str, accept: str, encoding: str) -> None:
     for number in range(OBJECTS):
@@ -78,7 +82,7 @@ async def count_writes_beside(steps: int, writers: int, response_bytes: int, *, 
     return writes
 
 
-@pytest.mark.parametrize("writers", [1, 4, 16, 64])
+@pytest.mark.parametrize("writers", integration_after(1, [1, 4, 16, 64]))
 @pytest.mark.parametrize(("response_bytes", "write_in_steps"), [(500, 0.75), (5000, 1.8)], ids=["leases", "pods"])
 async def test_a_flood_slows_long_work_down_less_than_threefold(
     writers: int, response_bytes: int, write_in_steps: float

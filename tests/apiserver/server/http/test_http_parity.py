@@ -18,6 +18,8 @@ from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.protobuf import MEDIA_TYPE, decode_object, encode_message, has_message, wrap
 
+pytestmark = pytest.mark.integration
+
 _PATH = Path(__file__).parents[2] / "objects/protobuf/reference_messages.py"
 _spec = importlib.util.spec_from_file_location("reference_messages_of_parity", _PATH)
 assert _spec is not None and _spec.loader is not None

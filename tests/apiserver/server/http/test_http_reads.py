@@ -10,6 +10,7 @@ import yaml
 from apiserver.server.storage import watch_cache
 from apiserver.server.storage.pagination import ListPosition, encode_continue
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE
+from tests.repetitions import integration_after, integration_after_rows
 
 WATCH_LIST = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
 
@@ -67,18 +68,21 @@ async def test_a_future_version_gets_504_after_a_delay(http, revisions, monkeypa
 
 @pytest.mark.parametrize(
     ("query", "status"),
-    [
-        ("continue={token}&resourceVersion=5", 400),
-        ("continue={token}&resourceVersionMatch=Exact&resourceVersion=5", 422),
-        ("resourceVersionMatch=Exact", 422),
-        ("resourceVersion=5&resourceVersionMatch=Nearly", 422),
-        ("resourceVersion=0&resourceVersionMatch=Exact", 422),
-        ("sendInitialEvents=false", 422),
-        ("watch=1&resourceVersionMatch=NotOlderThan", 422),
-        ("watch=1&sendInitialEvents=true", 422),
-        ("watch=1&sendInitialEvents=true&resourceVersionMatch=Exact", 422),
-        ("continue={token}&resourceVersion=0", 200),
-    ],
+    integration_after_rows(
+        4,
+        [
+            ("continue={token}&resourceVersion=5", 400),
+            ("continue={token}&resourceVersionMatch=Exact&resourceVersion=5", 422),
+            ("resourceVersionMatch=Exact", 422),
+            ("resourceVersion=5&resourceVersionMatch=Nearly", 422),
+            ("resourceVersion=0&resourceVersionMatch=Exact", 422),
+            ("sendInitialEvents=false", 422),
+            ("watch=1&resourceVersionMatch=NotOlderThan", 422),
+            ("watch=1&sendInitialEvents=true", 422),
+            ("watch=1&sendInitialEvents=true&resourceVersionMatch=Exact", 422),
+            ("continue={token}&resourceVersion=0", 200),
+        ],
+    ),
 )
 async def test_combinations_of_parameters_are_validated(http, revisions, query: str, status: int):
     _, page, _ = await http.call("GET", f"{CONFIGMAPS}?limit=1")
@@ -100,7 +104,7 @@ async def test_after_a_compaction_a_list_can_be_continued_inconsistently(http, r
     assert (status, names(rest)) == (200, ["b", "bb", "c"])
 
 
-@pytest.mark.parametrize("query", ["", "?limit=1", "?pretty=true", "?labelSelector=a=b"])
+@pytest.mark.parametrize("query", integration_after(1, ["", "?limit=1", "?pretty=true", "?labelSelector=a=b"]))
 @pytest.mark.parametrize("accept", ["application/json", "application/yaml"])
 async def test_items_of_lists_have_no_kind_and_api_version(http, accept: str, query: str):
     await http.create("a", {"a": "b"}, x="y")

@@ -14,6 +14,7 @@ from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.objects.kinds.cases import MINIMAL
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE
 from tests.call_counter import CountedCalls
+from tests.repetitions import integration_after, integration_after_rows
 
 protocol = each_protocol()
 
@@ -38,6 +39,7 @@ async def test_lists_as_a_table_or_only_with_metadata(http):
     assert (status, error["reason"]) == (406, "NotAcceptable")
 
 
+@pytest.mark.integration
 async def test_all_discovered_resources_can_be_listed_and_watched(http):
     """Otherwise, the garbage collector of kube-controller-manager would wait for them forever."""
     paths = ["/api/v1"]
@@ -61,13 +63,16 @@ async def test_all_discovered_resources_can_be_listed_and_watched(http):
 
 @pytest.mark.parametrize(
     ("method", "path", "labels"),
-    [
-        ("POST", f"{CONFIGMAPS}?dryRun=All", {"verb": "POST", "scope": "resource", "dry_run": "All"}),
-        ("DELETE", f"{CONFIGMAPS}?dryRun=some", {"verb": "DELETE", "scope": "namespace", "dry_run": "invalid"}),
-        ("PATCH", f"{CONFIGMAPS}/a?fieldManager=m", {"verb": "APPLY", "scope": "resource", "dry_run": ""}),
-        ("GET", "/api/v1/namespaces/default/pods/p/log", {"verb": "CONNECT", "subresource": "log"}),
-        ("GET", "/livez", {"verb": "GET", "scope": "", "subresource": "/livez", "component": ""}),
-    ],
+    integration_after_rows(
+        2,
+        [
+            ("POST", f"{CONFIGMAPS}?dryRun=All", {"verb": "POST", "scope": "resource", "dry_run": "All"}),
+            ("DELETE", f"{CONFIGMAPS}?dryRun=some", {"verb": "DELETE", "scope": "namespace", "dry_run": "invalid"}),
+            ("PATCH", f"{CONFIGMAPS}/a?fieldManager=m", {"verb": "APPLY", "scope": "resource", "dry_run": ""}),
+            ("GET", "/api/v1/namespaces/default/pods/p/log", {"verb": "CONNECT", "subresource": "log"}),
+            ("GET", "/livez", {"verb": "GET", "scope": "", "subresource": "/livez", "component": ""}),
+        ],
+    ),
 )
 async def test_requests_are_counted_with_the_labels_of_kubernetes(http, method, path, labels):
     async def count():
@@ -101,23 +106,26 @@ async def test_health_and_version(http):
 
 @pytest.mark.parametrize(
     ("body", "status"),
-    [
-        (b"", 400),
-        (b"{", 400),
-        (b"[]", 400),
-        (b"null", 400),
-        (b'"text"', 400),
-        (b"\xff\xfe\x00", 400),
-        (b'{"metadata": 5}', 400),
-        (b'{"metadata": {"name": 5}}', 400),
-        (b'{"metadata": {"name": "x"}, "data": []}', 400),
-        (b'{"kind": 7}', 400),
-        (b"[" * 10_000, 400),
-        (b'{"a":' * 10_000 + b"1" + b"}" * 10_000, 400),
-        (b'{"metadata":{"name":"a"},"data":' + b"[" * 10_000, 400),
-        (b'{"metadata":{"name":"a"},"data":' + b'{"a":' * 10_000 + b"1" + b"}" * 10_000 + b"}", 400),
-        (b'{"metadata":{"name":"x"},"data":{"k":"' + b"v" * (3 * 1024 * 1024) + b'"}}', 413),
-    ],
+    integration_after_rows(
+        3,
+        [
+            (b"", 400),
+            (b"{", 400),
+            (b"[]", 400),
+            (b"null", 400),
+            (b'"text"', 400),
+            (b"\xff\xfe\x00", 400),
+            (b'{"metadata": 5}', 400),
+            (b'{"metadata": {"name": 5}}', 400),
+            (b'{"metadata": {"name": "x"}, "data": []}', 400),
+            (b'{"kind": 7}', 400),
+            (b"[" * 10_000, 400),
+            (b'{"a":' * 10_000 + b"1" + b"}" * 10_000, 400),
+            (b'{"metadata":{"name":"a"},"data":' + b"[" * 10_000, 400),
+            (b'{"metadata":{"name":"a"},"data":' + b'{"a":' * 10_000 + b"1" + b"}" * 10_000 + b"}", 400),
+            (b'{"metadata":{"name":"x"},"data":{"k":"' + b"v" * (3 * 1024 * 1024) + b'"}}', 413),
+        ],
+    ),
 )
 async def test_invalid_bodies_are_rejected(http, body: bytes, status: int):
     found, error, _ = await http.call("POST", CONFIGMAPS, body, Content_Type="application/json")
@@ -127,7 +135,9 @@ async def test_invalid_bodies_are_rejected(http, body: bytes, status: int):
     assert listed["items"] == []
 
 
-@pytest.mark.parametrize("method", ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "NONSENSE"])
+@pytest.mark.parametrize(
+    "method", integration_after(1, ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "NONSENSE"])
+)
 @pytest.mark.parametrize(
     "path", [f"{CONFIGMAPS}/x/status", "/api/v1/namespaces/default/pods/p/binding", CONFIGMAPS, "/version"]
 )
@@ -139,7 +149,10 @@ async def test_unusual_methods_never_cause_an_internal_error(http, method: str, 
 
 @pytest.mark.parametrize("type", ["json-patch", "merge-patch", "strategic-merge-patch"])
 @pytest.mark.parametrize(
-    "body", [b"", b"{", b"[", b"7", b"null", b'[{"op":"remove","path":"/metadata"}]', b'{"metadata":null}']
+    "body",
+    integration_after(
+        1, [b"", b"{", b"[", b"7", b"null", b'[{"op":"remove","path":"/metadata"}]', b'{"metadata":null}']
+    ),
 )
 async def test_invalid_patches_change_nothing(http, type: str, body: bytes):
     created = await http.create("a", k="1")

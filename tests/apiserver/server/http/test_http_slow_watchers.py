@@ -23,6 +23,7 @@ from apiserver.server.http.reverse_proxy import ProxiedBody
 from apiserver.server.storage import watches
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, Wire, until
 from tests.clocks import ManualTimerClock
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 BUFFER_BYTES, OBJECT_BYTES, CHANGES = 100_000, 20_000, 40
@@ -121,7 +122,7 @@ async def test_a_watcher_that_falls_behind_gets_whole_events_and_a_proper_end(ht
     assert (await slow.wire.response())[2] == b"ok"
 
 
-@pytest.mark.parametrize("headers", ["", WEBSOCKET], ids=["chunked", "websocket"])
+@pytest.mark.parametrize("headers", integration_after(1, ["", WEBSOCKET]), ids=["chunked", "websocket"])
 @pytest.mark.parametrize("counts_acknowledged", [True, False], ids=["this system", "without acknowledged bytes"])
 async def test_a_watcher_is_disconnected_only_if_it_reads_nothing(
     http, start, open_paused, monkeypatch, headers: str, counts_acknowledged: bool
@@ -164,6 +165,7 @@ async def test_a_watcher_that_reads_nothing_is_disconnected_while_events_trickle
     assert stalled.transport.is_closing()
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports the acknowledged bytes")
 async def test_a_watcher_that_reads_only_from_the_buffer_of_the_kernel_stays_connected(
     http, start, open_paused, monkeypatch
@@ -246,6 +248,7 @@ async def test_a_watcher_in_the_process_of_the_server_ends_properly_and_resumes(
     await resumed.close()
 
 
+@pytest.mark.integration
 async def test_a_watch_whose_held_events_exceed_its_buffer_ends_properly(http, start, open_paused):
     injector = ApiFaultInjector(http.server, ManualTimerClock())
     with injector.faults.hold_events(resource="configmaps"):

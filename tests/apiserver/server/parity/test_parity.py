@@ -64,6 +64,7 @@ async def api(config: ApiServerConfig) -> AsyncIterator[Api]:
         assert_unchanged(server)
 
 
+@pytest.mark.integration
 @both_versions(NEWER_ROUTES)
 async def test_every_method_on_every_path_is_routed_as_in_kubernetes(api: Api, newer: dict[str, str]):
     served, differences = routes.resources(), {}

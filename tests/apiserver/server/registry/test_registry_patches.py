@@ -7,6 +7,7 @@ import re
 import pytest
 
 from tests.apiserver.server.registry.conftest import CONFIGMAPS, DEPLOYMENTS, JSON_PATCH, MERGE, STRATEGIC
+from tests.repetitions import integration_after_rows
 
 SERVICES = "/api/v1/namespaces/default/services"
 GO = "json: cannot unmarshal"
@@ -270,13 +271,16 @@ SEND_LIMIT = r"rpc error: code = ResourceExhausted desc = trying to send message
 @pytest.mark.parametrize("verb", ["create", "update", "patch", "apply"])
 @pytest.mark.parametrize(
     ("size", "code", "reason", "message"),
-    [
-        (1_573_000, 500, None, "etcdserver: request is too large"),
-        (2_096_000, 500, None, "etcdserver: request is too large"),
-        (2_098_000, 500, None, SEND_LIMIT),
-        (3_145_000, 500, None, SEND_LIMIT),
-        (3_146_000, 413, "RequestEntityTooLarge", "Request entity too large: limit is 3145728"),
-    ],
+    integration_after_rows(
+        1,
+        [
+            (1_573_000, 500, None, "etcdserver: request is too large"),
+            (2_096_000, 500, None, "etcdserver: request is too large"),
+            (2_098_000, 500, None, SEND_LIMIT),
+            (3_145_000, 500, None, SEND_LIMIT),
+            (3_146_000, 413, "RequestEntityTooLarge", "Request entity too large: limit is 3145728"),
+        ],
+    ),
     ids=["over 1.5 MiB", "under 2 MiB", "over 2 MiB", "under 3 MiB", "over 3 MiB"],
 )
 async def test_an_object_that_is_too_large_for_the_store_gets_500(api, verb, size, code, reason, message):

@@ -12,6 +12,7 @@ from apiserver.client import Client
 from kvcluster.errors import LeaderChangedError, NoLeaderError
 from tests.apiserver.server.stores import run_servers, virtual_time
 from tests.builders import pod
+from tests.repetitions import integration_after
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 VERBS = ["create", "update", "patch", "delete"]
@@ -76,7 +77,7 @@ async def test_a_write_whose_response_is_lost_fails_at_once_and_is_not_sent_agai
 
 
 @pytest.mark.parametrize("is_sent", [True, False], ids=["during the write", "before the request"])
-@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize("verb", integration_after(1, VERBS))
 @virtual_time
 async def test_a_write_to_a_frozen_member_times_out_with_its_request(verb: str, is_sent: bool):
     async with run_servers(members=3) as (etcd, client, _, own_member):

@@ -21,9 +21,12 @@ from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.server.stores import run_servers, virtual_time
 from tests.apiserver.servers import running
 from tests.builders import config_map, deployment
+from tests.repetitions import integration_after
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
-each_store_client = pytest.mark.parametrize("store_client", ["embedded", "one endpoint", "all endpoints"])
+each_store_client = pytest.mark.parametrize(
+    "store_client", integration_after(1, ["embedded", "one endpoint", "all endpoints"])
+)
 
 
 @asynccontextmanager

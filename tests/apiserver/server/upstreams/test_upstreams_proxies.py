@@ -111,6 +111,7 @@ async def test_requests_are_forwarded_without_credentials(send: Send):
         assert "authorization" not in received["headers"]
 
 
+@pytest.mark.integration
 async def test_a_client_of_http2_sends_a_body_and_reads_a_response_that_exceeds_its_window(send: Send, api):
     async with connect_http2(await open_tls(api.server)) as client:
         large = client.open("GET", f"{PODS}/web/proxy/large")

@@ -64,6 +64,7 @@ async def test_a_certificate_that_the_ca_has_signed_is_accepted():
     await call()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("options", "message"),
     [

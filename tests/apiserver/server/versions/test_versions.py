@@ -14,6 +14,7 @@ from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.server.versions.player import Player
 from tests.apiserver.server.versions.webhook import running_webhook
 from tests.apiserver.servers import running
+from tests.repetitions import integration_after
 
 TRANSCRIPTS = {file.stem: file.read_text() for file in sorted((Path(__file__).parent / "testdata").glob("*.txt"))}
 
@@ -26,7 +27,7 @@ class FixedDate(LoopClock):
 
 
 @pytest.mark.parametrize("version", ["1.34", DEFAULT_VERSION])
-@pytest.mark.parametrize("name", TRANSCRIPTS)
+@pytest.mark.parametrize("name", integration_after(1, TRANSCRIPTS))
 async def test_responses_are_those_of_kubernetes(name: str, version: KubernetesVersion):
     recorded = TRANSCRIPTS[name]
     async with (

@@ -130,6 +130,7 @@ def test_errors_in_unchanged_values_are_ratcheted():
     assert [cause.reason for cause in rules.validate({"x": {"low": 8}}, old)] == ["FieldValueInvalid"]
 
 
+@pytest.mark.integration
 def test_rules_are_cancelled_at_the_cost_limit():
     rule = "self.all(x, self.all(y, self.all(z, x + y + z >= 0)))"
     errors = _errors(_field({"type": "array", "items": INTEGER}, rule), {"x": list(range(200))}, is_too_expensive=True)

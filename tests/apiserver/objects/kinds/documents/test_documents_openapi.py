@@ -76,6 +76,7 @@ async def v2_document(catalog: Catalog, *, with_protobuf: bool = False) -> OpenA
     return await openapi_v2_document(catalog, partial(asyncio.sleep, 0), encoder)
 
 
+@pytest.mark.integration
 async def test_the_v2_document_encodes_only_the_changed_resource():
     shirts = custom(SCHEMA)
     await v2_document(Catalog([*catalog.resources(), shirts]), with_protobuf=True)

@@ -17,6 +17,7 @@ from apiserver.objects.meta.cel import (
     parse_type,
 )
 from apiserver.objects.meta.cel.program import MAX_CALL_COST, MAX_TOTAL_COST
+from tests.repetitions import integration_after
 
 # With a = [l, l, l], the list e contains the items of l 30,000 times. It takes little memory, because the lists are shared.
 NESTED = "cel.bind(a, %s, cel.bind(b, [a, a, a, a, a, a, a, a, a, a], cel.bind(c, [b, b, b, b, b, b, b, b, b, b], %s)))"
@@ -33,33 +34,36 @@ def cost(text: str, limit: int = MAX_TOTAL_COST, **data: Any) -> int:
 
 @pytest.mark.parametrize(
     "text",
-    [
-        "l.all(x, l.all(y, l.all(z, x + y + z >= 0)))",
-        "l.map(x, l.map(y, l)).size() > 0 && l.map(x, l.map(y, l.map(z, 'a'))).size() > 0",
-        "l.map(x, s + s + s + s + s).size() > 0",
-        "s.replace('', s).size() > 0",
-        "('%.99999999' + 'f').format([1.0]).size() > 0",
-        "cel.bind(a, l + l + l + l + l + l + l + l, l.all(x, size(a + a) > 0))",
-        "l.map(x, s).join('-').size() > 0",
-        "'%s%s%s'.format([l.map(x, s), l.map(x, s), l.map(x, s)]).size() > 0",
-        NESTED % ("[l, l, l]", MILLION % "e == [d, d, d, d, d, d, d, d, d, d]"),
-        NESTED % ("[l, l, l]", MILLION % "'%s'.format([e]).size() > 0"),
-        NESTED % ("[l, l, l]", MILLION % "[e].indexOf([d, d, d, d, d, d, d, d, d, d]) == 0"),
-        "l.all(x, s.matches('^(x|y|z)*(x|y|z)*$'))",
-        "l.map(x, l.map(y, timestamp('2026-01-01T00:00:00Z'))).size() > 0",
-        "lists.range(-9000000000000000000).size() > 0 || l.all(x, l.all(y, l.all(z, true)))",
-        "lists.range(1000).distinct().size() > 0",
-        "l.all(x, l.all(y, x > 20 || !('a' in l)))",
-        "s.lastIndexOf(s.substring(25000) + 'y', 0) > 0",
-        "s.findAll('x.*b|x').size() > 0",
-        "cel.bind(u, url('http://x/?' + s), l.all(x, u.getQuery().size() == 1))",
-        "cel.bind(u, url('http://' + s), l.all(x, u.getPort() == ''))",
-        "l.all(x, cidr('10.0.0.0/8').containsIP(s))",
-        "l.all(x, int(s) == 1)",
-        "l.all(x, double(s) == 1.0)",
-        "l.all(x, timestamp(x).getHours(string(x)) == 0)",
-        "l.all(x, !''.matches('a{1000}' + string(x)))",
-    ],
+    integration_after(
+        8,
+        [
+            "l.all(x, l.all(y, l.all(z, x + y + z >= 0)))",
+            "l.map(x, l.map(y, l)).size() > 0 && l.map(x, l.map(y, l.map(z, 'a'))).size() > 0",
+            "l.map(x, s + s + s + s + s).size() > 0",
+            "s.replace('', s).size() > 0",
+            "('%.99999999' + 'f').format([1.0]).size() > 0",
+            "cel.bind(a, l + l + l + l + l + l + l + l, l.all(x, size(a + a) > 0))",
+            "l.map(x, s).join('-').size() > 0",
+            "'%s%s%s'.format([l.map(x, s), l.map(x, s), l.map(x, s)]).size() > 0",
+            NESTED % ("[l, l, l]", MILLION % "e == [d, d, d, d, d, d, d, d, d, d]"),
+            NESTED % ("[l, l, l]", MILLION % "'%s'.format([e]).size() > 0"),
+            NESTED % ("[l, l, l]", MILLION % "[e].indexOf([d, d, d, d, d, d, d, d, d, d]) == 0"),
+            "l.all(x, s.matches('^(x|y|z)*(x|y|z)*$'))",
+            "l.map(x, l.map(y, timestamp('2026-01-01T00:00:00Z'))).size() > 0",
+            "lists.range(-9000000000000000000).size() > 0 || l.all(x, l.all(y, l.all(z, true)))",
+            "lists.range(1000).distinct().size() > 0",
+            "l.all(x, l.all(y, x > 20 || !('a' in l)))",
+            "s.lastIndexOf(s.substring(25000) + 'y', 0) > 0",
+            "s.findAll('x.*b|x').size() > 0",
+            "cel.bind(u, url('http://x/?' + s), l.all(x, u.getQuery().size() == 1))",
+            "cel.bind(u, url('http://' + s), l.all(x, u.getPort() == ''))",
+            "l.all(x, cidr('10.0.0.0/8').containsIP(s))",
+            "l.all(x, int(s) == 1)",
+            "l.all(x, double(s) == 1.0)",
+            "l.all(x, timestamp(x).getHours(string(x)) == 0)",
+            "l.all(x, !''.matches('a{1000}' + string(x)))",
+        ],
+    ),
 )
 def test_expensive_expressions_are_cancelled(text: str):
     with pytest.raises(CostError, match="operation cancelled: actual cost limit exceeded"):

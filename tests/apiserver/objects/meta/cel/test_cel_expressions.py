@@ -241,6 +241,7 @@ def test_all_errors_of_types_are_reported():
         evaluate("[" + ", ".join(f"x{number}" for number in range(190)) + "]")
 
 
+@pytest.mark.integration
 def test_depth_of_expressions_is_limited():
     for text in (
         "(" * 300 + "1" + ")" * 300,

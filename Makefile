@@ -218,8 +218,9 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), ku
 	compare tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1); \
 	test -z "$$failed" || { echo "These comparisons failed:$$failed"; exit 1; }
 
-decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
+decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes; MANAGER_LOG=FILE also the CronJobs)
 	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),$(PYTEST) tests/decisions)
+	$(if $(and $(RECORD),$(MANAGER_LOG)),$(BIN)/python -m tests.decisions.cron_cases $(RECORD) $(MANAGER_LOG))
 
 $(TOOLS)/uv: constraints.txt
 	$(PYTHON) -m venv build/packaging

@@ -1,6 +1,7 @@
 """Generates CronJobs with gaps since their last run, and records what a real control plane does when they are resumed.
 
     python -m tests.decisions.cron_cases KUBECONFIG LOG [SEED]
+    make decisions RECORD=KUBECONFIG MANAGER_LOG=LOG          with all other decisions
 
 LOG is the log of a kube-controller-manager on this host, which runs with --vmodule=cronjob_controllerv2=4. Only that log
 shows when a CronJob is requeued. No nodes are needed. It takes about two minutes.
@@ -30,6 +31,7 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta import format_time
 from apiserver.objects.meta.times import parse_duration
 from tests.decisions.player import Player
+from tests.decisions.time_zones import record_zones
 
 RECORDED = Path(__file__).parent / "cron_jobs.jsonl"
 """The version, and then a line for each case, with its outcome."""
@@ -239,6 +241,7 @@ async def record(kubeconfig: str, log: TextIO, seed: int) -> None:
                 if "now" in line:
                     line["outcome"] = await observe(player, name)
     RECORDED.write_text("".join(json.dumps(line) + "\n" for line in (header, *lines.values())))
+    record_zones(ZONES, int(time.time()))
 
 
 if __name__ == "__main__":

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable
+import zoneinfo
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -12,14 +13,28 @@ from apiserver.client import Object
 from apiserver.controllers.job.cron_job import CRON_JOBS
 from apiserver.controllers.job.cron_timing import NeverFiresError, find_missed, next_time_s
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.meta.cron import CronError, parse_schedule
+from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.decisions.cron_cases import RECORDED, build_cron_job, observe, stage
 from tests.decisions.player import Player
+from tests.decisions.time_zones import write_zone_files
 
 _, *LINES = (json.loads(line) for line in RECORDED.read_text().splitlines())
 RESUMED = [line for line in LINES if "outcome" in line]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def recorded_time_zones(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Replaces the host's time zones with those of the recording."""
+    directory = tmp_path_factory.mktemp("zones")
+    write_zone_files(directory)
+    paths = zoneinfo.TZPATH
+    zoneinfo.reset_tzpath([directory])
+    zoneinfo.ZoneInfo.clear_cache()
+    yield
+    zoneinfo.reset_tzpath(paths)
+    zoneinfo.ZoneInfo.clear_cache()
 
 
 def decide(case: Object, now_s: float) -> Object:
@@ -49,6 +64,20 @@ def test_due_times_warnings_and_requeues_are_those_of_kubernetes():
         if found != expected:
             differences.append(f"{line['case']} at {line['now']}: {found}, but Kubernetes {expected}")
     assert not differences, "\n".join(differences)
+
+
+@pytest.mark.parametrize(
+    ("now", "latest"),
+    [("2026-02-27T12:34:56Z", "2026-02-27T12:34:00Z"), ("2026-12-24T12:00:00Z", "2026-11-30T23:59:00Z")],
+)
+def test_a_dense_schedule_that_seems_sparse_is_searched_in_few_steps(monkeypatch, now: str, latest: str):
+    calls = []
+    next_after = Schedule.next_after
+    monkeypatch.setattr(Schedule, "next_after", lambda self, at_s: calls.append(at_s) or next_after(self, at_s))
+    cron_job = {"spec": {}, "status": {"lastScheduleTime": "2025-11-30T23:58:00Z"}}
+    missed = find_missed(cron_job, parse_schedule("* * * 1-11 *"), parse_time(now))
+    assert missed.latest_s == parse_time(latest)
+    assert len(calls) < 300
 
 
 @pytest.mark.parametrize(

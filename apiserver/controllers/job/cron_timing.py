@@ -18,6 +18,12 @@ from apiserver.objects.meta.cron import CronError, Schedule
 
 MANY_MISSED = 100
 """As upstream, more missed times than this cause a warning Event."""
+MAX_STEPS = 100
+"""The number of scheduled times that the search visits one by one, as upstream does, before it skips ahead.
+
+On November 30, `* * * 1-11 *` seems to have a period of a month. Visiting its minutes would block the event loop for
+seconds. Sparse schedules stay below this limit, because near a clock change, a search depends on where it starts.
+"""
 
 
 class NeverFiresError(CronError):
@@ -88,12 +94,34 @@ def _estimate(schedule: Schedule, since_s: float, now_s: float) -> Missed:
 
     period_s = second_s - first_s
     periods = int((now_s - first_s) // period_s)
+    return Missed(periods + 1, _find_latest_s(schedule, first_s + (periods - 1) * period_s, now_s))
+
+
+def _find_latest_s(schedule: Schedule, after_s: float, now_s: float) -> float | None:
+    """Returns the last scheduled time that is later than `after_s` and not later than `now_s`, or None."""
     latest_s = None
-    candidate_s = schedule.next_after(first_s + (periods - 1) * period_s)
+    steps = 0
+    candidate_s = schedule.next_after(after_s)
     while candidate_s is not None and candidate_s <= now_s:
         latest_s = candidate_s
-        candidate_s = schedule.next_after(candidate_s)
-    return Missed(periods + 1, latest_s)
+        steps += 1
+        if steps == MAX_STEPS:
+            latest_s = _skip_ahead_s(schedule, latest_s, now_s)
+        candidate_s = schedule.next_after(latest_s)
+    return latest_s
+
+
+def _skip_ahead_s(schedule: Schedule, scheduled_s: float, now_s: float) -> float:
+    """Bisects from one scheduled time to another that is at most MAX_STEPS minutes before the last one until `now_s`."""
+    end_s = now_s
+    while end_s - scheduled_s > MAX_STEPS * 60:
+        middle_s = (scheduled_s + end_s) / 2
+        candidate_s = schedule.next_after(middle_s)
+        if candidate_s is not None and candidate_s <= now_s:
+            scheduled_s = candidate_s
+        else:
+            end_s = middle_s
+    return scheduled_s
 
 
 def _last_run_s(cron_job: Object) -> float:

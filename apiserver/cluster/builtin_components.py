@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -118,9 +118,9 @@ class ComponentState(NamedTuple):
 
     def add_changes(self, before: ComponentState, after: ComponentState) -> ComponentState:
         """Returns the state for a store that has also got the changes from `before` to `after`."""
-        old_nodes = {spec.name for spec in before.node_specs or ()}
-        new_nodes = [spec for spec in after.node_specs or () if spec.name not in old_nodes]
-        node_specs = None if self.node_specs is None else [*self.node_specs, *new_nodes]
+        node_specs = None
+        if self.node_specs is not None:
+            node_specs = _add_node_changes(self.node_specs, before.node_specs or (), after.node_specs or ())
         assumptions = self.assumptions.merge(after.assumptions.since(before.assumptions))
         log_lines = dict(self.log_lines)
         for run, saved in after.log_lines.items():
@@ -130,6 +130,20 @@ class ComponentState(NamedTuple):
                 log_lines[run] = saved._replace(lines=[*own_lines, *new_lines])
         dormant = self.dormant & after.dormant
         return self._replace(node_specs=node_specs, dormant=dormant, assumptions=assumptions, log_lines=log_lines)
+
+
+def _add_node_changes(
+    base: Sequence[NodeSpec], before: Sequence[NodeSpec], after: Sequence[NodeSpec]
+) -> list[NodeSpec]:
+    """Returns the nodes of `base` with the changes from `before` to `after`: new nodes, and another pressure."""
+    specs = {spec.name: spec for spec in base}
+    old_pressure = {spec.name: spec.pressure for spec in before}
+    for spec in after:
+        if spec.name not in old_pressure:
+            specs[spec.name] = spec
+        elif spec.name in specs and spec.pressure != old_pressure[spec.name]:
+            specs[spec.name] = replace(specs[spec.name], pressure=spec.pressure)
+    return list(specs.values())
 
 
 @dataclass(eq=False)

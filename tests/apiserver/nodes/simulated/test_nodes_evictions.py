@@ -205,3 +205,13 @@ def test_the_containers_stop_if_a_test_sets_a_terminal_phase(kube: LocalCluster,
     assert (status["phase"], status["reason"]) == (phase, "Staged")
     assert conditions_of(status)["Ready"][0] == "False"
     assert exit_code_of(status) == 143
+
+
+def test_the_pressure_that_a_wider_fixture_sets_during_a_test_outlives_that_test():
+    with LocalCluster(nodes=2, time="manual") as cluster:
+        base = cluster.snapshot()
+        cluster.node("node-0").pressure()  # by the test
+        before = cluster.snapshot()
+        cluster.node("node-1").pressure("pids")  # by the fixture
+        merged = base.components.add_changes(before.components, cluster.snapshot().components)
+    assert [spec.pressure for spec in merged.node_specs] == [(), ("PIDPressure",)]

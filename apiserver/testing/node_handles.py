@@ -508,7 +508,7 @@ class Pods:
             cpu: A quantity such as "250m". With "", the CPU usage is unchanged.
             memory: A quantity such as "64Mi". With "", the memory usage is unchanged.
             together: Treats the values as totals and splits them evenly among the containers, as behind a load
-                balancer.
+                balancer. Only Running pods count, so the first pod to start gets the totals, and may be killed.
             times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that it shows in no metrics and kills nothing. Otherwise that raises `UnusedFaultError`.
 

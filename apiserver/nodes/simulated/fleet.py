@@ -426,8 +426,16 @@ class Fleet:
             pods = [pod for pod in self._pods.list() if rule.pods.covers(pod)]
             # The order decides which pods take a rule with `times`.
             pods.sort(key=lambda pod: (pod["metadata"]["creationTimestamp"], key_of(pod)))
+            # All pods take it first, because the share of each in a total usage depends on their number.
+            for pod in pods:
+                self._offer_rules(pod)
             for pod in pods:
                 self._pod_changed(pod)
+
+    def _offer_rules(self, pod: Object) -> None:
+        """Offers the rules with `times` to a pod, unless no working node will run it."""
+        if self.rules.has_room and self._is_simulated(pod) and self._find_rejection(pod) is None:
+            self.rules.offer(pod)
 
     def _pod_added(self, pod: Object) -> None:
         self._sizes.adopt(pod)
@@ -455,7 +463,7 @@ class Fleet:
         node = self._nodes.find(pod["spec"].get("nodeName") or "")
         if node is None or is_mirror(pod):
             return
-        self.rules.offer(pod)
+        self._offer_rules(pod)
         self._logs.pod_changed(pod)
         self._requests.pod_changed(pod)
         self._inputs.pod_changed(pod)

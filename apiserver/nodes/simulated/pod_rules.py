@@ -35,6 +35,7 @@ from apiserver.client import Object, is_finished, key_of
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated.annotations import MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import (
+    FAILED_MOUNT,
     HOLD,
     KEEP_RUNNING,
     NOT_READY,
@@ -62,7 +63,7 @@ from apiserver.nodes.simulated.rule_effects import (
     has_chance,
 )
 from apiserver.nodes.simulated.run_log import split_lines
-from apiserver.nodes.simulated.usage import find_memory_limit, find_own_usage, list_measured
+from apiserver.nodes.simulated.usage import SharedLoad, find_memory_limit, find_own_usage, list_measured
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import MAX_NEAREST, check_count
@@ -395,7 +396,7 @@ class PodRules:
         self._ledger = ledger
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
-        self._shares: dict[PodRule, int] = {}  # `count_shares` of the rules whose total exceeds a memory limit
+        self._loads: dict[PodRule, SharedLoad] = {}  # for the rules whose total exceeds a memory limit
         self._victims: dict[PodRule, set[str]] = {}  # after a rule's first eviction: the UIDs of the pods that are left
         self._takers: dict[PodRule, set[str]] = {}  # the UIDs of the pods that have taken each rule with `times`
 
@@ -423,17 +424,22 @@ class PodRules:
     def remove(self, rule: PodRule) -> None:
         self._list_of(rule).remove(rule)
         self._victims.pop(rule, None)
-        self._shares.pop(rule, None)
+        self._loads.pop(rule, None)
         self._takers.pop(rule, None)
         self._on_change(rule)
 
     def _list_of(self, rule: PodRule) -> list[PodRule]:
         return self._rules if isinstance(rule.action, Override) else self._callbacks
 
+    @property
+    def has_room(self) -> bool:
+        """Whether any rule with `times` can still be taken."""
+        return any(map(self._has_room, self._takers))
+
     def offer(self, pod: Object) -> None:
         """Lets a pod on a working node take the rules with `times` that can still act on it. Call it for each change."""
         for rule in reversed(self._takers):  # the newest first, because it may hide an older one
-            if self._may_take(rule, pod) and has_chance(rule.need.chance, pod, rule.pods.container):
+            if self._may_take(rule, pod) and _can_act_on(rule, pod):
                 self._take(rule, pod)
 
     def offer_on_demand(self, method: str, pod: Object, container: str) -> bool:
@@ -566,9 +572,10 @@ class PodRules:
 
     def on_phase_changed(self, pod: Object) -> None:
         """Notes that a pod has a new phase, or is gone. The other pods may now exceed their limits, or no longer."""
-        for rule in [rule for rule in self._shares if rule.pods.covers(pod)]:
-            del self._shares[rule]
-            self._on_change(rule)
+        for rule, load in list(self._loads.items()):
+            # Revisiting all pods after each change would make a rollout quadratic.
+            if rule.pods.covers(pod) and load.split_anew(self.count_shares(rule)):
+                self._on_change(rule)
 
     def _list_out_of_memory(self, pod: Object) -> Iterator[ScopedOverride]:
         """Yields an override for each container whose usage exceeds its memory limit."""
@@ -592,11 +599,13 @@ class PodRules:
     def _exceeds(self, rule: PodRule, limit_bytes: int) -> bool:
         """Returns whether the memory that a rule `use` gives to each container exceeds a limit."""
         memory_bytes: int = rule.action.memory_bytes
-        if rule.action.together and memory_bytes > limit_bytes:
-            if rule not in self._shares:
-                self._shares[rule] = self.count_shares(rule)
-            memory_bytes //= self._shares[rule]
-        return memory_bytes > limit_bytes
+        if memory_bytes <= limit_bytes:
+            return False
+        if not rule.action.together:
+            return True
+        if rule not in self._loads:
+            self._loads[rule] = SharedLoad(memory_bytes, self.count_shares(rule))
+        return self._loads[rule].exceeds(limit_bytes)
 
     def _find_for_request(self, method: str, pod: Object, container: str) -> list[PodRule]:
         return [
@@ -626,6 +635,15 @@ class PodRules:
 
 def _matches(rule: PodRule, pod: Object) -> bool:
     return rule.pods.covers(pod) and (rule.method != "evict" or not is_critical(pod))
+
+
+def _can_act_on(rule: PodRule, pod: Object) -> bool:
+    """Returns whether a rule can still have an effect on a matching pod."""
+    if rule.need is SETUP_FAILURE:
+        reason = rule.action.fields[SETUP_FAILURE.field].reason
+        if reason == FAILED_MOUNT and not pod["spec"].get("volumes"):
+            return False
+    return has_chance(rule.need.chance, pod, rule.pods.container)
 
 
 def _list_selected(rule: PodRule, pod: Object) -> list[str]:

@@ -1038,9 +1038,8 @@ class PodRun:
             has_exits = any(run.state == "exited" for run in self._list_signaled("main", "sidecar"))
             return has_exits and any(tracker.is_running for tracker in machine.trackers.values())
         if self._slow_pull is not None:
-            return (
-                False  # `_build_status` keeps the status, so that the containers which run need not wait for a write.
-            )
+            # `_build_status` keeps the status, so that the containers which run need not wait for a write.
+            return False
         if any(tracker.is_busy for tracker in machine.trackers.values()):
             return True
         # A pod with an endless hook becomes idle, and its status is then the only record of its sandbox.

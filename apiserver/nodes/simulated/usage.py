@@ -1,4 +1,4 @@
-"""What simulated containers use unless a rule says otherwise, and what they may use. Pure functions."""
+"""What simulated containers use unless a rule says otherwise, and what they may use."""
 
 from __future__ import annotations
 
@@ -33,3 +33,22 @@ def find_memory_limit(pod: Object, container: Object) -> int | None:
         if limit := int_value(limits.get("memory", "0")):  # For a runtime, 0 is no limit.
             return limit
     return None
+
+
+class SharedLoad:
+    """A total of memory that is split evenly among `shares` containers. It remembers the limits that it was compared with."""
+
+    def __init__(self, total_bytes: int, shares: int) -> None:
+        self._total_bytes = total_bytes
+        self._share_bytes = total_bytes // shares
+        self._limits_bytes: set[int] = set()
+
+    def exceeds(self, limit_bytes: int) -> bool:
+        """Returns whether one share exceeds a limit."""
+        self._limits_bytes.add(limit_bytes)
+        return self._share_bytes > limit_bytes
+
+    def split_anew(self, shares: int) -> bool:
+        """Changes the number of shares. Returns whether that changes an earlier result of `exceeds`."""
+        before_bytes, self._share_bytes = self._share_bytes, self._total_bytes // shares
+        return any((before_bytes > limit) != (self._share_bytes > limit) for limit in self._limits_bytes)

@@ -188,12 +188,13 @@ def test_advance_is_cancelled_by_a_reset(kube: Kube):
 
 @pytest.mark.integration
 def test_a_rule_for_pods_has_the_arguments_of_both_methods(kube: Kube):
-    kube("pods/crash_loop", selector="app=web", exit_code=3)
-    kube("apply", manifests=WEB)
+    kube("pods/crash_loop", selector="app=web", exit_code=3, times=1)
+    kube("apply", manifests={**WEB, "spec": {**WEB["spec"], "replicas": 2}})
     kube("wait", reference="deployment/web", until="Available=False")
     kube("advance", minutes=1)
-    (pod,) = kube("list", resource="pods")
-    assert pod["status"]["containerStatuses"][0]["lastState"]["terminated"]["exitCode"] == 3
+    states = [pod["status"]["containerStatuses"][0]["lastState"] for pod in kube("list", resource="pods")]
+    assert len(states) == 2
+    assert [state["terminated"]["exitCode"] for state in states if state] == [3]
 
 
 def test_lines_are_appended_to_a_log(kube: Kube):

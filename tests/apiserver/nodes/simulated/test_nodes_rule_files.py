@@ -26,6 +26,18 @@ async def test_pods_follow_the_rules_in_a_file(fleet, client, pod, eventually, c
     await eventually(lambda: pod("db") == ("Running", "CrashLoopBackOff", 1, "False"), step_s=0.1)
 
 
+async def test_a_rule_in_a_file_takes_times(fleet, client, pod, eventually, settle, tmp_path):
+    nodes = await fleet(1)
+    file = tmp_path / "rules.yaml"
+    file.write_text("hold: {reason: FailedCreatePodSandBox, times: 1}")
+    add_rules(file, nodes.pods)
+    await create_pod(client, "first")
+    await settle()
+    await create_pod(client, "second")
+    await eventually(lambda: pod("second")[0] == "Running", step_s=0.1)
+    assert pod("first")[0] == "Pending"
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -36,6 +48,7 @@ async def test_pods_follow_the_rules_in_a_file(fleet, client, pod, eventually, c
         ("hold: {selector: 3}", "hold: selector: a string is required"),
         ("hold: {selector: a in}", "hold: label selector 'a in'"),
         ("crash_loop: {exit_code: 300}", "crash_loop: exit_code 300: it must be between 0 and 255"),
+        ("fail: {times: '1'}", "fail: times '1': it must be a whole number, at least 1"),
         ("crash_loop: {code: 3}", "crash_loop: PodSelection.crash_loop() got an unexpected keyword argument 'code'"),
     ],
 )

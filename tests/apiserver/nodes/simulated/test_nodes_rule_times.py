@@ -88,6 +88,22 @@ def test_a_container_that_has_ended_does_not_use_up_a_rule(kube):
     assert list_unready(kube) == ["first"]
 
 
+def test_a_rejected_pod_does_not_use_up_a_rule(kube):
+    kube.pods().not_ready(times=1)
+    launch(kube, "rejected", nodeSelector={"disk": "none"})
+    assert kube.get("pod/rejected")["status"]["phase"] == "Failed"
+    kube.delete("pod/rejected")
+    launch(kube, "first", "second")
+    assert list_unready(kube) == ["first"]
+
+
+def test_a_pod_without_volumes_does_not_use_up_a_failed_mount(kube):
+    kube.pods().hold("FailedMount", times=1)
+    launch(kube, "bare", automountServiceAccountToken=False)
+    launch(kube, "first", "second")
+    assert list_unready(kube) == ["first"]
+
+
 def test_two_rules_for_the_same_subject_go_to_different_pods(kube):
     kube.pods().finish()
     kube.pods().fail(2, times=1)
@@ -140,6 +156,13 @@ def test_a_total_usage_is_shared_by_the_pods_that_have_taken_it(kube):
     launch(kube, "a", "b", "c")
     usage = [each["containers"][0]["usage"]["cpu"] for each in kube.list("pods.metrics.k8s.io")]
     assert usage == ["500000000n", "500000000n", "0n"]
+
+
+def test_present_pods_share_a_total_of_memory_before_any_is_killed(kube):
+    launch(kube, "a", "b", "c", containers=[container("main", "nginx", resources={"limits": {"memory": "100Mi"}})])
+    kube.pods().use(memory="250Mi", together=True, times=3, optional=True)
+    kube.advance(3)
+    assert list_unready(kube) == []
 
 
 def test_one_effect_is_enough(kube):

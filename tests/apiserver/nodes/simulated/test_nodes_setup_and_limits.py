@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from apiserver import LocalCluster
+from apiserver.nodes.simulated.usage import SharedLoad
 from kvcluster.errors import UnusedFaultError
 from tests.builders import container, pod
 
@@ -111,6 +112,12 @@ def test_a_shared_load_kills_the_pods_that_are_left(kube: LocalCluster):
         assert list_reasons(kube) == ["running"] * 3
         kube.delete("pod/c")
         assert list_reasons(kube) == ["OOMKilled"] * 2
+
+
+def test_only_a_share_that_crosses_a_limit_revisits_the_pods():
+    load = SharedLoad(total_bytes=300, shares=1)
+    assert load.exceeds(100)
+    assert [load.split_anew(shares) for shares in (2, 3, 4, 3, 2)] == [False, True, False, False, True]
 
 
 def test_a_container_recovers_when_its_usage_falls(kube: LocalCluster):

@@ -155,6 +155,17 @@ def test_gated_pods_are_not_popped_until_their_gates_are_removed():
     assert pop_all(queue) == ["a"]
 
 
+def test_a_pod_still_gets_its_event_after_another_pod_stopped_waiting_for_it():
+    queue = make_queue(ManualClock())
+    for name in "ab":
+        queue.add(queued_pod(name))
+        queue.add_unschedulable(queue.pop(), ("Node/Add", f"Claim/Add {name}"))
+    queue.on_event("Claim/Add a")
+    assert pop_all(queue) == ["a"]
+    queue.on_event("Node/Add")
+    assert pop_all(queue) == ["b"]
+
+
 def test_a_pod_removed_in_flight_cannot_be_parked():
     queue = make_queue(ManualClock())
     queue.add(queued_pod("a"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 from collections.abc import AsyncIterator
 from functools import partial
@@ -14,6 +15,7 @@ from apiserver.client import Client
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
+from apiserver.server.allocation.node_ports import KEY
 from kvcluster import AsyncCluster
 from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.servers import running
@@ -184,9 +186,10 @@ async def test_changing_the_type_removes_fields_that_only_the_old_type_has(serve
     assert 'spec.clusterIPs[0]: Invalid value: ["None"]: may not change once set' in rejection.message
 
 
-async def test_a_port_of_two_protocols_has_one_node_port(servers):
+@pytest.mark.parametrize(("tcp", "udp"), list(itertools.product([{}, {"nodePort": 30001}], repeat=2)))
+async def test_a_port_of_two_protocols_has_one_node_port(servers, tcp: Object, udp: Object):
     client, _ = servers
-    ports = [{"name": "t", "port": 53, "protocol": "TCP"}, {"name": "u", "port": 53, "protocol": "UDP"}]
+    ports = [{"name": "t", "port": 53, "protocol": "TCP", **tcp}, {"name": "u", "port": 53, "protocol": "UDP", **udp}]
     created = await client.create("services", service("dns", *ports, type="NodePort"))
     assert created["spec"]["ports"][0]["nodePort"] == created["spec"]["ports"][1]["nodePort"]
 
@@ -327,6 +330,18 @@ async def test_a_starting_server_repairs_the_allocations_of_services():
             port = created["spec"]["ports"][0]["nodePort"]
             other = service("o", {"port": 1, "nodePort": port}, type="NodePort")
             assert "already allocated" in (await rejected(client.create("services", other))).message
+
+
+async def test_a_starting_server_repairs_the_node_ports_although_all_ip_addresses_are_missing():
+    async with AsyncCluster(members=1) as store:
+        kv = store.client()
+        async with running(ApiServer(ApiServerConfig(), kv)) as server:
+            await Client(server.in_process_transport()).create("services", service("s", type="NodePort"))
+        bitmap = (await kv.get(KEY)).kv.value
+        await kv.delete(KEY)
+        await kv.delete(b"/registry/ipaddresses/", b"/registry/ipaddresses0")
+        async with running(ApiServer(ApiServerConfig(), kv)):
+            assert (await kv.get(KEY)).kv.value == bitmap
 
 
 async def test_dual_stack_services_have_an_address_of_each_family():

@@ -24,7 +24,7 @@ class LosableWatcher:
 
     def __init__(self, watcher: Watcher, delay: Callable[[], Awaitable[None]] | None = None) -> None:
         self._watcher = watcher
-        self._delay = delay
+        self.delay = delay
         self._lost = asyncio.get_running_loop().create_future()
 
     def __aiter__(self) -> LosableWatcher:
@@ -39,8 +39,8 @@ class LosableWatcher:
                 event.cancel()
         if self._lost.done():
             raise CompactedError(compact_revision=1)
-        if self._delay is not None:
-            await self._delay()
+        if self.delay is not None:
+            await self.delay()
         return await event
 
     def lose(self) -> None:
@@ -73,18 +73,22 @@ class FaultyKv:
 
     find_revision = None  # Otherwise, reads would query the store's revision without a call.
 
+    def switch_to(self, kv: Any) -> None:
+        """Sends all further calls to another store, as after the restore of a backup."""
+        self._kv = kv
+
     def share_packed(self, *arguments: Any) -> None:
         self._kv.share_packed(*arguments)
 
     def __getattr__(self, name: str) -> Any:
-        method = getattr(self._kv, name)
+        getattr(self._kv, name)  # raises AttributeError for a method that the client lacks
 
         async def call(*arguments: Any, **named: Any) -> Any:
             self.calls.append(name)
             interference = self.before.pop(name, None)
             if interference is not None:
                 await interference()
-            result = await method(*arguments, **named)
+            result = await getattr(self._kv, name)(*arguments, **named)
             if name == "watch":
                 result = LosableWatcher(result)
                 self.watchers.append(result)

@@ -88,6 +88,10 @@ async def test_deleted_objects_and_lists_are_freed_after_two_intervals():
             assert count_lists() <= others
 
 
+async def test_the_intervals_of_a_quiet_cluster_do_not_end_early(kv):
+    assert await pass_intervals(kv, 2, lambda _: None, lambda: kv.put(b"quiet", b"a")) == 2 * INTERVAL_S
+
+
 async def test_the_history_of_a_busy_cluster_is_limited(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(compaction, "MAX_GROWTH_BYTES", 1_000_000)
     async with AsyncCluster(members=1) as store:

@@ -269,6 +269,20 @@ async def test_the_build_of_an_index_yields_and_the_next_read_continues_a_cancel
     assert calls.names.count("values") == PODS
 
 
+async def test_only_a_complete_index_has_candidates(store, cache, monkeypatch):
+    monkeypatch.setattr(indexes, "STEP_BYTES", 1)
+    for name, node in (("a", "n1"), ("b", "n2"), ("c", "n1")):
+        await store.create("ns", name, pod("ns", name, {}, node))
+    await cache.read("ns", "c")
+    (term,) = select(fields="spec.nodeName=n1").terms
+    assert cache.find_candidates(term) is None
+    building = asyncio.create_task(cache.build_indexes([term]))
+    await asyncio.sleep(0)
+    assert cache.find_candidates(term) is None
+    await building
+    assert cache.find_candidates(term) == [cache.find("ns", "a"), cache.find("ns", "c")]
+
+
 async def test_an_index_does_not_keep_replaced_objects_beyond_the_ring(store, store_watch):
     cache = WatchCache(store, store_watch, WatchCacheLimits(ring=3))
     await cache.start()

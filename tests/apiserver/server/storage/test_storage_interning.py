@@ -29,6 +29,11 @@ def test_equal_subtrees_become_the_same_object():
     assert (one, other) == (tolerant_pod("one"), tolerant_pod("other"))
 
 
+def test_equal_strings_of_different_subtrees_become_the_same_object():
+    one, other = (interned_copy({"spec": {"name": name, "node": "-".join(["node", "1"])}}) for name in "ab")
+    assert one["spec"]["node"] is other["spec"]["node"]
+
+
 @given(st.lists(st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3), max_size=3))
 def test_a_copy_has_equal_values_and_no_subtree_of_the_original(changes: list[dict]):
     obj: dict = {}

@@ -9,6 +9,7 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.server.storage import ObjectStore, PageRequest, StoreWatch, WatchCache, decode_continue, encode_value
 from apiserver.server.storage.store_watch import is_progress_exact
+from kvcluster import AsyncCluster
 from tests.apiserver.server.storage.conftest import lose_watch, thing, value
 from tests.waiting import WAIT_S
 
@@ -34,6 +35,39 @@ async def test_lists_need_only_the_revision_of_the_store(kv, store, cache):
     again = await cache.read_page("ns", None)
     assert set(kv.calls) <= {"get"}
     assert page.items[0] is again.items[0], "the object was built again"
+
+
+async def test_lists_need_no_request_to_a_store_in_the_same_process(kv, store):
+    created = await store.create("ns", "a", value("a"))
+    kv.find_revision = lambda: created.revision
+    cache = WatchCache(store, StoreWatch(kv))
+    await cache.read_page("ns", None)
+    kv.calls.clear()
+    assert names(await cache.read_page("ns", None)) == ["a"]
+    assert kv.calls == []
+    await cache.stop()
+    await cache.store_watch.stop()
+
+
+@pytest.mark.parametrize("is_watch_lost", [False, True])
+async def test_a_store_that_lost_data_during_a_read_is_listed_again_once(kv, store, cache, is_watch_lost: bool):
+    for name in "abc":
+        await store.create("ns", name, value(name))
+    await cache.read("ns", "c")
+    generation = cache.store_watch.generation
+    async with AsyncCluster(members=1) as restored:
+        await ObjectStore(restored.client(), store.prefix).create("ns", "old", value("old"))
+
+        async def restore() -> None:
+            kv.switch_to(restored.client())
+            if is_watch_lost:
+                await lose_watch(kv, cache.store_watch)
+
+        kv.before["get"] = restore
+        async with asyncio.timeout(WAIT_S):
+            assert names(await cache.read_page("ns", None)) == ["old"]
+        assert cache.store_watch.generation == generation + 1
+        await cache.store_watch.stop()
 
 
 async def test_an_unchanged_object_is_read_at_once_while_others_are_written(kv, store):
@@ -241,13 +275,30 @@ async def test_all_resources_share_one_watch_of_the_store(kv, store_watch):
         await cache.stop()
 
 
-async def test_the_object_of_a_write_is_not_decoded_again(store, cache):
-    obj = thing("a")
-    created = await store.create("ns", "a", encode_value(obj))
-    cache.add(created, obj)
-    assert await cache.read("ns", "a") is created
-    assert created.obj is obj
-    assert obj["metadata"]["resourceVersion"] == str(created.revision)
+async def test_the_objects_of_writes_are_not_decoded_again(kv, store, cache):
+    may_deliver = asyncio.Event()
+    kv.watchers[-1].delay = may_deliver.wait
+    written = {}
+    for name in "ab":
+        obj = thing(name)
+        written[name] = obj, cache.add(await store.create("ns", name, encode_value(obj)), obj)
+    may_deliver.set()
+    for name, (obj, created) in written.items():
+        assert await cache.read("ns", name) is created
+        assert created.obj is obj
+        assert obj["metadata"]["resourceVersion"] == str(created.revision)
+
+
+async def test_a_write_that_overtakes_the_events_of_earlier_ones_does_not_replace_them(kv, store, cache):
+    after, may_deliver = cache.revision, asyncio.Event()
+    kv.watchers[-1].delay = may_deliver.wait
+    first = await store.create("ns", "a", value("a"))
+    obj = thing("a", size=2)
+    cache.expect(first.key, encode_value(obj), obj)
+    second = cache.add(await store.replace(first, encode_value(obj)), obj)
+    may_deliver.set()
+    await cache.read("ns", "a")
+    assert [change.now.encoded for change in cache.changes_after(after)] == [first.encoded, second.encoded]
 
 
 async def test_the_object_of_a_write_is_used_if_the_event_came_first(store, cache):

@@ -143,12 +143,13 @@ class HookedKv:
         on_wait: Runs before each request, and before each response is returned.
         on_batch: Runs before the watch returns a batch of events.
         may_watch: While this event is not set, a lost watch cannot reopen.
+        find_revision: With `is_in_process`, the shortcut that tells the store's revision without a request.
     """
 
-    find_revision = None
     share_packed = None
 
-    def __init__(self, kv: Any) -> None:
+    def __init__(self, kv: Any, is_in_process: bool) -> None:
+        self.find_revision = kv.find_revision if is_in_process else None
         self.on_wait: Hook = do_nothing
         self.on_batch: Hook = do_nothing
         self.may_watch = asyncio.Event()
@@ -158,16 +159,15 @@ class HookedKv:
 
     def __getattr__(self, name: str) -> Any:
         async def call(*arguments: Any, **named: Any) -> Any:
+            if asyncio.current_task().get_name() == "store watch":
+                await self.may_watch.wait()
+                return await getattr(self._kv, name)(*arguments, **named)
             await self.on_wait()
             result = await getattr(self._kv, name)(*arguments, **named)
             await self.on_wait()
             return result
 
         return call
-
-    async def status(self) -> Any:
-        await self.may_watch.wait()  # it is the first request of a new watch
-        return await self._kv.status()
 
     async def watch(self, *arguments: Any, **named: Any) -> LosableWatcher:
         self._watcher = LosableWatcher(await self._kv.watch(*arguments, **named), lambda: self.on_batch())
@@ -185,9 +185,11 @@ class Scene:
         newest: The revision of the last write.
     """
 
-    def __init__(self, etcd: AsyncCluster, monkeypatch: pytest.MonkeyPatch, **options: Any) -> None:
+    def __init__(
+        self, etcd: AsyncCluster, monkeypatch: pytest.MonkeyPatch, is_in_process: bool = False, **options: Any
+    ) -> None:
         prefix = f"/registry/things{next(PREFIX_NUMBERS)}"
-        self.kv = HookedKv(etcd.client())
+        self.kv = HookedKv(etcd.client(), is_in_process)
         self.cache = WatchCache(ObjectStore(self.kv, prefix), StoreWatch(self.kv), **options)
         self.newest = 1
         self._direct = ObjectStore(etcd.client(), prefix)
@@ -468,8 +470,14 @@ class RandomClients:
 @virtual_time
 async def test_random_events_among_concurrent_clients(monkeypatch: pytest.MonkeyPatch, seed: int):
     async with AsyncCluster(members=1, fast_elections=False) as etcd:
-        scene = Scene(etcd, monkeypatch, limits=WatchCacheLimits(ring=[100, 4][seed % 2]), keeps_decoded=seed % 4 < 3)
-        if seed % 3 == 1:
+        scene = Scene(
+            etcd,
+            monkeypatch,
+            seed % 3 == 1,
+            limits=WatchCacheLimits(ring=[100, 4][seed % 2]),
+            keeps_decoded=seed % 4 < 3,
+        )
+        if seed % 5 in (1, 2):
             scene.cache.keep_listed(lambda error: pytest.fail(repr(error)))
         clients = RandomClients(scene, Random(seed))
         await clients.run()

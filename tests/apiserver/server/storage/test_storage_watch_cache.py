@@ -240,6 +240,28 @@ async def test_the_queue_of_a_watcher_that_does_not_read_yet_is_limited(store, s
     await cache.stop()
 
 
+async def test_a_watcher_that_begins_to_read_gets_its_whole_queue_and_then_new_changes(store, cache):
+    waiting = Recorder(await cache.subscribe(cache.revision, "all", None, RENDER, is_first=False), attached=False)
+    other = await watch_all(cache, cache.revision)
+    for name in "abc":
+        if name == "c":
+            waiting.subscriber.attach(waiting.deliver, waiting.end)
+        await store.create("ns", name, value(name))
+        await next_events(other, 1)
+    assert [name for _, name, _ in await next_events(waiting, 3)] == ["a", "b", "c"]
+
+
+async def test_after_a_restart_only_watches_from_the_current_revision_can_begin(kv, store, cache):
+    created = await store.create("ns", "a", value("a"))
+    await cache.store_watch.wait_for_revision((await kv.put(b"/registry/others/a", b"{}")).revision)
+    cache.restart()
+    with pytest.raises(StatusError, match="too old resource version"):
+        await watch_all(cache, created.revision)
+    watcher = await watch_all(cache, cache.revision)
+    removed = await store.remove(created)
+    assert await next_events(watcher, 1) == [("DELETED", "a", removed.revision)]
+
+
 async def test_losing_the_store_watch_terminates_all_watches_and_relists(kv, store, cache):
     created = await store.create("ns", "a", value("a"))
     watcher = await watch_all(cache, created.revision - 1)

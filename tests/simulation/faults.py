@@ -8,12 +8,13 @@ Upstream: etcd's tests/robustness/failpoint.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
 
-from tests.simulation.host import CrashPoint, SimulatedHost
+from tests.simulation.host import CrashPoint, SimulatedHost, Wait
 from tests.simulation.network import Network
 
 
@@ -185,22 +186,31 @@ class FaultOptions:
         rate: The probability of a fault in each step.
         max_steps: The maximum number of steps from the first fault until all faults are healed.
         names: The enabled faults, as keys of FAULTS.
+        second_fault: The probability of a further fault when a member begins to wait for something (`Wait`).
     """
 
     rate: float = 0.02
     max_steps: int = 150
     names: tuple[str, ...] = field(default_factory=lambda: tuple(FAULTS))
+    second_fault: float = 0.0
 
 
 class FaultInjector:
-    """Decides in each step whether to inject a fault, and whether to heal all faults."""
+    """Decides in each step whether to inject a fault, and whether to heal all faults.
+
+    Attributes:
+        count: The number of faults so far.
+        interrupted_waits: The number of second faults in each kind of wait.
+    """
 
     def __init__(self, random: Random, options: FaultOptions) -> None:
         self._random = random
         self._options = options
         self._weights = [FAULTS[name][0] for name in options.names]
         self._repair_at: int | None = None
+        self._waits: list[tuple[int, Wait]] = []
         self.count = 0
+        self.interrupted_waits: Counter[Wait] = Counter()
 
     def step(self, now: int, target: FaultTarget) -> str | None:
         """Injects or heals faults. Returns a description for the trace, or None if nothing happened."""
@@ -208,12 +218,31 @@ class FaultInjector:
             self._repair_at = None
             repair(target)
             return "repair"
+        for id, wait in self._find_new_waits(now, target):
+            if self._random.random() < self._options.second_fault:
+                self.interrupted_waits[wait] += 1
+                return f"{self._inject(now, target, id)} during the {wait.name} of {id}"
         if self._random.random() >= self._options.rate:
             return None
+        return self._inject(now, target)
+
+    def _find_new_waits(self, now: int, target: FaultTarget) -> list[tuple[int, Wait]]:
+        """Returns the waits that began in the last step, with the IDs of their members."""
+        if not self._options.second_fault:
+            return []
+        earlier = self._waits
+        self._waits = [(id, wait) for id in target.ids for wait in target.hosts[id].find_waits(now)]
+        return [wait for wait in self._waits if wait not in earlier]
+
+    def _inject(self, now: int, target: FaultTarget, victim: int | None = None) -> str:
+        """Injects a random fault into the leader, or else into `victim` or a random member. Returns its description."""
         (name,) = self._random.choices(self._options.names, self._weights)
         # Most bugs concern the leader, so half of the faults hit it.
         leader = target.find_leader()
-        id = leader if leader is not None and self._random.random() < 0.5 else self._random.choice(target.ids)
+        if leader is not None and self._random.random() < 0.5:
+            id = leader
+        else:
+            id = victim or self._random.choice(target.ids)
         FAULTS[name][1](target, self._random, target.hosts[id])
         self.count += 1
         if self._repair_at is None:

@@ -14,7 +14,7 @@ import errno
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 
 from kvcluster.errors import EtcdError
 from kvcluster.member import (
@@ -26,7 +26,7 @@ from kvcluster.member import (
     PeerMessage,
     membership,
 )
-from kvcluster.raft import Entry, Message, MessageType, Ready
+from kvcluster.raft import Entry, EntryType, Message, MessageType, Ready, Role
 from kvcluster.server.disk_policy import DiskPolicy
 from kvcluster.wal import DiskStorage
 from kvcluster.watch import Subscription
@@ -53,6 +53,17 @@ class CrashPoint(IntEnum):
     BEFORE_SYNC = 1
     BEFORE_SEND = 2
     BEFORE_APPLY = 3
+
+
+class Wait(Enum):
+    """A state in which a member has begun something, and waits for its end. Most are short, so a random fault rarely hits one."""
+
+    ELECTION = auto()
+    FIRST_COMMIT = auto()
+    MEMBERSHIP_CHANGE = auto()
+    SNAPSHOT = auto()
+    REPLAY = auto()
+    LARGE_WRITE = auto()
 
 
 class _Crash(Exception):
@@ -144,6 +155,24 @@ class SimulatedHost:
 
     def is_running(self, now: int) -> bool:
         return self.member is not None and now >= self.paused_until
+
+    def find_waits(self, now: int) -> list[Wait]:
+        """Returns what the member waits for at present."""
+        member, storage = self.member, self.storage
+        if member is None:
+            return []
+        uncommitted: list[Entry] = []
+        if storage.first_index() <= member.commit_index + 1 <= storage.last_index():
+            uncommitted = storage.entries(member.commit_index + 1, storage.last_index() + 1, 1 << 20)
+        conditions = {
+            Wait.ELECTION: member.role in (Role.PRE_CANDIDATE, Role.CANDIDATE),
+            Wait.FIRST_COMMIT: member.is_leader and any(not entry.data for entry in uncommitted),
+            Wait.MEMBERSHIP_CHANGE: any(entry.type == EntryType.CONF_CHANGE for entry in uncommitted),
+            Wait.SNAPSHOT: self._decoded_at > 0 and now <= self._decoded_at + 1,
+            Wait.REPLAY: member.is_replaying,
+            Wait.LARGE_WRITE: member.is_write_paused,
+        }
+        return [wait for wait, is_waiting in conditions.items() if is_waiting]
 
     def receive(self, message: PeerMessage) -> None:
         """Queues a message for the next step. It is lost if the host is down."""

@@ -31,9 +31,12 @@ RESTARTS = SimulationOptions(
 def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.steps) -> SimulationOptions:
     """Returns the options of a seed, deterministically. One seed in three has slow links and slow snapshots.
 
-    One seed in four has disks of different sizes, if the members with large disks are a quorum.
+    One seed in four has disks of different sizes, if the members with large disks are a quorum. Two in ten aim second
+    faults at members that wait.
     """
     options = _draw_faults(seed, members, steps)
+    if seed % 10 >= 8:
+        options = replace(options, faults=replace(options.faults, second_fault=0.3))
     random = Random(f"{seed} disks")
     if random.random() < 1 / 4 and members >= 3:
         # Appends shrink by the same factor as the reserve (host.py). A long log makes members catch up without a snapshot.

@@ -26,6 +26,7 @@ from tests.simulation import (
     draw_options,
 )
 from tests.simulation.__main__ import main
+from tests.simulation.host import Wait
 
 pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
 
@@ -58,6 +59,21 @@ def test_members_can_be_replaced():
     simulation.run()
     assert len(simulation.hosts) > 5
     assert not {1, 2, 3} & set(simulation.ids)
+
+
+def test_a_cluster_survives_a_second_fault_in_each_kind_of_wait():
+    faults = FaultOptions(rate=0.05, max_steps=30, second_fault=0.5)
+    options = SimulationOptions(
+        steps=300, election_ticks=3, snapshot_entries=5, catch_up_entries=1, step_records=1, turn_cost=1, faults=faults
+    )
+    missing = set(Wait)
+    for seed in [0, 3, *range(4, 50)]:  # the first two are enough, unless a change of the store alters their runs
+        simulation = Simulation(seed, options)
+        simulation.run()
+        missing -= set(simulation.faults.interrupted_waits)
+        if not missing:
+            break
+    assert not missing
 
 
 def test_without_faults_almost_all_calls_succeed():

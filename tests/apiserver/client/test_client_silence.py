@@ -169,6 +169,7 @@ async def test_a_standby_retries_on_a_new_connection(link, clock, caplog, eventu
     await eventually(lambda: "did not respond within 5 s" in caplog.text, step_s=0)
     clock.advance(2)
     assert (await link.requests.get()).connection not in pooled
+    assert await link.fill_pool() == await link.fill_pool(), "the new connections are not reused"
 
 
 async def test_a_wait_resumes_its_short_watches_without_a_list(link):

@@ -1,7 +1,7 @@
 """Contenders of a lock or an election whose calls fail at random, in virtual time.
 
-Every third call fails, so that each retry, wait and cleanup meets further faults. A call may fail without an effect, fail after
-its effect, take effect much later, or be slow enough for its caller to give up.
+Up to half of the calls fail, so that each retry, wait and cleanup meets further faults. A call may fail without an effect, fail
+after its effect, take effect much later, or be slow enough for its caller to give up.
 """
 
 from __future__ import annotations
@@ -11,13 +11,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.client import Compare, prefix_end
-from kvcluster.client.concurrency import Election, Lock, NotLeader, Session
+from kvcluster.client import Compare, KeyValue, prefix_end
+from kvcluster.client.concurrency import CLEANUP_RETRY_S, CLEANUP_TIMEOUT_S, Election, Lock, NotLeader, Session
 from kvcluster.errors import CompactedError
 from tests.kvcluster.failover.virtual import in_virtual_time
 from tests.repetitions import divide_seeds
@@ -25,9 +27,9 @@ from tests.repetitions import divide_seeds
 NAME, PREFIX = b"name", b"name/"
 MOMENT_S = 0.001
 """The unit of all delays. It is far below a tick of the store, so that the test spends its time in the client."""
-QUIET_S = 50 * MOMENT_S
+QUIET_S = 20 * MOMENT_S
 """Longer than any cleanup without faults."""
-ROUNDS = 25
+ROUNDS = 50
 
 
 class FaultyClient:
@@ -46,13 +48,19 @@ class FaultyClient:
 
     async def _call(self, name: str, *arguments: Any, **options: Any) -> Any:
         call = partial(getattr(self._client, name), *arguments, **options)
-        if self.late and self._random.random() < 0.1:
+        is_write = name not in ("get", "range")
+        # The worst moment for a late write is between a read and the write that depends on it.
+        if self.late and is_write and self._random.random() < 0.5:
             await self.apply_late_write()
-        if self._random.random() >= self.rate:
+        if self._random.random() >= (self.rate if is_write else self.rate / 3):
             return await call()
-        fault = self._random.choice(["no effect", "lost response", "late", "slow request", "slow response"])
+        fault = self._random.choice(["no effect", "lost response", "late", "late", "slow request", "slow response"])
         if fault == "slow request":
-            await asyncio.sleep(self._random.randint(1, 6) * MOMENT_S)
+            try:
+                await asyncio.sleep(self._random.randint(1, 6) * MOMENT_S)
+            except asyncio.CancelledError:
+                self.late.append(call)
+                raise
             return await call()
         if fault == "slow response":
             result = await call()
@@ -60,12 +68,12 @@ class FaultyClient:
             return result
         if fault == "lost response":
             await call()
-        elif fault == "late" and name not in ("get", "range"):
+        elif fault == "late" and is_write:
             self.late.append(call)
         raise TimeoutError
 
     async def apply_late_write(self) -> None:
-        await self.late.pop(self._random.randrange(len(self.late)))()
+        await self.late.pop(self._random.choice([0, -1, -1]))()
 
     async def watch(self, *arguments: Any, **options: Any) -> Any:
         if self._random.random() < self.rate:
@@ -95,30 +103,43 @@ class CompactedWatcher:
 
 
 class Contest:
-    """The contenders of one name. `tokens` has the fencing token of each holder so far."""
+    """The contenders of one name. `tokens` has the fencing token of each holder so far, and `observed` its keys."""
 
     def __init__(self, store: Any, seed: int) -> None:
         self.store = store
         self.random = Random(seed)
         self.tokens: list[int] = []
+        self.observed: list[KeyValue] = []
+
+    async def observe(self) -> None:
+        """Follows the holders through watches of which half end with a compaction."""
+
+        async def watch(*arguments: Any, **options: Any) -> Any:
+            return CompactedWatcher() if self.random.random() < 0.5 else await self.store.watch(*arguments, **options)
+
+        client: Any = SimpleNamespace(range=self.store.range, watch=watch)
+        async for kv in Election(Session(client), NAME).observe():
+            assert [kv] != self.observed[-1:]
+            self.observed.append(kv)
 
     async def contend(self, take_turn: Callable[..., Awaitable[None]], recipe: type) -> None:
         faulty = FaultyClient(self.store, self.random)
         async with Session(faulty) as session:
             contender = recipe(session, NAME)
             for _ in range(ROUNDS):
-                faulty.rate = 1 / 3
+                faulty.rate = self.random.choice([0.2, 0.5])
                 with suppress(TimeoutError):
                     await take_turn(self, contender)
                 assert (contender.key, contender.revision) == (b"", 0)
-                if self.random.random() < 0.3:
-                    faulty.rate = 0.0
+                if self.random.random() < 0.4:
                     await self.check_has_left(session, faulty)
             faulty.rate = 0.0
             await take_turn(self, contender, is_patient=True)
 
     async def check_has_left(self, session: Session, faulty: FaultyClient) -> None:
         """Once the faults have ended, a contender leaves the queue, and no late write brings it back."""
+        await asyncio.sleep(QUIET_S / 4)
+        faulty.rate = 0.0
         await asyncio.sleep(QUIET_S)
         while faulty.late:
             await faulty.apply_late_write()
@@ -126,7 +147,9 @@ class Contest:
         assert session.lease not in [kv.lease for kv in queue.kvs]
 
     def patience(self, is_patient: bool) -> asyncio.Timeout:
-        return asyncio.timeout(None if is_patient else self.random.choice([0, 2, 5, 20, 20]) * MOMENT_S)
+        return asyncio.timeout(
+            None if is_patient or self.random.random() < 0.5 else self.random.randint(0, 8) * MOMENT_S
+        )
 
     async def hold(self, key: bytes, token: int, condition: Compare) -> None:
         """The holder is first in the queue, and stays so, whatever its earlier attempts still do."""
@@ -138,6 +161,7 @@ class Contest:
             assert (first.key, first.create_revision) == (key, token)
             assert (await self.store.txn([condition], [])).succeeded
             await asyncio.sleep(4 * MOMENT_S)
+        assert self.observed[-1] == first
 
 
 async def insist(call: Callable[[], Awaitable[None]]) -> None:
@@ -187,10 +211,40 @@ def test_contenders_exclude_each_other_and_leave_nothing_behind(recipe: type, ta
     async def main() -> None:
         async with AsyncCluster(members=1) as cluster, asyncio.timeout(10_000 * MOMENT_S):
             contest = Contest(cluster.client(), seed)
-            async with asyncio.TaskGroup() as contenders:
-                for _ in range(3):
-                    contenders.create_task(contest.contend(take_turn, recipe))
+            async with asyncio.TaskGroup() as tasks:
+                observer = tasks.create_task(contest.observe())
+                await asyncio.wait([tasks.create_task(contest.contend(take_turn, recipe)) for _ in range(3)])
+                observer.cancel()
             assert len(contest.tokens) > 10
             assert not (await contest.store.range(b"\0", b"\0")).kvs
 
     in_virtual_time(main())
+
+
+@pytest.mark.parametrize("failure_s", [0, 2 * CLEANUP_TIMEOUT_S], ids=["before the end", "after the end"])
+def test_a_cleanup_that_fails_is_not_retried_after_the_end_of_its_session(failure_s: float):
+    async def fail(*_: object, **__: object) -> None:
+        await asyncio.sleep(failure_s)
+        raise TimeoutError
+
+    async def main() -> None:
+        async with AsyncCluster(members=1) as cluster:
+            client = mock.Mock(wraps=cluster.client())
+            client.delete_if = mock.AsyncMock(side_effect=fail)
+            lease = await client.grant(600)
+            async with Session(client, lease=lease.id) as session, Lock(session, NAME):
+                pass
+            await asyncio.sleep(failure_s + 2 * CLEANUP_RETRY_S)
+            assert client.delete_if.call_count == 1
+
+    in_virtual_time(main())
+
+
+async def test_a_former_leader_cannot_proclaim_with_the_key_of_a_later_campaign():
+    async with AsyncCluster(members=1) as cluster, Session(cluster.client()) as session:
+        former, later = Election(session, NAME), Election(session, NAME)
+        await former.campaign(b"former")
+        await session.client.delete(former.key)
+        await later.campaign(b"later")
+        with pytest.raises(NotLeader):
+            await former.proclaim(b"former")

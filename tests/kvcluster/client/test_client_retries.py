@@ -31,6 +31,7 @@ class Reply(Enum):
 
     OK = auto()
     DENIED = auto()
+    EXPIRED_TOKEN = auto()
     # The request had no effect.
     NOT_SENT = auto()
     NO_LEADER = auto()
@@ -49,6 +50,7 @@ def build_error(reply: Reply) -> Exception:
         return errors.ConnectionLostError(reply.name, maybe_sent=reply is Reply.LOST)
     return {
         Reply.DENIED: errors.PermissionDeniedError,
+        Reply.EXPIRED_TOKEN: errors.InvalidAuthTokenError,
         Reply.NO_LEADER: errors.NoLeaderError,
         Reply.DROPPED: errors.ProposalDroppedError,
         Reply.LEARNER: errors.NotSupportedForLearnerError,
@@ -81,9 +83,11 @@ class Members:
     def choose_reply(self, endpoint: Endpoint, path: str, payload: bytes) -> Reply:
         if path.endswith("/Range") and pb.RangeRequest.FromString(payload).key == PROBE_KEY:
             reply = self.probe_replies.pop(0) if self.probe_replies else Reply.OK
-            if reply in (Reply.OK, Reply.DENIED):
+            if reply in (Reply.OK, Reply.DENIED, Reply.EXPIRED_TOKEN):
                 self._probed_endpoint = endpoint
             return reply
+        if path.endswith("/Authenticate"):
+            return Reply.OK
         if path.endswith("/Put") and endpoint != self._probed_endpoint:
             self.unprobed_writes += 1
         reply = self.replies[min(len(self.attempts), len(self.replies) - 1)]
@@ -117,7 +121,9 @@ class ScriptedChannel:
     close = drain
 
 
-async def call(members: Members, method: str, endpoints: int, write_timeout_s: float | None) -> tuple[Any, float]:
+async def call(
+    members: Members, method: str, endpoints: int, write_timeout_s: float | None, user: str = ""
+) -> tuple[Any, float]:
     """Returns the error of a call or None, and its duration."""
     loop = asyncio.get_running_loop()
     pool = ChannelPool(ENDPOINTS[:endpoints])
@@ -125,7 +131,7 @@ async def call(members: Members, method: str, endpoints: int, write_timeout_s: f
     started_s, error = loop.time(), None
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("kvcluster.client.pool.open_channel", members.open_channel)
-        async with RemoteClient(pool, timeout_s=TIMEOUT_S) as client:
+        async with RemoteClient(pool, timeout_s=TIMEOUT_S, user=user) as client:
             try:
                 await (client.put(b"k", b"v") if method == "put" else client.get(b"k"))
             except Exception as raised:
@@ -191,6 +197,38 @@ def test_a_fault_of_the_read_before_a_write_does_not_fail_the_write():
                 error, _ = await call(members, "put", 3, None)
                 assert error is None and len(members.attempts) == 2, probe_reply
                 assert members.unprobed_writes == (probe_reply is Reply.LEARNER), probe_reply
+
+    in_virtual_time(main())
+
+
+@pytest.mark.parametrize("method", ["get", "put"])
+def test_the_attempt_after_a_new_login_is_retried_like_any_other(method: str):
+    async def main() -> None:
+        for reply in Reply:
+            members = Members((Reply.EXPIRED_TOKEN, reply, Reply.OK))
+            error, _ = await call(members, method, 3, None, user="alice")
+            is_retried = reply in find_retried_replies(method, 3)
+            assert len(members.attempts) == 2 + is_retried, reply
+            assert (error is None) == (is_retried or reply is Reply.OK), reply
+
+    in_virtual_time(main())
+
+
+def test_a_failover_during_the_read_before_a_write_needs_another_read(monkeypatch: pytest.MonkeyPatch):
+    members = Members((Reply.OK,))
+    monkeypatch.setattr("kvcluster.client.pool.open_channel", members.open_channel)
+
+    async def main() -> None:
+        pool = ChannelPool(ENDPOINTS)
+        async with RemoteClient(pool) as client:
+            pool.fail_over(ENDPOINTS[0])
+            writing = asyncio.create_task(client.put(b"k", b"v"))
+            await asyncio.sleep(0)
+            pool.fail_over(ENDPOINTS[1])  # as another call does
+            await writing
+            await client.put(b"k", b"v")
+        assert [endpoint for endpoint, _, _ in members.attempts] == ENDPOINTS[1:]
+        assert not members.unprobed_writes
 
     in_virtual_time(main())
 

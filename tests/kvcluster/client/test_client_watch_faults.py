@@ -193,18 +193,18 @@ def test_each_watcher_gets_each_event_once(seed: int, monkeypatch: pytest.Monkey
     async def run(client: RemoteClient, readers: list[Reader]) -> None:
         for _ in range(300):
             chance = random.random()
-            if chance < 0.04 and len(readers) < 4:
+            if chance < 0.08 and len(readers) < 4:
                 start_revision = random.choice([0, 0, max(1, server.revision - 3), server.revision + 3])
                 readers.append(Reader(client, server, random.choice(KEYS), start_revision))
-            elif chance < 0.06 and readers:
+            elif 0.08 <= chance < 0.12 and readers:
                 await readers.pop(random.randrange(len(readers))).close()
-            elif chance < 0.08 and readers:
+            elif chance < 0.2 and readers:
                 await random.choice(readers).request_progress()
-            elif chance < 0.3 and readers:
+            elif chance < 0.4 and readers:
                 random.choice(readers).permits.release()
-            elif chance < 0.5:
+            elif chance < 0.6:
                 server.puts.append(random.choice(KEYS))
-            for _ in range(3):
+            for _ in range(random.choice([0, 0, 6])):
                 server.step()
             await asyncio.sleep(random.choice([0, 0, 0, PROGRESS_RETRY_S / 2]))
 
@@ -236,5 +236,39 @@ def test_each_watcher_gets_each_event_once(seed: int, monkeypatch: pytest.Monkey
                 await settle(readers)
             for reader in readers:
                 await reader.close()
+
+    in_virtual_time(main())
+
+
+@pytest.mark.parametrize("is_confirmed", [False, True])
+def test_a_watch_that_is_closed_while_it_resumes_leaves_nothing_on_the_server(is_confirmed: bool, monkeypatch):
+    server = ModelServer(Random(0))
+    server.is_faulty = False
+    monkeypatch.setattr("kvcluster.client.pool.open_channel", server.open_channel)
+
+    async def serve() -> None:
+        for _ in range(5):
+            await asyncio.sleep(PROGRESS_RETRY_S / 2)
+            server.stream.send_events()
+            server.stream.handle_request()
+            server.stream.deliver()
+
+    async def main() -> None:
+        async with RemoteClient(ChannelPool(parse_endpoints("a:1"))) as client:
+            watcher, _ = await asyncio.gather(client.watch(b"a"), serve())
+            # It resumes after its last progress notification, because earlier revisions may be compacted by then.
+            server.puts += [b"b"] * 5
+            await watcher.request_progress()
+            await serve()
+            server.stream.end(errors.ConnectionLostError())
+            await asyncio.sleep(1)
+            server.stream.handle_request()
+            assert server.stream.watches == {0: (b"a", server.revision + 1)}
+
+            if is_confirmed:
+                server.stream.deliver()
+            await watcher.close()
+            await serve()
+            assert not server.stream.watches
 
     in_virtual_time(main())

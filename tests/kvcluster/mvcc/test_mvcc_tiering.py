@@ -410,13 +410,8 @@ def test_a_store_that_has_stopped_growing_demotes_no_more_keys():
     assert store.cold_count == 45
 
 
-@pytest.mark.parametrize("is_demoted", [True, False], ids=["cold", "hot"])
-def test_a_history_walk_finds_each_key_once_although_the_tiers_have_work_meanwhile(is_demoted: bool):
-    store = Store(ALL_COLD._replace(slab_records=16))
-    for number in range(200):
-        store.put(b"key %012d" % number, b"old")
-    while is_demoted and store.tier_step():
-        pass
+def test_a_history_walk_finds_each_key_once_although_keys_are_promoted_meanwhile():
+    store = _filled(ALL_COLD._replace(slab_records=16), 200)
     store.compact(150)
     numbers = iter(range(0, 100_000, 37))
 
@@ -427,3 +422,16 @@ def test_a_history_walk_finds_each_key_once_although_the_tiers_have_work_meanwhi
         store.compact_step()
 
     assert [kv.mod_revision for _, kv in _walk(store, disturb)] == list(range(2, 202))
+
+
+def test_a_history_walk_contains_no_later_revision_although_keys_could_be_demoted_meanwhile():
+    """A new slab could have revisions from before and after the start of the walk."""
+    store = Store(ALL_COLD._replace(slab_records=16, min_slab_records=1))
+
+    def disturb() -> None:
+        store.put(b"key %012d" % store.revision, b"")
+        store.tier_step()
+
+    for _ in range(20):
+        store.put(b"key %012d" % store.revision, b"")
+    assert [kv.mod_revision for _, kv in _walk(store, disturb)] == list(range(2, 22))

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from itertools import product
+from unittest import mock
 
 import pytest
 
-from kvcluster.apply import RaftAttributes
+from kvcluster.apply import Membership, RaftAttributes
 from kvcluster.peer.gatekeeper import Gatekeeper
 from kvcluster.peer.identity import Identity, KnownMembership
 from kvcluster.peer.protocol import Announcement, Hello, HistoryId
@@ -86,6 +87,8 @@ def test_a_new_member_stops_exactly_when_a_majority_of_the_voters_rejects_it_at_
         was_accepted = False
         dials = [(learner, "rejects"), (2, first), (2, second), *[(id, "rejects") for id in range(3, learner)]]
         for peer_id, result in dials:
+            # Anybody can dial this member and claim an ID, so that does not count.
+            gatekeeper.on_hello(Hello(CLUSTER + 1, voters, 1, HISTORY, log_id=999))
             dial(gatekeeper, peer_id, result)
             last_results[peer_id] = result
             was_accepted = was_accepted or result == "accepts"
@@ -118,3 +121,38 @@ def test_a_link_that_was_up_again_has_no_memory_of_its_earlier_problems(caplog):
     assert len(first) == 3
     fail(3)
     assert fail(2) == first
+
+
+def build_without_third() -> Membership:
+    return mock.Mock(version=6, members={1: RaftAttributes(()), 2: RaftAttributes((OLD,))}, removed=[3], founding_id=0)
+
+
+def test_a_removed_peer_is_not_dialed_at_its_announced_url():
+    gatekeeper = build_first_of_three()
+    gatekeeper.on_announcement(3, Announcement(6, (NEW,)))
+    gatekeeper.on_membership(build_without_third())
+    assert gatekeeper.find_urls(3) == ()
+
+
+def test_an_identity_that_cannot_be_saved_is_saved_at_the_next_handshake():
+    save = mock.Mock()
+    identity = build_first_of_three().identity._replace(peer_log_ids={})
+    gatekeeper = Gatekeeper(identity, save=save, stop=lambda _: None, last_index=lambda: 1)
+
+    # A peer is accepted only once its log ID is durable, however often it has been tried.
+    save.side_effect = OSError
+    for _ in range(2):
+        with pytest.raises(OSError):
+            dial(gatekeeper, 2, "accepts")
+    save.side_effect = None
+    dial(gatekeeper, 2, "accepts")
+    assert save.call_count == 3 and save.call_args.args[0].peer_log_ids == {2: 200}
+
+    # A membership is in the log too, so a full disk does not keep known peers apart.
+    save.side_effect = OSError
+    gatekeeper.on_membership(build_without_third())
+    dial(gatekeeper, 2, "accepts")
+    save.reset_mock(side_effect=True)
+    for _ in range(2):
+        dial(gatekeeper, 2, "accepts")
+    assert save.call_count == 1 and save.call_args.args[0].membership.removed == (3,)

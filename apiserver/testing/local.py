@@ -544,6 +544,8 @@ class LocalCluster(KubeCluster):
     def end_faults(self) -> None:
         """Ends all fault rules. Delayed and hanging requests are then served.
 
+        It neither ends nor checks pod rules, and no node recovers. `reset` does all that.
+
         Raises:
             UnusedFaultError: A fault has had no effect, and is not optional.
         """

@@ -242,8 +242,9 @@ class Pods:
     """A selection of existing and future simulated pods, as returned by `kube.pods`.
 
     Use it to script how the pods behave: they can start slowly, crash, run out of memory, and so on. Each method
-    but `write_log` returns a `Rule`. If several rules apply to a pod, the newest one wins, and the others have no
-    effect on it. Durations are in seconds of the cluster's clock, and exit codes range from 0 to 255.
+    but `write_log` returns a `Rule`. If several rules decide the same thing for a container, such as its exit, the newest
+    one wins. But a container that `use` takes above its memory limit is killed under any rule.
+    Durations are in seconds of the cluster's clock, and exit codes range from 0 to 255.
 
     With `times`, only that many pods take a rule: the first on which it can still act, and for which no newer rule hides
     it. Pods that are on nodes already come first, by age and then by name. `handle_term`, `on_logs` and `on_exec` go to
@@ -341,6 +342,8 @@ class Pods:
     @checked
     def not_ready(self, *, times: int | None = None, optional: bool = False) -> Rule:
         """Keeps the containers running, but not ready, as if their readiness probes failed.
+
+        As under `keep_running`, neither their commands nor their liveness probes end them. A newer `fail` or `finish` does.
 
         Args:
             times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.

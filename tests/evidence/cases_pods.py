@@ -239,6 +239,18 @@ def a_newer_usage_hides_it(kube):
     read_usage(kube)
 
 
+@without_effect(Pods.keep_running, "The rule use for all pods killed the container", **ONE_NODE)
+def an_older_usage_exceeds_the_limit(kube):
+    kube.pods().use(memory="1Gi")
+    kube.pods().keep_running()
+    launch(kube, containers=[{"name": "main", "image": "nginx", "resources": {"limits": {"memory": "100Mi"}}}])
+
+
+@rejected(Pods.use, "memory 'lots': a usage must be a quantity", **ONE_NODE)
+def the_usage_is_no_quantity(kube):
+    kube.pods().use(memory="lots")
+
+
 @rejected(Pods.use, "needs cpu or memory", **ONE_NODE)
 def there_is_no_quantity(kube):
     kube.pods().use(together=True)

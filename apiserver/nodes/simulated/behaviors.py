@@ -62,8 +62,8 @@ class Behavior(NamedTuple):
     Attributes:
         end: How the container exits on its own.
         on_term: How it exits after SIGTERM. It is killed if this takes longer than the grace period.
-        start_s: The delay before it is first created. With inf, it waits until another rule applies.
-        is_pull_slow: Whether that delay is the pull of its image. Otherwise the whole pod waits, before it has a sandbox.
+        start_s: How long it keeps its whole pod from getting a sandbox. With inf, the pod waits until the rules change.
+        pull_s: How long the first pull of its image takes. It may be inf, too.
         pull_failure: Why its image cannot be pulled.
         is_ready: The result of its readiness probe.
         once_for: The rule that makes the container exit only once. With None, `end` applies to every run.
@@ -78,7 +78,7 @@ class Behavior(NamedTuple):
     end: Exit
     on_term: Exit = TERMINATED
     start_s: float = 0.0
-    is_pull_slow: bool = False
+    pull_s: float = 0.0
     pull_failure: ActionFailure | None = None
     is_ready: bool = True
     once_for: Hashable = None
@@ -88,16 +88,6 @@ class Behavior(NamedTuple):
     eviction: Eviction | None = None
     setup_failure: ActionFailure | None = None
     set_by: Mapping[str, tuple[Hashable, ...]] = MappingProxyType({})
-
-    @property
-    def pull_s(self) -> float:
-        """How long the first pull of its image takes."""
-        return self.start_s if self.is_pull_slow else 0.0
-
-    @property
-    def pod_delay_s(self) -> float:
-        """How long it keeps its whole pod from starting."""
-        return 0.0 if self.is_pull_slow else self.start_s
 
     @property
     def abandoned_s(self) -> float:
@@ -381,9 +371,6 @@ def _apply_rule(behavior: Behavior, rule: ScopedOverride) -> Behavior:
         set_by[field] = (*set_by.get(field, ()), rule.key)
     if "end" in fields:
         fields = {**fields, "once_for": rule.key if is_once else None, "assumptions": (), "assumed": None}
-    if "start_s" in fields and rule.container:
-        # A newer rule for the whole pod leaves this set. Otherwise `hold` would end a pull that is in progress.
-        fields = {**fields, "is_pull_slow": True}
     return behavior._replace(**fields, set_by=set_by)
 
 

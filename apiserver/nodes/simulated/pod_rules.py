@@ -28,6 +28,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import product
+from math import inf
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
 
@@ -36,7 +37,6 @@ from apiserver.errors import StatusError
 from apiserver.nodes.simulated.annotations import MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import (
     FAILED_MOUNT,
-    HOLD,
     KEEP_RUNNING,
     NOT_READY,
     OUT_OF_MEMORY,
@@ -56,6 +56,7 @@ from apiserver.nodes.simulated.evictions import HARD_GRACE_S, Eviction, check_re
 from apiserver.nodes.simulated.rule_effects import (
     NEEDS,
     SETUP_FAILURE,
+    SLOW_PULL,
     Chance,
     Effect,
     Need,
@@ -124,8 +125,10 @@ class PodRule:
     @property
     def need(self) -> Need:
         """What counts as its effect."""
-        if isinstance(self.action, Override) and SETUP_FAILURE.field in self.action.fields:
-            return SETUP_FAILURE
+        if isinstance(self.action, Override):
+            for need in (SETUP_FAILURE, SLOW_PULL):
+                if need.field in self.action.fields:
+                    return need
         return NEEDS[self.method]
 
     def end(self) -> None:
@@ -154,8 +157,11 @@ class PodRule:
         else:
             headline = f"the rule {self.method} for {self.pods} affected no pod."
         lines = [f"{headline} It needs {self.need.description}."]
-        if self.hidden_by is not None:
-            lines.append(f"  The newer rule {self.hidden_by.method} for {self.hidden_by.pods} hid it.")
+        if (other := self.hidden_by) is not None:
+            if isinstance(other.action, Usage) and isinstance(self.action, Override):  # whichever of them is newer
+                lines.append(f"  The rule use for {other.pods} killed the container, by exceeding its memory limit.")
+            else:
+                lines.append(f"  The newer rule {other.method} for {other.pods} hid it.")
         pods = list(self.owner.list_pods())
         matching = [pod for pod in pods if self.pods.covers(pod)]
         if matching:
@@ -245,13 +251,17 @@ class PodSelection:
             raise ValueError("hold: a message needs a reason, such as FailedMount")
         if reason and self.container:
             raise ValueError(f"hold: {reason} affects a whole pod, so the selection must not name a container")
-        override = fail_setup(reason, message) if reason else HOLD
+        override = fail_setup(reason, message) if reason else self._delay(inf)
         return self._rules.add("hold", self, override, times=times, optional=optional)
 
     def slow_start(self, seconds: float, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Delays the start of the pods. See `Pods.slow_start`."""
         _check_seconds(seconds)
-        return self._rules.add("slow_start", self, Override({"start_s": seconds}), times=times, optional=optional)
+        return self._rules.add("slow_start", self, self._delay(seconds), times=times, optional=optional)
+
+    def _delay(self, seconds: float) -> Override:
+        """Returns a delay of the selected container's pull, or else of the whole pod. Neither hides the other."""
+        return Override({"pull_s" if self.container else "start_s": seconds})
 
     def image_pull_error(self, message: str = "", *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
@@ -335,8 +345,13 @@ class PodSelection:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers. See `Pods.use`."""
         if not (cpu or memory):
             raise ValueError('use needs cpu or memory, such as cpu="250m"')
-        cpu_nanos = milli_value(cpu) * 1_000_000 if cpu else None
-        memory_bytes = int_value(memory) if memory else None
+        try:
+            cpu_nanos = milli_value(cpu) * 1_000_000 if cpu else None
+            memory_bytes = int_value(memory) if memory else None
+        except ValueError as error:
+            raise ValueError(
+                f"cpu {cpu!r}, memory {memory!r}: a usage must be a quantity, such as 250m or 64Mi"
+            ) from error
         if (cpu_nanos or 0) < 0 or (memory_bytes or 0) < 0:
             raise ValueError(f"cpu {cpu!r}, memory {memory!r}: a usage must not be negative")
         return self._rules.add("use", self, Usage(cpu_nanos, memory_bytes, together), times=times, optional=optional)

@@ -385,7 +385,7 @@ class PodRun:
     @property
     def _start_delay_s(self) -> float:
         """How long the pod waits before it gets its sandbox; inf while a rule holds it."""
-        return max(self._context.delays.pod_start_s, *(behavior.pod_delay_s for behavior in self._behaviors.values()))
+        return max(self._context.delays.pod_start_s, *(behavior.start_s for behavior in self._behaviors.values()))
 
     @property
     def _usual_start_s(self) -> float:
@@ -461,9 +461,7 @@ class PodRun:
         Neither has any delay while the pod could not start anyway, because an image or an object that it needs is missing.
         """
         delay_s = self._start_delay_s
-        waiting = [
-            each for each in self._behaviors.values() if each.pod_delay_s == delay_s and "start_s" in each.set_by
-        ]
+        waiting = [each for each in self._behaviors.values() if each.start_s == delay_s and "start_s" in each.set_by]
         if not waiting:
             return
         for name in self.state_machine.trackers:
@@ -848,6 +846,8 @@ class PodRun:
         for behavior in self._behaviors.values():
             if len(behavior.set_by.get("start_s", ())) > 1:
                 self._context.on_effect(Effect.IS_RELEASED, behavior)
+            if len(behavior.set_by.get("pull_s", ())) > 1 and not behavior.pull_s:
+                self._context.on_effect(Effect.PULL_IS_RELEASED, behavior)
         return None
 
     def _find_image_failure(self, name: str) -> ActionFailure | None:
@@ -880,14 +880,14 @@ class PodRun:
         machine, name = self.state_machine, pull.action.name
         behavior, spec = self._behaviors[name], machine.trackers[name].spec
         if not machine.is_terminating and now_s < self._end_of(pull):
-            self._context.on_effect(Effect.WAITS, behavior)
+            self._context.on_effect(Effect.PULL_WAITS, behavior)
             return False
         self._slow_pull = None
         self._pulled.add(name)
         if machine.is_terminating:
             machine.finish(pull.action, now_s, ActionFailure("", "context canceled"))
             return True
-        self._context.on_effect(Effect.IS_RELEASED, behavior)
+        self._context.on_effect(Effect.PULL_IS_RELEASED, behavior)
         if self._find_image_failure(name) is not None:
             machine.finish(pull.action, now_s, self._pull(pull.action, has_begun=True))
             return True

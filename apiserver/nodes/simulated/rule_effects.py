@@ -22,7 +22,11 @@ class Effect(Enum):
     WAITS = auto()
     """Nothing else keeps it from being created by now, but its `start_s` has not passed."""
     IS_RELEASED = auto()
-    """It is created after its own `start_s`: after a slow pull, or instead of the delay of an older rule."""
+    """Its pod gets a sandbox after its own `start_s`, instead of the delay of an older rule."""
+    PULL_WAITS = auto()
+    """The pull of its image has begun, and its `pull_s` has not passed."""
+    PULL_IS_RELEASED = auto()
+    """Its slow pull ends, or a `pull_s` of 0 spares it the slow pull of an older rule."""
     SETUP_FAILS = auto()
     """The mount of its pod's volumes fails, or the creation of the sandbox."""
     PULL_FAILS = auto()
@@ -38,7 +42,7 @@ class Chance(Enum):
     """When a pod can take a rule that has `times`. A pod on which the rule cannot act must not use it up."""
 
     BEFORE_SANDBOX = auto()
-    """Until the pod has its sandbox. If the rule names a container, this is the same as BEFORE_CREATION."""
+    """Until the pod has its sandbox."""
     BEFORE_CREATION = auto()
     """Until the selected containers have been created."""
     BEFORE_END = auto()
@@ -112,13 +116,20 @@ SETUP_FAILURE = Need(
     Chance.BEFORE_SANDBOX,
 )
 """The need of `hold` with a reason."""
+SLOW_PULL = Need(
+    "pull_s",
+    (Effect.PULL_WAITS, Effect.PULL_IS_RELEASED),
+    "a new pod that gets as far as the pull of this container's image",
+    Chance.BEFORE_CREATION,
+)
+"""The need of `hold` and `slow_start` for one container."""
 
 
 def has_chance(chance: Chance, pod: Object, container: str) -> bool:
     """Returns whether a pod's state lets it take a rule for this container, or with "" for its main containers."""
     if chance is Chance.ON_DEMAND or is_finished(pod) or is_deleting(pod):
         return False
-    if chance is Chance.BEFORE_SANDBOX and not container:
+    if chance is Chance.BEFORE_SANDBOX:
         return not is_condition_true(pod, "PodReadyToStartContainers")
     for field in ("initContainers", "containers", "ephemeralContainers"):
         statuses = {each["name"]: each for each in (pod.get("status") or {}).get(f"{field[:-1]}Statuses") or ()}

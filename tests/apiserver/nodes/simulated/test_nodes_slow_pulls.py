@@ -135,12 +135,43 @@ def test_a_slow_pull_can_fail(kube):
     assert list_pull_events(kube, "main") == ['Pulling image "nginx"']
 
 
-def test_a_newer_hold_for_the_pod_does_not_end_a_pull(kube):
+def test_a_newer_hold_for_the_pod_neither_ends_nor_extends_a_pull(kube):
     kube.pods(container="main").slow_start(60)
     launch(kube)
-    with kube.pods().hold():
-        kube.advance(60)
-        assert read_states(kube) == {"main": "ContainerCreating"}
+    rule = kube.pods().hold()
+    kube.advance(5)
+    assert read_states(kube) == {"main": "ContainerCreating"}
+    kube.advance(60)
+    assert read_states(kube) == {"main": "running"}
+    with pytest.raises(UnusedFaultError, match="a new pod that would have started without it"):
+        rule.end()
+
+
+@pytest.mark.parametrize("is_pull_newer", [False, True])
+def test_the_delay_of_a_pod_and_that_of_a_pull_add_up(kube, is_pull_newer):
+    for selected in ("", "main") if is_pull_newer else ("main", ""):
+        kube.pods(container=selected).slow_start(100)
+    launch(kube, initContainers=[INIT])
+    assert read_states(kube) == {"init": "PodInitializing", "main": "PodInitializing"}
+    kube.advance(180)
+    assert read_states(kube) == {"init": "Completed", "main": "PodInitializing"}
+    kube.advance(20)
+    assert read_states(kube)["main"] == "running"
+
+
+def test_the_delay_of_a_pod_is_no_effect_of_a_rule_for_a_pull(kube):
+    rule = kube.pods(container="main").hold()
+    kube.pods().hold()
+    launch(kube)
+    with pytest.raises(UnusedFaultError, match="as far as the pull"):
+        rule.end()
+
+
+def test_a_delay_of_zero_spares_a_container_an_older_rule(kube):
+    kube.pods(container="main").hold(optional=True)
+    with kube.pods(container="main").slow_start(0):
+        launch(kube)
+        assert read_states(kube) == {"main": "running"}
 
 
 def test_a_pull_goes_on_after_its_node_has_recovered(kube):

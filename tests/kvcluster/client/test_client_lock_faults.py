@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from itertools import count
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -19,8 +20,19 @@ import pytest
 
 from kvcluster import AsyncCluster
 from kvcluster.client import Compare, KeyValue, prefix_end
-from kvcluster.client.concurrency import CLEANUP_RETRY_S, CLEANUP_TIMEOUT_S, Election, Lock, NotLeader, Session
+from kvcluster.client.concurrency import (
+    CLEANUP_RETRY_S,
+    CLEANUP_TIMEOUT_S,
+    SHORT_CLEANUP_TIMEOUT_S,
+    Election,
+    Lock,
+    NotLeader,
+    Session,
+    _fence_keys,
+)
+from kvcluster.client.keepalive import LeaseLost
 from kvcluster.errors import CompactedError
+from kvcluster.support.process.failed_checks import TaskFailedError
 from tests.kvcluster.failover.virtual import in_virtual_time
 from tests.repetitions import divide_seeds
 
@@ -238,6 +250,66 @@ def test_a_cleanup_that_fails_is_not_retried_after_the_end_of_its_session(failur
             assert client.delete_if.call_count == 1
 
     in_virtual_time(main())
+
+
+def test_a_cleanup_that_hangs_delays_other_locks_only_briefly():
+    """Nested blocks do not add up their timeouts, and another lock does not wait for the cleanup at all."""
+
+    async def hang(*_: object, **__: object) -> None:
+        await asyncio.Event().wait()
+
+    async def main() -> None:
+        async with AsyncCluster(members=1) as cluster:
+            client = mock.Mock(wraps=cluster.client(), delete_if=hang)
+            async with Session(client) as session:
+                started_s = asyncio.get_running_loop().time()
+                for name in (b"first", b"second"):
+                    async with asyncio.timeout(2 * CLEANUP_TIMEOUT_S), Lock(session, name):
+                        pass
+                duration_s = asyncio.get_running_loop().time() - started_s
+                assert duration_s == pytest.approx(CLEANUP_TIMEOUT_S + SHORT_CLEANUP_TIMEOUT_S)
+
+    in_virtual_time(main())
+
+
+@pytest.mark.logs_errors("cleanup of a lock")
+async def test_an_unexpected_error_of_a_cleanup_ends_the_session():
+    outlived = []
+    with pytest.raises(TaskFailedError, match="cleanup of a lock"):  # it also fails the cluster's test
+        async with AsyncCluster(members=1) as cluster:
+            client = mock.Mock(wraps=cluster.client(), delete_if=mock.AsyncMock(side_effect=ZeroDivisionError))
+            with suppress(LeaseLost):
+                async with Session(client) as session:
+                    async with Lock(session, NAME):
+                        pass
+                    outlived.append(await client.get(NAME))
+    assert not outlived
+
+
+@pytest.mark.parametrize("interference", ["put", "delete", "fence"])
+@pytest.mark.parametrize("number", [1, 2, 3], ids=["create", "enter again", "delete"])
+async def test_a_conditional_write_is_retried_if_a_late_write_precedes_it(interference: str, number: int):
+    async with AsyncCluster(members=1) as cluster:
+        store = cluster.client()
+        writes = count(1)
+
+        async def write(name: str, *arguments: Any, **options: Any) -> Any:
+            if next(writes) == number:
+                key = PREFIX + b"%x" % session.lease
+                if interference == "delete":
+                    await store.delete(key)
+                else:
+                    await store.put(key if interference == "put" else _fence_keys(key)[0], b"late", lease=session.lease)
+            return await getattr(store, name)(*arguments, **options)
+
+        client = mock.Mock(wraps=store, txn=partial(write, "txn"), delete_if=partial(write, "delete_if"))
+        async with Session(client) as session:
+            election = Election(session, NAME)
+            for value in (b"first", b"second"):
+                await election.campaign(value)
+                assert (await election.leader()).value == value
+            await election.resign()
+            assert not (await store.range(PREFIX, prefix_end(PREFIX))).kvs
 
 
 async def test_a_former_leader_cannot_proclaim_with_the_key_of_a_later_campaign():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest import mock
 
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import Message, MessageType
@@ -77,3 +78,12 @@ async def test_slow_links_delay_messages_and_lossy_links_lose_them():
     transports[1].send([heartbeat(1, 2)])
     transports[3].send([heartbeat(3, 2), heartbeat(3, 2, 1), heartbeat(3, 4)])
     assert [await received.get() for _ in range(3)] == [heartbeat(3, 4), heartbeat(3, 2), heartbeat(3, 2, 1)]
+
+
+async def test_a_sender_learns_only_of_missing_members_that_they_are_unreachable():
+    network, observer = MemoryNetwork(), mock.Mock()
+    link = network.register(1, lambda message: None, observer=observer)
+    network.register(2, lambda message: None)
+    link.send([heartbeat(1, 2), heartbeat(1, 9)])
+    await settle()
+    observer.unreachable.assert_called_once_with(9)

@@ -1,11 +1,15 @@
-"""Encoding of the handshake between members."""
+"""Encoding of the handshake between members, and of the chunks of a snapshot."""
 
 from __future__ import annotations
+
+import struct
+from contextlib import nullcontext
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvcluster.member import encode_peer_message
 from kvcluster.peer.protocol import (
     HELLO_BYTES,
     LENGTH,
@@ -23,6 +27,8 @@ from kvcluster.peer.protocol import (
     encode_hello,
     encode_response,
 )
+from kvcluster.peer.snapshots import BEGIN, CHUNK, CHUNK_BYTES, SnapshotAcceptor
+from kvcluster.raft import ConfState, Message, MessageType, Snapshot
 
 ids = st.integers(0, 2**64 - 1)
 flags = st.booleans()
@@ -58,3 +64,12 @@ def test_an_announcement_needs_valid_urls():
     for data in (b"", b"\xff", b"7", b"[1, []]", b'[1, ["h"]]', b'[1, ["http://h:65536"]]', b"[1, 7]", b"[" * 100_000):
         with pytest.raises(ValueError):  # noqa: PT011 - the messages are those of several modules
             decode_announcement(bytes([URLS_KIND]) + data)
+
+
+@pytest.mark.parametrize("size_bytes", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1])
+def test_a_chunk_of_a_snapshot_has_a_limited_size(size_bytes: int):
+    acceptor = SnapshotAcceptor(send_ack=lambda: None)
+    message = Message(MessageType.SNAP, 1, 2, 1, snapshot=Snapshot(1, 1, ConfState((1, 2))))
+    acceptor.on_begin(struct.pack(">BQ", BEGIN, 2 * CHUNK_BYTES) + encode_peer_message(message))
+    with nullcontext() if 1 <= size_bytes <= CHUNK_BYTES else pytest.raises(ValueError, match="is empty, or exceeds"):
+        acceptor.on_chunk(bytes([CHUNK]) + bytes(size_bytes))

@@ -7,14 +7,17 @@ import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from kvcluster.links import Links, find_partition_sides
+from kvcluster.peer.protocol import KEEPALIVE
 from kvcluster.peer.proxy import Proxy
-from kvcluster.peer.secret import PeerSecret
+from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import Entry, EntryType, Message, MessageType
+from kvcluster.support.process.tasks import cancel_tasks
 from tests.kvcluster.peer.gatekeepers import build_gatekeeper
 from tests.ports import free_ports
 
@@ -140,6 +143,20 @@ async def test_a_lossy_member_does_not_affect_others(net: Net):
     net.send(3, 2, 1)
     net.send(1, 2, 2)
     assert await net.receive(2) == (1, 2)
+
+
+@pytest.mark.parametrize("is_cut", [False, True], ids=["lossy", "cut"])
+async def test_only_a_partition_loses_keepalives(tmp_path: Path, is_cut: bool):
+    proxy = Proxy(tmp_path)
+    proxy._names = NAMES
+    proxy._links.losses["m1"] = 1.0
+    proxy._links.groups = {"m1": 0, "m2": int(is_cut)}
+    reader, writer = asyncio.StreamReader(), mock.Mock()
+    reader.feed_data(bytes(NONCE_BYTES + PROOF_BYTES) + KEEPALIVE)
+    forwarding = asyncio.create_task(proxy._forward_messages(1, "m2", reader, writer))
+    await asyncio.sleep(0)
+    await cancel_tasks([forwarding])
+    assert (mock.call(KEEPALIVE) in writer.write.call_args_list) == (not is_cut)
 
 
 def test_partitions_accept_only_known_members_in_one_group():

@@ -64,9 +64,10 @@ def test_a_changed_byte_is_rejected_or_gives_another_message(message, data):
 
 def test_an_impossible_number_of_entries_is_rejected_at_once():
     encoded = bytearray(encode_message(Message(MessageType.APP, 1, 2, 3)))
-    encoded[-4:] = b"\xff\xff\xff\xff"
-    with pytest.raises(ValueError, match="4294967295 entries do not fit"):
-        decode_message(bytes(encoded))
+    for count in (1, 0xFFFF_FFFF):
+        encoded[-4:] = count.to_bytes(4, "little")
+        with pytest.raises(ValueError, match=f"{count} entries do not fit"):
+            decode_message(bytes(encoded))
 
 
 def test_a_number_out_of_range_cannot_be_encoded():
@@ -78,3 +79,4 @@ def test_bytes_like_objects_can_be_decoded():
     message = Message(MessageType.HEARTBEAT, 1, 2, 3, context=b"c")
     decoded = decode_message(memoryview(encode_message(message)))
     assert decoded == message._replace(entries=[])
+    assert decode_message(encode_message(message)[:-1], following=[b"c"]) == decoded

@@ -56,6 +56,7 @@ def build_leader(**options) -> tuple[RawNode, MemoryStorage]:
     ("options", "text"),
     [
         ({"id": 0}, "id must be"),
+        ({"id": 1 << 64}, "id must be"),
         ({"election_ticks": 1}, "election_ticks"),
         ({"heartbeat_ticks": 0}, "heartbeat_ticks"),
         ({"max_inflight_messages": 0}, "max_inflight_messages"),

@@ -278,7 +278,7 @@ class WatchSession:
 
     def register(self, watcher: RemoteWatcher) -> None:
         """Sends the watcher's create request on the open stream, or on the next stream that opens."""
-        if watcher not in self._watchers:
+        if watcher not in self._watchers:  # it has failed, and its reader drains the queue; a request would be wasted
             return
         if self._stream is not None:
             self._stream.create(watcher)

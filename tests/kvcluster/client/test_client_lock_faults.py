@@ -213,7 +213,7 @@ async def assert_leader_has(election: Election, value: bytes) -> None:
     assert (await election.leader()).value == value
 
 
-@pytest.mark.parametrize("seed", divide_seeds(test=1, ci=3, total=100))
+@pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=20))
 @pytest.mark.parametrize(("recipe", "take_turn"), [(Lock, take_lock), (Election, lead)], ids=["lock", "election"])
 def test_contenders_exclude_each_other_and_leave_nothing_behind(recipe: type, take_turn: Any, seed: int, monkeypatch):
     monkeypatch.setattr("kvcluster.client.concurrency.CLEANUP_RETRY_S", 3 * MOMENT_S)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from enum import Enum, auto
 from itertools import pairwise, product
+from random import Random
 from typing import Any
 
 import pytest
@@ -24,6 +25,12 @@ from tests.kvcluster.failover.virtual import in_virtual_time
 
 TIMEOUT_S = 0.3
 ENDPOINTS = parse_endpoints("a:1,b:1,c:1")
+
+
+@pytest.fixture(autouse=True)
+def same_jitter(monkeypatch: pytest.MonkeyPatch) -> None:
+    random = Random(0)
+    monkeypatch.setattr("kvcluster.client.retry.SystemRandom", lambda: random)
 
 
 class Reply(Enum):

@@ -8,6 +8,7 @@ import json
 import pytest
 
 from apiserver.client import InformerFactory
+from apiserver.errors import StatusError
 from tests import builders
 from tests.apiserver.conftest import Stream
 from tests.waiting import WAIT_S
@@ -53,6 +54,27 @@ async def test_an_interrupted_watch_is_resumed_without_a_list(client, api, clock
             "LIST+WATCH /api/v1/namespaces/default/configmaps",
             "WATCH /api/v1/namespaces/default/configmaps",
         ]
+
+
+@pytest.mark.parametrize("second_fault", ["throttled", "closed at once"])
+async def test_a_resumed_watch_that_fails_too_is_resumed_after_a_backoff(client, api, clock, settle, second_fault: str):
+    async with InformerFactory(client, clock) as informers:
+        informer = informers.informer("configmaps", namespace="default")
+        await informer.synced()
+        clock.advance(10)
+        api.requests.clear()
+        if second_fault == "throttled":
+            api.fail("WATCH", StatusError(429, "TooManyRequests", "too many requests"))
+        api.hang_up()
+        await settle()
+        if second_fault == "closed at once":
+            api.hang_up()
+            await settle()
+        watch = "WATCH /api/v1/namespaces/default/configmaps"
+        assert api.requests == [watch]
+        clock.advance(2)
+        await settle()
+        assert api.requests == [watch, watch]
 
 
 async def test_an_informer_can_watch_metadata_only(client, clock, settle):

@@ -62,6 +62,8 @@ def vary(value: Any) -> Iterator[Any]:
     """Yields copies of a value that each differ from it in one field."""
     if isinstance(value, list):
         for index, item in enumerate(value):
+            if len(value) > 1:
+                yield [*value[:index], *value[index + 1 :]]
             for other in vary(item):
                 yield [*value[:index], other, *value[index + 1 :]]
     elif isinstance(value, dict):
@@ -78,7 +80,9 @@ def make_node(name: str, zone: str, **spec: Any) -> Object:
     status: Object = {"allocatable": allocatable}
     if zone == "a":
         status["images"] = [{"names": ["large:latest"], "sizeBytes": 2000 << 20}]
-    return builders.node(name, metadata={"labels": {HOSTNAME: name, ZONE: zone}}, status=status, **spec)
+    return builders.node(
+        name, metadata={"labels": {HOSTNAME: name, ZONE: zone, "is-busy": str(name == "busy")}}, status=status, **spec
+    )
 
 
 def make_pod(name: str, *, metadata: Object | None = None, **spec: Any) -> Object:
@@ -130,7 +134,7 @@ PENDING = {
         initContainers=builders.requesting(cpu="1500m"),
         overhead={"memory": "1Gi"},
     ),
-    "default requests": make_pod("p", containers=[*builders.requesting(cpu="1"), *builders.requesting(memory="1Gi")]),
+    "default requests": make_pod("p", containers=[*builders.requesting(cpu="1"), {"name": "without"}]),
     "node selector": make_pod("p", tolerations=[{"operator": "Exists"}], nodeSelector={ZONE: "a"}),
     "node affinity": make_pod("p", tolerations=[{"operator": "Exists"}], affinity=NODE_AFFINITY),
     "preferred nodes": make_pod(
@@ -146,7 +150,7 @@ PENDING = {
         "p", tolerations=TOLERATIONS, affinity=NODE_AFFINITY, topologySpreadConstraints=[SPREAD | BY_COLOR]
     ),
     "spread over enough domains": make_pod("p", topologySpreadConstraints=[SPREAD | RED | {"minDomains": 2}]),
-    "default spread": make_pod("p", metadata=OWNED, tolerations=TOLERATIONS, nodeSelector={ZONE: "a"}),
+    "default spread": make_pod("p", metadata=OWNED, tolerations=TOLERATIONS, nodeSelector={"is-busy": "False"}),
 }
 
 

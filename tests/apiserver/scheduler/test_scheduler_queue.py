@@ -166,6 +166,48 @@ def test_a_pod_still_gets_its_event_after_another_pod_stopped_waiting_for_it():
     assert pop_all(queue) == ["b"]
 
 
+@pytest.mark.parametrize("hint", ["Node/Add", "*"])
+def test_a_pod_that_is_removed_at_any_point_leaves_nothing_behind(hint: str):
+    clock = ManualClock()
+    steps = [
+        lambda: queue.add(queued_pod("a", gates=True)),
+        lambda: queue.add(queued_pod("a")),
+        lambda: popped.append(queue.pop()),
+        lambda: queue.add_unschedulable(popped[-1], (hint,)),
+        lambda: queue.on_event("Node/Add"),
+    ]
+    for count in range(1, len(steps) + 1):
+        queue, popped = make_queue(clock), []
+        for step in steps[:count]:
+            step()
+        queue.remove(key("a"))
+        assert not any(queue.counts().values())
+        clock.advance(300)
+        assert (queue.pop(), queue.next_due_s()) == (None, None)
+
+
+def test_a_rejection_ends_a_series_of_errors():
+    clock = ManualClock()
+    queue = make_queue(clock)
+    queue.add(queued_pod("a"))
+    for hint in ("*", "*", "Node/Add"):
+        queue.add_unschedulable(queue.pop(), (hint,))
+        queue.on_event("Node/Add")
+        clock.advance(10)
+    queue.add_unschedulable(queue.pop(), ("*",))
+    assert queue.next_due_s() == 1.0
+
+
+def test_equal_pods_of_different_priorities_do_not_wait_for_each_other():
+    """The one with the higher priority may preempt pods."""
+    queue = make_queue(ManualClock())
+    for priority, name in enumerate(("low", "high")):
+        queue.add(queued_pod(name, priority=priority))
+        park_all(queue, "Node/Add")
+    queue.on_event("Node/Add")
+    assert pop_all(queue) == ["high", "low"]
+
+
 def test_a_pod_removed_in_flight_cannot_be_parked():
     queue = make_queue(ManualClock())
     queue.add(queued_pod("a"))

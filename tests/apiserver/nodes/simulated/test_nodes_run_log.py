@@ -75,3 +75,25 @@ async def test_a_followed_log_ends_at_its_limit(log, clock, settle):
     await settle()
     assert following.result() == "0\n1\n"
     assert clock.next_due_s() is None
+
+
+async def test_a_followed_log_waits_after_the_exit_for_a_callback_that_still_writes(log, clock, settle):
+    log.writers += 1
+    following = asyncio.create_task(read(log, clock, follow=True))
+    await settle()
+    log.finish(START_S)
+    await settle()
+    log.writers -= 1
+    log.write(["late"], START_S)
+    assert await following == "0\nlate\n"
+
+
+@pytest.mark.parametrize("was_read", [False, True])
+async def test_a_line_of_the_node_is_omitted_only_if_no_client_read_it(log, clock, was_read: bool):
+    log.plan([LogLine(START_S, "started", writer=Writer.NODE), LogLine(START_S + 1, "later", writer=Writer.NODE)])
+    log.release(START_S)
+    if was_read:
+        await read(log, clock)
+    log.omit_node_lines()
+    clock.advance(1)
+    assert await read(log, clock) == ("started\n" if was_read else "")

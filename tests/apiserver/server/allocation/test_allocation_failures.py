@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.allocation.node_ports import KEY
+from apiserver.server.allocation.node_ports import KEY, NodePortAllocator
 from kvcluster import AsyncCluster
 from kvcluster.errors import RequestTimeoutError
 from tests.apiserver.server.stores import Setup, run_servers, virtual_time
@@ -227,3 +227,34 @@ async def test_the_bitmap_of_another_range_is_not_believed():
         await write_ports(setup.etcd, PORT + 1, port_range="29999-32767")
         rival = service("rival", {"port": 80, "nodePort": PORT}, type="NodePort")
         assert await status_of(setup.client.create("services", rival)) == 422
+
+
+@virtual_time
+async def test_a_deletion_that_waited_beyond_its_deadline_for_the_ports_is_not_applied():
+    async with run_servers() as setup:
+        await setup.client.create("services", explicit("web"))
+        async with await setup.etcd.hang(method="Range", prefix=KEY.decode()):
+            assert await status_of(setup.client.delete("services", "web", "default")) == 504
+        await asyncio.sleep(10)
+        assert await status_of(setup.client.get("services", "web", "default")) == 200
+
+
+@virtual_time
+async def test_a_create_with_an_unknown_outcome_changes_no_error_for_other_services():
+    async with run_servers() as setup:
+        await setup.client.create("services", explicit("other"))
+        async with await inject(setup.etcd, "lost response"):
+            assert await status_of(setup.client.create("services", service("web"))) == 500
+        assert await status_of(setup.client.create("services", explicit("other"))) == 422
+
+
+async def test_the_repair_keeps_a_port_that_is_allocated_after_it_read_the_services():
+    async with AsyncCluster(members=1) as etcd:
+
+        async def find_used() -> list[int]:
+            await write_ports(etcd, PORT + 1)
+            return [PORT]
+
+        await write_ports(etcd)
+        await NodePortAllocator(etcd.client(), range(30000, 32768), find_used).repair(0)
+        assert PORT + 1 in await read_ports(etcd)

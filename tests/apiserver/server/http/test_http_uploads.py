@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,7 +13,7 @@ from apiserver.server import ApiServer
 from apiserver.server.http import uploads
 from apiserver.server.http.http1 import BODY_CHUNK_BYTES
 from kvcluster import AsyncCluster
-from kvcluster.wire.intake import SLOW_CHECKS
+from kvcluster.wire.intake import MIN_PROGRESS_BYTES, SLOW_CHECKS
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, Http, Wire, open_wire, serve, until
 from tests.waiting import WAIT_S
 
@@ -150,3 +151,27 @@ async def test_the_oldest_body_is_rejected_above_the_higher_limit(http: Http, mo
     assert await finish(oldest, 0) == 201, "the connection cannot be used again"
     for wire in (oldest, *others):
         wire.close()
+
+
+def test_one_large_part_of_a_body_displaces_as_many_bodies_as_needed(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(uploads, "MAX_UNFINISHED_BYTES", 100)
+    reader = uploads.BodyReader()
+    channels = [Mock(grants=reader.create_grants()) for _ in range(4)]
+    for channel, size_bytes in zip(channels, (30, 30, 30, 70), strict=True):
+        reader.record_data(channel, size_bytes)
+    assert [channel.reject_body.called for channel in channels] == [True, True, False, False]
+
+
+@pytest.mark.parametrize("sender", ["granted", "other"])
+def test_a_body_keeps_its_grant_only_by_its_own_progress(sender: str):
+    reader = uploads.BodyReader()
+    grants = reader.create_grants()
+    channels = {"granted": Mock(grants=grants), "other": Mock(grants=grants)}
+    blocked = Mock(grants=reader.create_grants())
+    for channel in (channels["granted"], blocked):
+        reader.record_data(channel, 1)
+        channel.grants.ask(reader._uploads[channel], uploads.GRANTED_BYTES)
+    for _ in range(SLOW_CHECKS + 1):
+        reader.record_data(channels[sender], MIN_PROGRESS_BYTES)
+        reader.check()
+    assert channels["granted"].abort.called == (sender == "other")

@@ -10,6 +10,7 @@ from apiserver.errors import StatusError
 from apiserver.server.storage import ObjectStore, PageRequest, StoreWatch, WatchCache, decode_continue, encode_value
 from apiserver.server.storage.store_watch import is_progress_exact
 from kvcluster import AsyncCluster
+from kvcluster.errors import CompactedError, PermissionDeniedError
 from tests.apiserver.server.storage.conftest import lose_watch, thing, value
 from tests.waiting import WAIT_S
 
@@ -68,6 +69,37 @@ async def test_a_store_that_lost_data_during_a_read_is_listed_again_once(kv, sto
             assert names(await cache.read_page("ns", None)) == ["old"]
         assert cache.store_watch.generation == generation + 1
         await cache.store_watch.stop()
+
+
+async def test_a_write_that_the_store_lost_is_not_mistaken_for_the_next_one_at_its_revision(kv, store, cache):
+    is_restored = asyncio.Event()
+
+    async def lose_event() -> None:
+        await is_restored.wait()
+        raise CompactedError(compact_revision=1)
+
+    kv.watchers[-1].delay = lose_event
+    lost = cache.add(await store.create("ns", "a", value("a")), thing("a"))
+    async with AsyncCluster(members=1) as restored:
+        kv.switch_to(restored.client())
+        is_restored.set()
+        await lose_watch(kv, cache.store_watch)
+        await cache.start()
+        created = await store.create("ns", "a", value("a", size=2))
+        assert created.revision == lost.revision
+        assert (await cache.read("ns", "a")).encoded == created.encoded
+        await cache.store_watch.stop()
+
+
+async def test_a_cache_whose_list_failed_does_not_collect_changes(kv, store, store_watch):
+    async def deny() -> None:
+        raise PermissionDeniedError
+
+    cache, kv.before["range"] = WatchCache(store, store_watch), deny
+    with pytest.raises(PermissionDeniedError):
+        await cache.start()
+    await store_watch.wait_for_revision((await store.create("ns", "a", value("a"))).revision)
+    assert not cache._held
 
 
 async def test_an_unchanged_object_is_read_at_once_while_others_are_written(kv, store):

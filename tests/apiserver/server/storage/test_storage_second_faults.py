@@ -32,8 +32,10 @@ from apiserver.server.storage import (
     indexes,
     long_work,
     put_if_unchanged,
+    quorum,
     watch_cache,
 )
+from apiserver.server.storage.initial_lists import InitialLists
 from apiserver.server.storage.pagination import decode_continue
 from apiserver.server.storage.watches import WatchCacheLimits
 from kvcluster import AsyncCluster, errors
@@ -74,16 +76,16 @@ READS: dict[str, Call] = {
 
 
 class FailingKv:
-    """A client of the store whose next calls raise the errors in `failures`."""
+    """A client of the store whose next calls raise the errors in `failures`. None lets a call pass."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv
-        self.failures: list[Exception] = []
+        self.failures: list[Exception | None] = []
 
     def __getattr__(self, name: str) -> Any:
         async def call(*arguments: Any, **named: Any) -> Any:
-            if self.failures:
-                raise self.failures.pop(0)
+            if self.failures and (failure := self.failures.pop(0)) is not None:
+                raise failure
             return await getattr(self._kv, name)(*arguments, **named)
 
         return call
@@ -105,6 +107,38 @@ async def test_a_read_is_always_retried_and_a_write_only_until_it_may_have_been_
                     raised = error
                 unknown = [failure for failure in failures if name in WRITES and failure in MAYBE_ACCEPTED]
                 assert raised is (unknown[0] if unknown else None), (name, failures)
+
+
+@virtual_time
+async def test_a_deferred_change_that_cannot_be_applied_fails_only_the_next_write_of_its_key():
+    async with AsyncCluster(members=1, fast_elections=False) as etcd:
+        direct, kv = etcd.client(), FailingKv(etcd.client())
+        things, quotas = ObjectStore(kv, "/registry/things"), ObjectStore(kv, "/registry/resourcequotas")
+        related = [Replacement(quotas.key("ns", name), value(name), 0) for name in ("first", "second")]
+        lease = (await direct.grant(60)).id
+        kv.failures = [None, errors.RequestTimeoutError()]
+        assert await things.create("ns", "a", value("a"), lease=lease, related=related) is not None
+        assert [each.lease for each in (await direct.range(b"/", b"0")).kvs] == [0, 0, lease]
+
+        kv.failures = [None, errors.RequestTimeoutError()]
+        with pytest.raises(errors.RequestTimeoutError):  # None would tell the client that the object exists
+            await quotas.create("ns", "second", value("second"))
+
+        await direct.put(related[1].key, value("second", by="kube-apiserver"))
+        await quotas.settle("ns", "second")
+        assert (await quotas.find("ns", "second")).obj["by"] == "kube-apiserver"
+
+
+@virtual_time
+async def test_no_quorum_is_lost_if_a_leader_was_elected_while_the_read_timed_out():
+    leaders = itertools.chain([0], itertools.repeat(1))
+
+    async def status() -> SimpleNamespace:
+        return SimpleNamespace(leader=next(leaders))
+
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(30):
+            await quorum.wait_for_lost_quorum(SimpleNamespace(status=status, get=lambda key: asyncio.sleep(60)))
 
 
 # ---- the watch cache ----
@@ -404,6 +438,41 @@ async def test_each_event_in_each_wait_of_a_read(monkeypatch: pytest.MonkeyPatch
             while await run_interrupted(Scene(etcd, monkeypatch), operation, event, position):
                 position += 1
             assert position, "the operation never waited"
+
+
+@virtual_time
+async def test_a_read_that_begins_in_any_wait_of_earlier_reads_sees_all_earlier_writes(monkeypatch: pytest.MonkeyPatch):
+    async with AsyncCluster(members=1, fast_elections=False) as etcd:
+        scene = Scene(etcd, monkeypatch)
+        await scene.cache.start()
+        remaining = iter(range(8))
+
+        async def read() -> None:
+            minimum = scene.newest
+            assert await scene.cache.store_watch.newest_revision() >= minimum
+
+        async def write_and_read() -> None:
+            if next(remaining, None) is not None:
+                await scene.write("a/x", "red")
+                reads.create_task(read())
+                await asyncio.sleep(SETTLE_S)
+
+        scene.kv.on_wait = write_and_read
+        async with asyncio.TaskGroup() as reads:
+            await read()
+        await scene.check()
+
+
+@virtual_time
+async def test_initial_lists_are_invalid_after_a_gap(monkeypatch: pytest.MonkeyPatch):
+    async with AsyncCluster(members=1, fast_elections=False) as etcd:
+        scene = Scene(etcd, monkeypatch)
+        lists, prefix = InitialLists(scene.cache.store_watch), scene.cache.store.prefix.rstrip("/")
+        await lists.read({prefix: scene.cache.store}, skipped=())
+        assert lists.has(prefix)
+        await scene.leave_gap(lambda: scene.write("a/x", "red"))
+        assert lists.take(prefix) is None
+        await scene.check()
 
 
 PATHS = ["a/x", "a/y", "a/z", "b/x", "b/y", "b/z"]

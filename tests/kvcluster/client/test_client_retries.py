@@ -240,6 +240,18 @@ def test_a_failover_during_the_read_before_a_write_needs_another_read(monkeypatc
     in_virtual_time(main())
 
 
+def test_a_member_that_was_silent_is_used_again_once_it_accepts_a_connection(monkeypatch: pytest.MonkeyPatch):
+    members = Members((Reply.SILENT, *[Reply.NO_LEADER] * 5, Reply.OK))
+    monkeypatch.setattr("kvcluster.client.pool.open_channel", members.open_channel)
+
+    async def main() -> None:
+        async with RemoteClient(ChannelPool(ENDPOINTS)) as client:
+            await client.get(b"k")
+
+    in_virtual_time(main())
+    assert "".join(endpoint.host for endpoint, _, _ in members.attempts) == "abcbcab"
+
+
 # ---- keep_alive ----
 
 TTL_S = 30
@@ -301,3 +313,20 @@ def test_a_block_is_interrupted_exactly_when_its_lease_may_have_expired(outage: 
             assert Renewal.GONE in renewals or len(lease.attempts) >= 3, renewals
 
     in_virtual_time(main())
+
+
+async def test_a_lost_lease_does_not_swallow_a_cancellation():
+    async def work() -> None:
+        async with keep_alive(ScriptedLease((Renewal.GONE,)), 1, ttl_s=TTL_S):  # type: ignore[arg-type]
+            working.cancel()  # in the same turn of the event loop as the loss of the lease
+            await asyncio.Event().wait()
+
+    working = asyncio.create_task(work())
+    await asyncio.wait([working])
+    assert working.cancelled()
+
+
+async def test_a_lease_that_is_lost_after_the_last_await_of_the_block_raises():
+    with pytest.raises(LeaseLost):
+        async with keep_alive(ScriptedLease((Renewal.OK,)), 1, ttl_s=TTL_S) as kept:  # type: ignore[arg-type]
+            kept._give_up(ZeroDivisionError())

@@ -9,7 +9,8 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.member import LeaseRequest, LeaseResponse, ops
-from kvcluster.member.peer_messages import NOT_LEADER
+from kvcluster.member.lease_revoker import LeaseRevoker
+from kvcluster.member.peer_messages import NOT_LEADER, RENEW
 from kvcluster.raft import MessageType
 from kvcluster.server.lease_clock import LeaseClock
 from tests.kvcluster.member.network import Network, Results, grant, put
@@ -73,6 +74,20 @@ def test_the_number_of_concurrent_revocations_is_limited() -> None:
     network.drop = lambda message: False
     network.tick(60)
     assert len(leader.lessor) == 0 and leader.pending_count == 0
+
+
+def test_a_lease_that_is_granted_again_while_its_revocation_waits_is_kept(single: Network) -> None:
+    lessor = single[1].lessor
+    revoker = LeaseRevoker(check_ticks=1, max_in_flight=2, max_found=2)
+    for id in (7, 8):
+        grant(single[1], id, 2)
+    single.pump()
+    lessor.tick(30)
+    revoker.find_expired(lessor)
+    single[1].propose(ops.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7).SerializeToString(), Results())
+    grant(single[1], 7, 2)
+    single.pump()
+    assert revoker.pop_due(lessor) == [8]
 
 
 def test_a_rejected_revocation_is_retried() -> None:
@@ -276,6 +291,21 @@ def test_a_leader_that_was_replaced_reports_no_lease_as_missing(three: Network) 
     three.hosts[old.id].is_cut = False
     three.tick(30)
     assert renewed.only.ttl_s == 50
+
+
+@pytest.mark.parametrize(("lease", "is_stalled"), [(8, False), (7, True)], ids=["an unknown lease", "after a freeze"])
+def test_a_leader_in_doubt_does_not_respond_even_when_its_read_barrier_times_out(lease: int, is_stalled: bool) -> None:
+    network = Network(3, request_timeout_ticks=3)
+    leader, follower = network.settle(), network.follower()
+    grant(leader, 7, 60)
+    network.pump()
+    sent: list[object] = []
+    network.drop = lambda message: sent.append(message) is None
+    leader.leader_requests.is_stalled = lambda: is_stalled
+    leader.receive(LeaseRequest(RENEW, leader.id, follower.id, 1, lease))
+    network.tick(5, only=[leader.id])
+    assert leader.is_leader and not leader.pending_count
+    assert not any(isinstance(message, LeaseResponse) for message in sent)
 
 
 def test_a_paused_leader_does_not_revoke_a_renewed_lease(three: Network) -> None:

@@ -13,6 +13,7 @@ from kvcluster.errors import (
     StoppedError,
     TooManyRequestsError,
 )
+from kvcluster.member.reads import Reads
 from kvcluster.raft import MessageType
 from tests.kvcluster.member.network import Network, Results, put
 
@@ -188,6 +189,22 @@ def test_a_lost_read_index_request_is_retried(three: Network) -> None:
     three.drop = lambda message: False
     three.tick(6)
     assert read.only is None
+
+
+def test_a_read_waits_for_the_index_of_its_own_batch() -> None:
+    """The response to a batch that has timed out has an index from before the next batch."""
+    reads, done = Reads(), Results()
+    reads.add(Results())
+    reads.begin_batch(deadline_tick=1)
+    expired_context = reads.context
+    assert len(reads.expire(now_tick=1)) == 1
+
+    reads.add(done)
+    reads.begin_batch(deadline_tick=2)
+    reads.on_response(expired_context, index=5)
+    reads.on_response(reads.context, index=7)
+    assert reads.release(applied_index=6) == []
+    assert reads.release(applied_index=7) == [done]
 
 
 def test_too_large_requests_and_too_many_are_rejected() -> None:

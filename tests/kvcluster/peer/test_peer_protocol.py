@@ -1,9 +1,11 @@
-"""Encoding of the handshake between members, and of the chunks of a snapshot."""
+"""The protocol between members, without sockets: the handshake, the chunks of a snapshot, and silence."""
 
 from __future__ import annotations
 
 import struct
 from contextlib import nullcontext
+from itertools import product
+from typing import Any
 
 import pytest
 from hypothesis import given
@@ -27,7 +29,8 @@ from kvcluster.peer.protocol import (
     encode_hello,
     encode_response,
 )
-from kvcluster.peer.snapshots import BEGIN, CHUNK, CHUNK_BYTES, SnapshotAcceptor
+from kvcluster.peer.silence import SilenceCounter
+from kvcluster.peer.snapshots import BEGIN, CHUNK, CHUNK_BYTES, WINDOW_CHUNKS, SnapshotAcceptor
 from kvcluster.raft import ConfState, Message, MessageType, Snapshot
 
 ids = st.integers(0, 2**64 - 1)
@@ -66,10 +69,42 @@ def test_an_announcement_needs_valid_urls():
             decode_announcement(bytes([URLS_KIND]) + data)
 
 
-@pytest.mark.parametrize("size_bytes", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1])
-def test_a_chunk_of_a_snapshot_has_a_limited_size(size_bytes: int):
+def begin_transfer(size_bytes: int) -> tuple[SnapshotAcceptor, Any]:
+    """Returns an acceptor that expects a snapshot, and the snapshot's data."""
     acceptor = SnapshotAcceptor(send_ack=lambda: None)
     message = Message(MessageType.SNAP, 1, 2, 1, snapshot=Snapshot(1, 1, ConfState((1, 2))))
-    acceptor.on_begin(struct.pack(">BQ", BEGIN, 2 * CHUNK_BYTES) + encode_peer_message(message))
+    received = acceptor.on_begin(struct.pack(">BQ", BEGIN, size_bytes) + encode_peer_message(message))
+    return acceptor, received.snapshot.data
+
+
+@pytest.mark.parametrize("size_bytes", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1])
+def test_a_chunk_of_a_snapshot_has_a_limited_size(size_bytes: int):
+    acceptor, _ = begin_transfer(2 * CHUNK_BYTES)
     with nullcontext() if 1 <= size_bytes <= CHUNK_BYTES else pytest.raises(ValueError, match="is empty, or exceeds"):
         acceptor.on_chunk(bytes([CHUNK]) + bytes(size_bytes))
+
+
+def test_a_chunk_beyond_the_window_is_rejected():
+    acceptor, _ = begin_transfer(100)
+    for _ in range(WINDOW_CHUNKS):
+        acceptor.on_chunk(bytes([CHUNK, 0]))
+    with pytest.raises(ValueError, match="exceeds the window"):
+        acceptor.on_chunk(bytes([CHUNK, 0]))
+
+
+@pytest.mark.parametrize("size_bytes", [1, 2], ids=["complete", "unfinished"])
+def test_the_end_of_a_connection_discards_only_an_unfinished_snapshot(size_bytes: int):
+    acceptor, incoming = begin_transfer(size_bytes)
+    is_complete = acceptor.on_chunk(bytes([CHUNK, 0]))
+    acceptor.abort()
+    assert incoming.is_discarded == (not is_complete)
+
+
+def test_only_silent_periods_in_a_row_end_a_connection():
+    for periods in product((False, True), repeat=5):
+        silence = SilenceCounter(3)
+        for has_received in periods:
+            if has_received:
+                silence.has_received = True
+            silence.end_period()
+        assert silence.is_dead == (not any(periods[-3:])), periods

@@ -93,7 +93,7 @@ def find_guards(source: str) -> list[Span]:
 
 def find_annotations(source: str) -> set[tuple[int, int]]:
     """Returns each line and column that is part of a type annotation. Python does not evaluate those."""
-    positions = set()
+    positions: set[tuple[int, int]] = set()
     for node in ast.walk(ast.parse(source)):
         annotation = getattr(node, "annotation", None) or getattr(node, "returns", None)
         if annotation is not None:

@@ -182,7 +182,7 @@ class Reader:
             self.task.result()
 
 
-@pytest.mark.parametrize("seed", divide_seeds(test=2, ci=4, total=40))
+@pytest.mark.parametrize("seed", divide_seeds(test=4, ci=4, total=40))
 def test_each_watcher_gets_each_event_once(seed: int, monkeypatch: pytest.MonkeyPatch):
     random = Random(seed)
     server = ModelServer(random)

@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: options}
-data: {color: red}
+data: {shade: red}
 ---
 # deployment/misspelt: 0 of 1 pods are ready: ImagePullBackOff: …web:no-such-version: not found
 apiVersion: apps/v1

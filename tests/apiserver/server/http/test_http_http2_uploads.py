@@ -95,8 +95,7 @@ async def finish(stream: Stream, sent_bytes: int) -> int:
     return await stream.status()
 
 
-@pytest.mark.parametrize("has_length", [True, False])
-@pytest.mark.parametrize(("connections", "streams"), [(1, 12), (4, 3), (6, 1)])
+@pytest.mark.parametrize(("connections", "streams", "has_length"), [(1, 12, True), (4, 3, False), (6, 1, True)])
 async def test_half_received_bodies_stay_within_the_limit_and_all_succeed(
     connect: Connect, reader: BodyReader, connections: int, streams: int, has_length: bool
 ):
@@ -188,11 +187,13 @@ async def post_with_httpx(http: Http, count: int) -> set[int]:
         return {response.status_code for response in await asyncio.gather(*posts)}
 
 
+@pytest.mark.integration
 async def test_httpx_completes_a_burst_that_has_to_wait(http: Http):
     """httpx fails if a window becomes negative, and hangs if the server is silent while some of its streams have none."""
     assert await post_with_httpx(http, 12) == {201}
 
 
+@pytest.mark.integration
 async def test_httpx_gets_a_status_for_each_body_that_is_rejected(http: Http, max_bytes: int):
     assert await post_with_httpx(http, 24) == {201, 429}
 

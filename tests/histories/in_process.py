@@ -30,6 +30,7 @@ CONTROLLERS = (
     "endpoints-controller",
     "endpointslice-controller",
     "garbage-collector-controller",
+    "pod-garbage-collector-controller",  # it removes a pod whose deletion failed between its two writes
     "replicaset-controller",
     "serviceaccount-controller",
 )

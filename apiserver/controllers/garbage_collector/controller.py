@@ -51,6 +51,12 @@ A controller whose cache still has the owner replaces each deleted dependent. Ku
 allow, until that cache is up to date. But requests take no time on a manual clock, so without a delay, the controller's watch
 would never leave its backoff. The delay is shorter than the waits that a manual clock skips by itself.
 """
+UNOBSERVED_OWNER_S = 30.0
+"""The interval between the checks of an owner that the server has, but no informer.
+
+If such an owner is deleted before its informer has listed again, no event ever reports that. Upstream repeats the check too,
+with a backoff. The value is the longest backoff of an informer.
+"""
 MAX_REMEMBERED_OWNERS = 500
 """The size of upstream's cache of absent owners. The oldest owner is forgotten beyond it."""
 
@@ -127,6 +133,8 @@ class GarbageCollector(Controller[Task]):
         if solid:
             if dangling or waiting:
                 await self._set_owner_references(location, obj, solid)
+            if any(self._graph.find(reference["uid"]) is None for reference in solid):
+                self.queue.add_after(_uid(obj), UNOBSERVED_OWNER_S, is_routine=True)
             return
         if not waiting and not dangling:
             return

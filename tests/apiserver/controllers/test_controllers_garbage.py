@@ -246,3 +246,21 @@ async def test_a_late_start_still_finds_earlier_deletions(world):
     await world.run("garbage-collector-controller")
     await world.settle()
     assert "child" not in await world.names("configmaps")
+
+
+async def test_a_dependent_is_deleted_although_no_informer_ever_saw_its_owner(world):
+    """That happens to an owner that comes and goes between two lists. Here it is an Event, for which there is no informer."""
+    await world.run("garbage-collector-controller")
+    event = {"metadata": {"name": "owner"}, "involvedObject": {"namespace": "default"}}
+    uid = (await world.client.create("events", event, "default"))["metadata"]["uid"]
+    references = [{"apiVersion": "events.k8s.io/v1", "kind": "Event", "name": "owner", "uid": uid}]
+    await world.client.create("secrets", {"metadata": {"name": "dependent", "ownerReferences": references}}, "default")
+    for _ in range(2):
+        world.clock.advance(31)
+        await world.settle()
+    assert await world.names("secrets") == ["dependent"]
+
+    await world.client.delete("events", "owner", "default")
+    world.clock.advance(31)
+    await world.settle()
+    assert await world.names("secrets") == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from enum import Enum
+from functools import partial
 from http import HTTPStatus
 from random import Random
 
@@ -96,6 +97,10 @@ class Injector:
         registry = server.api.registry
         cache = await registry.cache(registry.catalog.builtin("", "v1", CONFIG_MAPS.plural))
         relist = Trap(cache.store.prefix, is_late=False, is_list=True)
+
+        def is_relisting(old_generation: int) -> bool:
+            return relist.has_sprung and cache.store_watch.generation > old_generation
+
         for _ in range(2):
             generation = cache.store_watch.generation
             await server.pause()
@@ -103,7 +108,7 @@ class Injector:
             await self._compact()
             server.proxy.trap = relist
             await server.resume()
-            await wait_until(lambda old=generation: relist.has_sprung and cache.store_watch.generation > old)
+            await wait_until(partial(is_relisting, generation))
 
     async def _lag(self, server: Server) -> None:
         while True:

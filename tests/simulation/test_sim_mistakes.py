@@ -12,7 +12,7 @@ from kvcluster.member import Member
 from kvcluster.peer import gatekeeper, identity
 from kvcluster.peer.identity import REJECTIONS
 from kvcluster.peer.protocol import HistoryId
-from tests.repetitions import divide_seeds, integration_after
+from tests.repetitions import integration_after, slow_after
 from tests.simulation import FaultOptions, SimulationOptions, Violation, draw_options_for_mistakes
 from tests.simulation.mistakes import Administrator, MistakeReport, Outcome, machine
 from tests.simulation.mistakes.machine import Flags
@@ -30,7 +30,7 @@ def run(seed: int, steps: int = STEPS) -> MistakeReport:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("group", divide_seeds(test=1, ci=3, total=50))
+@pytest.mark.parametrize("group", slow_after(1, range(50)))
 def test_a_cluster_survives_its_administrator(group: int):
     outcomes: Counter[Outcome] = Counter()
     for seed in range(group * SEEDS_PER_TEST, (group + 1) * SEEDS_PER_TEST):

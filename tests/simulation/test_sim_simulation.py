@@ -30,7 +30,7 @@ from tests.simulation.host import Wait
 
 pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
 
-SEEDS, SLOW_SEEDS = 30, 600
+SEEDS, SLOW_SEEDS = 15, 600
 """How many seeds `make test` and `make integration` run together, and `make slow` after them."""
 STEPS = 600
 

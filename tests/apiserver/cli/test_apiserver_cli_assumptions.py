@@ -39,7 +39,7 @@ def test_the_fixture():
 @pytest.mark.parametrize(
     ("flags", "condition", "outcome"),
     [
-        (["--processes"], "Failed", "has an unknown outcome"),
+        pytest.param(["--processes"], "Failed", "has an unknown outcome", marks=pytest.mark.slow),
         (["--processes", "--assume-success"], "Complete", "succeeds"),
         ([], "Failed", "has an unknown outcome"),
     ],

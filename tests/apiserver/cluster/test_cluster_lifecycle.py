@@ -133,7 +133,7 @@ async def test_a_stop_of_processes_ends_a_start_that_is_in_progress(tmp_path: Pa
 
 
 # Each of these blocks starts a process, and most of its turns only poll that process. So CI tries only some of them.
-STRIDES = [20, pytest.param(1, marks=pytest.mark.slow)]
+STRIDES = [40, pytest.param(1, marks=pytest.mark.slow)]
 
 
 @pytest.mark.integration

@@ -20,8 +20,8 @@ from tests.waiting import WAIT_S
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))]
 WRITES = 16
 PRELOADED = 5
-SHORT_TIMEOUT_S = 2.0
-"""A run that is lied to may wait until its timeout for an event that never comes."""
+SHORT_TIMEOUTS_S = (2.0, 8.0, 32.0)
+"""A run that is lied to may wait until its timeout for an event that never comes. So it tries these before WAIT_S."""
 LINGER_POLLS = 100
 """The oracle counts an event when the liar has made it up, and a busy host may take long to carry it to the watcher.
 
@@ -43,9 +43,9 @@ async def check_all_changes(dialect: Dialect, seed: int, open_proxy: OpenProxy) 
 
     async def check(change: str) -> str | None:
         # On a busy host, requests may exceed the short timeout too. Such a run proves nothing, and is repeated.
-        if change not in HARMLESS_CHANGES:
+        for timeout_s in () if change in HARMLESS_CHANGES else SHORT_TIMEOUTS_S:
             with contextlib.suppress(LoadError):
-                liar, result = await run(change, SHORT_TIMEOUT_S)
+                liar, result = await run(change, timeout_s)
                 if liar.has_acted and not result.errors and not result.interrupted:
                     return _compare_with_oracle(liar, result)
         return _compare_with_oracle(*await run(change, WAIT_S))

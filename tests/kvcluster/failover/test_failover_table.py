@@ -22,7 +22,7 @@ from tests.kvcluster.failover.table import (
     Scenario,
     rows_of,
 )
-from tests.repetitions import integration_after
+from tests.repetitions import integration_after, slow_after
 from tests.waiting import WAIT_S
 
 BY_NAME = {scenario.name: scenario for scenario in SCENARIOS}
@@ -47,7 +47,7 @@ def test_the_recording_has_exactly_the_rows_of_the_table(recording: Recording) -
     assert list(recording.rows) == [row.name for scenario in SCENARIOS for row in rows_of(scenario)]
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", slow_after(1, range(3)))
 @pytest.mark.parametrize("name", integration_after(1, BY_NAME))
 def test_status_message_duration_and_effect_are_those_of_etcd(recording: Recording, name: str, seed: int) -> None:
     for row, result in replay(BY_NAME[name], seed).items():

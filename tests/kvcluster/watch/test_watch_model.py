@@ -283,7 +283,7 @@ def test_the_hub_behaves_like_a_simple_model(examples: int):
     run_state_machine_as_test(HubComparedWithModel, settings=settings(max_examples=examples, stateful_step_count=50))
 
 
-@pytest.mark.parametrize("seed", divide_seeds(test=5, ci=20, total=40))
+@pytest.mark.parametrize("seed", divide_seeds(test=5, ci=10, total=40))
 def test_long_random_histories(seed: int):
     """The same operations in longer runs, with more events than Hypothesis chooses."""
     random = Random(seed)

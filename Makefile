@@ -86,7 +86,8 @@ test-oldest: $(TEST_STAMP)  ## Test the command lines and authentication with th
 	$(BIN)/python -m pip --python build/oldest/bin/python install --quiet --disable-pip-version-check bcrypt==4.0.1 click==8.1.8
 	{ pwd; $(BIN)/python $(SITE_PACKAGES); } >"$$(build/oldest/bin/python $(SITE_PACKAGES))/shared.pth"
 	ln -s "$(CURDIR)/$(BIN)/kubectl" "$(CURDIR)/$(BIN)/etcdctl" build/oldest/bin  # `up` looks for them beside Python
-	PATH="$(CURDIR)/$(BIN):$$PATH" build/oldest/bin/python -m pytest $(CI_ARGS) -p tests.oldest_versions -p tests.without_integration -n 2 --dist worksteal $(OLDEST_TESTS) $(ARGS)
+	PATH="$(CURDIR)/$(BIN):$$PATH" build/oldest/bin/python -m pytest $(CI_ARGS) -p tests.oldest_versions -n 2 --dist worksteal \
+	  -m 'oldest or not (integration or slow or third_party)' $(OLDEST_TESTS) $(ARGS)
 
 APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/load apiserver/manifest_check apiserver/real_nodes
 

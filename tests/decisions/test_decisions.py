@@ -158,7 +158,7 @@ def check_question(runner: asyncio.Runner, cluster: LocalBackend, name: str, ver
     assert not obsolete, "no longer needed"
 
 
-@pytest.mark.parametrize("name", integration_if(lambda name: not name.endswith(("-0", "-1")), QUESTIONS))
+@pytest.mark.parametrize("name", integration_if(lambda name: not name.endswith("-0"), QUESTIONS))
 def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster: LocalBackend, name: str):
     check_question(runner, cluster, name, DEFAULT_VERSION)
 

@@ -41,6 +41,7 @@ class RetryingTransport:
         return response
 
 
+@pytest.mark.integration
 def test_a_run_finds_a_server_that_retries_its_writes():
     async def run() -> Report:
         async with run_in_process(1, seed=1) as plane:

@@ -14,6 +14,8 @@ import pytest
 from tests.acceptance.clients.conftest import SHIRT, shirt
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 OPERATOR = Path(__file__).parent / "operator_shirts.py"
 
 

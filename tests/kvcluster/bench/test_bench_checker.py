@@ -14,7 +14,9 @@ from kvcluster.bench.engine.checker import Tally, check_watchers
 from kvcluster.bench.engine.history import AMBIGUOUS, APPLIED, REJECTED, History, Rules, WriteLog
 from kvcluster.bench.engine.lists import Acknowledgments, Listed, ListLog, ListTally, check_lists
 from kvcluster.bench.recorder import Recorder
-from tests.repetitions import integration_after, slow_after
+from tests.repetitions import slow_after
+
+pytestmark = pytest.mark.integration
 
 KEYS, WRITERS, START = 6, 3, 10
 SEEDS = range(40)
@@ -105,7 +107,6 @@ def violations(tally: Tally) -> dict[str, int]:
     return {name: getattr(tally, name) for name in names if getattr(tally, name)}
 
 
-@pytest.mark.integration
 def test_an_honest_server_has_no_violation():
     for random in map(Random, SEEDS):
         story = generate(random)
@@ -165,7 +166,7 @@ LIES = {
 }
 
 
-@pytest.mark.parametrize("kind", integration_after(2, LIES))
+@pytest.mark.parametrize("kind", LIES)
 def test_a_lie_is_one_violation_of_its_kind(kind: str):
     for random in map(Random, SEEDS[:15]):
         story = generate(random)
@@ -255,7 +256,7 @@ def test_honest_lists_have_no_violation_in_any_order(has_watched: bool, stories:
         assert (tally.checked, tally.first_violation) == (60, None)
 
 
-@pytest.mark.parametrize("max_undecoded_bytes", integration_after(1, [0, 10**6]))
+@pytest.mark.parametrize("max_undecoded_bytes", [0, 10**6])
 @pytest.mark.parametrize("stories", slow_after(1, [8, 40]))
 def test_a_list_is_wrong_exactly_if_it_has_another_state_than_that_of_its_revision(
     monkeypatch: pytest.MonkeyPatch, max_undecoded_bytes: int, stories: int

@@ -22,7 +22,8 @@ from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import WorkerContext
 from kvcluster.wire import codes
 from tests.kvcluster.bench.stub import LocalChannel, Queue, Stub, in_virtual_time, run_workers
-from tests.repetitions import integration_after, integration_after_rows
+
+pytestmark = pytest.mark.integration
 
 PLAN = Plan(workload="watch", streams=2, watch_per_stream=1, clients=3, put_total=20, warm_up_s=0.0, timeout_s=2)
 
@@ -166,9 +167,7 @@ def test_a_put_without_a_response_stops_the_run():
     assert (result.errors, result.watch.delivered, result.watch.violations) == (1, 38, 0)
 
 
-@pytest.mark.parametrize(
-    ("is_timeout", "interrupted"), integration_after_rows(1, [(True, "no response for 2 s"), (False, None)])
-)
+@pytest.mark.parametrize(("is_timeout", "interrupted"), [(True, "no response for 2 s"), (False, None)])
 def test_timeouts_of_the_driver_do_not_count_as_responses(
     monkeypatch: pytest.MonkeyPatch, is_timeout: bool, interrupted: str | None
 ):
@@ -192,9 +191,7 @@ def test_requests_that_were_not_sent_do_not_count_as_responses(monkeypatch: pyte
     assert result.error_messages[NOT_SENT] < 60, "the run ended long before its 60 s"
 
 
-@pytest.mark.parametrize(
-    "stopped_worker", integration_after(1, [0, 1, 2]), ids=["first watchers", "other watchers", "writer"]
-)
+@pytest.mark.parametrize("stopped_worker", [0, 1, 2], ids=["first watchers", "other watchers", "writer"])
 def test_if_one_worker_is_stopped_all_end_and_the_deliveries_are_checked(stopped_worker: int):
     channels: list[LocalChannel] = []
 

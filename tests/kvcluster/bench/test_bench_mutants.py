@@ -17,7 +17,8 @@ from kvcluster.support.claims import Claim, Outcome, Statement
 from tests.claim_mutants import Mutant, check_mutants, each_claim
 from tests.kvcluster.bench.faulty_stub import LISTS, MIXED, PUTS, WATCHES, Bug, FaultyStub, run_once, sweep
 from tests.kvcluster.bench.stub import Queue, Stub, in_virtual_time, run_workers
-from tests.repetitions import integration_after, integration_after_rows
+
+pytestmark = pytest.mark.integration
 
 GATE = "max_ms > 100"
 RUNS = 3
@@ -69,7 +70,6 @@ MUTANTS = [
 ]
 
 
-@pytest.mark.integration
 @each_claim(BenchStatement)
 def test_each_claim_catches_its_mutant(statement: Statement, subject: str):
     check_mutants(MUTANTS, statement, subject)
@@ -80,7 +80,7 @@ def test_a_claim_without_a_mutant_fails_that_test():
         check_mutants(MUTANTS[:1], BenchStatement.LISTS)
 
 
-@pytest.mark.parametrize("plan", integration_after(1, [PUTS, WATCHES]), ids=["put", "watch"])
+@pytest.mark.parametrize("plan", [PUTS, WATCHES], ids=["put", "watch"])
 @pytest.mark.parametrize("rejected", [[7, 100], range(40, 60), [*range(3, 97, 3), 98, 99, 100]])
 def test_single_errors_and_an_outage_that_ends_are_printed_and_pass(plan: Plan, rejected: Sequence[int]):
     result = run_once(plan, Bug(rejected_puts=rejected))
@@ -99,7 +99,7 @@ def test_the_reads_of_a_mixed_run_do_not_hide_its_failed_puts(rate: float):
     assert run_once(plan, Bug(rejected_puts=[5])).outcome is Outcome.PASSED
 
 
-@pytest.mark.parametrize(("plan", "first"), integration_after_rows(1, [(PUTS, 80), (MIXED, 15)]), ids=["put", "mixed"])
+@pytest.mark.parametrize(("plan", "first"), [(PUTS, 80), (MIXED, 15)], ids=["put", "mixed"])
 def test_a_server_that_stops_responding_to_puts_fails_but_one_that_loses_a_few_passes(plan: Plan, first: int):
     assert run_once(plan, Bug(ignored_puts=range(first, FOR_EVER))).outcome is Outcome.FAILED
     assert run_once(plan, Bug(ignored_puts=range(3, 7))).outcome is Outcome.PASSED
@@ -140,14 +140,11 @@ def test_errors_during_an_incident_fail_no_run_but_too_many_pass_none():
 
 @pytest.mark.parametrize(
     ("rejected", "timeout_s", "outcome"),
-    integration_after_rows(
-        1,
-        [
-            (range(5, FOR_EVER), 10, Outcome.FAILED),
-            (range(80, FOR_EVER), 10, Outcome.INCONCLUSIVE),
-            (range(80, FOR_EVER), 1, Outcome.FAILED),
-        ],
-    ),
+    [
+        (range(5, FOR_EVER), 10, Outcome.FAILED),
+        (range(80, FOR_EVER), 10, Outcome.INCONCLUSIVE),
+        (range(80, FOR_EVER), 1, Outcome.FAILED),
+    ],
     ids=["before", "soon after", "long after"],
 )
 def test_an_incident_explains_only_the_errors_of_its_time(rejected: range, timeout_s: float, outcome: Outcome):
@@ -167,6 +164,5 @@ def test_the_units_of_the_deliveries_are_watchers():
     assert "(4 of 5 watchers right, 1 wrong)" in str(run_once(WATCHES, Bug(lost_revision=50)).claims[1])
 
 
-@pytest.mark.integration
 def test_a_sweep_may_overload_the_server():
     assert sweep(PUTS, Bug(rejected_puts=range(110, FOR_EVER))).outcome is Outcome.PASSED

@@ -76,6 +76,8 @@ def test_up_succeeds_without_standard_streams(kvcluster: Command, environment: d
         kvcluster("down")
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 def test_up_status_down(kvcluster: Command, tmp_path: Path):
     up = kvcluster("up", "--base-port", "0")
     assert up.code == 0, up.err
@@ -172,6 +174,8 @@ def test_a_cluster_of_one_member_in_another_state_directory(kvcluster: Command, 
     assert os.listdir(directory) == ["m0.log"]
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 def test_an_interrupted_up_leaves_no_process_and_no_file(environment: dict[str, str], tmp_path: Path):
     command = [sys.executable, "-m", "kvcluster", "up", "--base-port", "0", "--faults"]
     state = tmp_path / "state/kvcluster/cluster.json"
@@ -240,6 +244,8 @@ def test_invalid_flags_of_serve_are_reported(run_invalid: RunInvalid, arguments:
     assert error in run_invalid("serve", *arguments)
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 def test_a_used_port_is_reported(kvcluster: Command, environment: dict[str, str]):
     with serving(environment) as (_, url):
         output = kvcluster("serve", "--listen-client-urls", url)
@@ -277,6 +283,8 @@ def test_signals_stop_serve(environment: dict[str, str], number: signal.Signals)
         assert process.returncode == 0 and "Traceback" not in err
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 def test_serve_may_open_as_many_files_as_the_system_allows(environment: dict[str, str]):
     usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (256, most))  # each client needs one, and a shell allows few
@@ -288,6 +296,8 @@ def test_serve_may_open_as_many_files_as_the_system_allows(environment: dict[str
     assert limit is not None and float(limit[1]) == most
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 def test_ctrl_c_does_not_wait_for_an_open_watch(environment: dict[str, str]):
     with serving(environment) as (process, url):
         watch = OpenWatch(url)
@@ -297,6 +307,8 @@ def test_ctrl_c_does_not_wait_for_an_open_watch(environment: dict[str, str]):
         assert process.returncode == 0 and "Traceback" not in err
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 def test_sigterm_waits_for_an_open_watch_until_a_second_signal(environment: dict[str, str]):
     with serving(environment, "--election-timeout=50000") as (process, url):
         watch = OpenWatch(url)
@@ -308,6 +320,8 @@ def test_sigterm_waits_for_an_open_watch_until_a_second_signal(environment: dict
         assert process.returncode == 0 and "Traceback" not in err
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 def test_a_member_whose_parent_is_gone_does_not_wait_for_an_open_watch(environment: dict[str, str]):
     command = child_command("kvcluster", "serve", *ANY_PORTS)
     with run_process(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
@@ -324,6 +338,8 @@ def test_flags_without_a_meaning_here_are_ignored_with_a_log_line(environment: d
     assert "--logger is accepted and ignored" in err
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 @pytest.mark.parametrize("transport", ["native", "grpcio"])
 async def test_both_transports_work(environment: dict[str, str], transport: str):
     from kvcluster import connect
@@ -338,6 +354,8 @@ async def test_both_transports_work(environment: dict[str, str], transport: str)
             assert batch.revision == put.revision
 
 
+@pytest.mark.integration
+@pytest.mark.oldest
 async def test_old_revisions_are_compacted_automatically(environment: dict[str, str]):
     from kvcluster import connect, errors
 

@@ -146,7 +146,9 @@ async def test_a_signal_ends_with_a_report_of_what_is_known(tmp_path: Path, numb
     async for line in process.stderr:
         if b"kill:create:secrets:blog-a:1" in line:
             process.send_signal(number)
-            process.terminate()  # a CI system repeats its signal
+            # `timeout` repeats its SIGTERM. After SIGINT, SIGTERM could be handled first, because pending signals have no order.
+            if number == signal.SIGTERM:
+                process.terminate()
             break
     out = (await process.communicate())[0].decode()
     assert process.returncode == 128 + number

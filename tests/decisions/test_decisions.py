@@ -20,7 +20,7 @@ from tests.decisions.player import Player
 from tests.decisions.questions import RECORDED_VERSION, Question, load
 from tests.decisions.record import RECORDED
 from tests.decisions.scenarios import SCENARIOS, Scenario, job_with_failures, silent_node
-from tests.repetitions import integration_after, integration_if, slow_after
+from tests.repetitions import integration_after, integration_if
 from tests.waiting import WAIT_S
 
 KUBERNETES = json.loads(RECORDED.read_text())
@@ -165,7 +165,7 @@ def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)
-@pytest.mark.parametrize("scenario", slow_after(3, SCENARIOS), ids=lambda scenario: scenario.__name__)
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_the_recorded_version_decides_without_differences(
     runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario
 ):
@@ -173,9 +173,9 @@ def test_the_recorded_version_decides_without_differences(
 
 
 def question_param(name: str) -> object:
-    """Leaves a question to `make slow` if the default version, which CI asks, has the same responses."""
+    """Leaves a question to `make integration`, unless its responses have changed since the recorded version."""
     has_changed = any(each.is_newer for step in QUESTIONS[name].steps for each in step.differences)
-    return pytest.param(name, marks=() if has_changed else pytest.mark.slow)
+    return pytest.param(name, marks=() if has_changed else pytest.mark.integration)
 
 
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)

@@ -39,7 +39,7 @@ def test_the_fixture():
 @pytest.mark.parametrize(
     ("flags", "condition", "outcome"),
     [
-        pytest.param(["--processes"], "Failed", "has an unknown outcome", marks=pytest.mark.slow),
+        (["--processes"], "Failed", "has an unknown outcome"),
         (["--processes", "--assume-success"], "Complete", "succeeds"),
         ([], "Failed", "has an unknown outcome"),
     ],

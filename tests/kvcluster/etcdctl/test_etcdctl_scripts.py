@@ -1,7 +1,7 @@
 """Runs the etcdctl commands in scripts/*.txt on a real etcd 3.5.1 and on our server: output and exit codes must be the same.
 
 script.py describes the scripts. All of them run with etcdctl 3.5. If the system has another etcdctl, such as Debian's 3.4,
-they run with it, too (`make slow`). `make test` runs etcdctl in test_etcdctl_commands.py.
+they run with it, too. `make test` runs etcdctl in test_etcdctl_commands.py.
 """
 
 from __future__ import annotations
@@ -26,12 +26,9 @@ BINARIES = find_etcdctls()
 def cases() -> Iterator[object]:
     """Returns the parameters (script, label of the etcdctl) of the test."""
     for file in sorted(DIR.glob("*.txt")):
-        for number, script in enumerate(parse(file.read_text())):
+        for script in parse(file.read_text()):
             for label in BINARIES if script.old else ["bundled"]:
                 marks = [pytest.mark.xfail(reason=script.xfail, strict=True)] if script.xfail else []
-                # With the second etcdctl, CI runs the first script of each file, unless it starts two clusters of its own.
-                if label == "system" and (number > 0 or script.fresh):
-                    marks.append(pytest.mark.slow)
                 yield pytest.param(script, label, id=f"{file.stem}: {script.title} ({label})", marks=marks)
 
 

@@ -17,7 +17,7 @@ from apiserver.nodes.simulated.behaviors import SIMULATIONS
 from apiserver.nodes.simulated.pod_rules import RULES
 from tests.apiserver.nodes.sequences.kinds import KINDS, RECORDING, Kind, describe_event
 from tests.builders import container, pod
-from tests.repetitions import integration_after, integration_after_rows, slow_after
+from tests.repetitions import integration_after, integration_after_rows
 from tests.waiting import WAIT_S
 
 # A kubelet sometimes merges two states. A simulated pod has them all, so the longest sequence of each kind counts.
@@ -155,15 +155,8 @@ def check_sequence(name: str, actual: list[str], effect: str) -> None:
             assert all(state in remaining for state in restarts), after  # in this order; probes add states
 
 
-def change_param(name: str) -> object:
-    """A value of `simulate` has the effect of the rule with its name. CI leaves out those that ../simulated tests as well."""
-    values = ("hold", "keep-running", "not-ready", "crash-loop", "image-pull-error")
-    is_repeated = name in [f"simulate-{value}" for value in values]
-    return pytest.param(name, marks=pytest.mark.slow if is_repeated else ())
-
-
 @pytest.mark.integration
-@pytest.mark.parametrize("change", [change_param(name) for name in CHANGES])
+@pytest.mark.parametrize("change", CHANGES)
 def test_with_realistic_delays_every_kind_of_pod_has_the_recorded_states(change: str):
     for name, actual in simulate(KINDS, CHANGES[change], "realistic").items():
         print(name, *actual, sep="\n  ")  # The output of a failed test ends with the pod that differs.
@@ -199,9 +192,7 @@ def test_a_container_that_reads_a_config_map_starts_together_with_the_others():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    "change", slow_after(2, ["finish", "crash_loop", "nothing", "simulate-fail", annotations.COMPLETE_AFTER])
-)
+@pytest.mark.parametrize("change", ["nothing", "finish", "simulate-fail", "crash_loop", annotations.COMPLETE_AFTER])
 def test_by_default_each_run_of_a_container_is_reported_as_running(change: str):
     hooked = container("main", "busybox", command=["true"], lifecycle={"postStart": {"exec": {"command": ["true"]}}})
     instant = Kind(

@@ -19,7 +19,7 @@ from kvcluster import AsyncCluster
 from tests.apiserver.server.crd_cases import cases
 from tests.apiserver.server.crd_cases.player import Player
 from tests.apiserver.servers import running
-from tests.repetitions import slow_after
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 FILES = sorted(cases.TESTDATA.glob("*.jsonl"))
@@ -46,9 +46,8 @@ async def play(version: KubernetesVersion, played: Iterable[cases.Case], known: 
     return differences
 
 
-@pytest.mark.parametrize("file", slow_after(1, FILES), ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", integration_after(1, FILES), ids=lambda file: file.stem)
 async def test_responses_are_those_of_kubernetes(file: Path):
-    """CI plays the other files only with the default version, in the next test."""
     assert await play("1.34", cases.load(file)) == {}
 
 

@@ -21,7 +21,6 @@ from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import Http, serve
 from tests.apiserver.server.http.recordings import differences, normalize
-from tests.repetitions import slow_after
 
 pytestmark = pytest.mark.integration
 
@@ -70,7 +69,7 @@ def load(path: Path) -> list[list[Any]]:
     return [json.loads(line) for line in gzip.decompress(path.read_bytes()).splitlines()]
 
 
-@pytest.mark.parametrize("version", slow_after(2, [DEFAULT_VERSION, "1.34", "1.36"]))
+@pytest.mark.parametrize("version", [DEFAULT_VERSION, "1.34", "1.36"])
 async def test_responses_to_recorded_requests_equal_those_of_kube_apiserver(version: KubernetesVersion):
     recorded = load(RECORDED)
     for number, *response in load(OLDER) if version == "1.34" else ():

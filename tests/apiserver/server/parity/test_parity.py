@@ -46,9 +46,8 @@ def assert_explained(differences: dict[str, str], reasons: dict[str, str]) -> No
 
 def both_versions(newer: dict[str, str]) -> pytest.MarkDecorator:
     """Runs a test with the recorded version, and with the default version, which also has the differences `newer`."""
-    default = pytest.param(ApiServerConfig(), newer, id="default")
-    recorded = pytest.param(RECORDED, {}, marks=pytest.mark.slow, id="recorded")
-    return pytest.mark.parametrize(("config", "newer"), [default, recorded])
+    default = pytest.param(ApiServerConfig(), newer, marks=pytest.mark.integration, id="default")
+    return pytest.mark.parametrize(("config", "newer"), [pytest.param(RECORDED, {}, id="recorded"), default])
 
 
 @pytest.fixture

@@ -125,8 +125,8 @@ class WithoutBaseClass:
         return SUCCESS
 
 
-class Misspelt:
-    name = "Misspelt"
+class Misspelled:
+    name = "Misspelled"
 
     def prefilter(self, state: CycleState, pod: PodInfo, nodes: object) -> Status:
         return SUCCESS
@@ -156,6 +156,6 @@ def configure_the_scheduler() -> None:
         plugins=[WithoutBaseClass, WithoutBaseClass(), WeightedPlugin(WithoutBaseClass, 2), "my.plugins:Mine"]
     )
 
-    SchedulerConfig(plugins=[Misspelt()])  # type: ignore[list-item]
-    SchedulerConfig(plugins=[Misspelt])  # type: ignore[list-item]
+    SchedulerConfig(plugins=[Misspelled()])  # type: ignore[list-item]
+    SchedulerConfig(plugins=[Misspelled])  # type: ignore[list-item]
     WeightedPlugin(Nameless(), 2)  # type: ignore[arg-type]

@@ -51,7 +51,7 @@ def run_why(kubeconfig: Path | None, reference: str, namespace: str | None) -> i
         else:
             if namespace:
                 with ignoring("Forbidden"):
-                    await client.get("namespaces", namespace)  # a misspelt namespace is an error, not ready
+                    await client.get("namespaces", namespace)  # a misspelled namespace is an error, not ready
             report = await report_cluster(client, [namespace or None], (await fetch_health(client)).problems)
             lines, summary = [*report.lines], report.summarize()
         for line in filter(None, [*lines, summary]):

@@ -616,7 +616,7 @@ class Tolerances:
         return [tolerance for tolerance in _TABLE if tolerance.id in self._applied]
 
     def list_notes(self) -> list[str]:
-        """Returns a sentence for each mask that has excluded nothing so far. It may be misspelt, or no longer needed."""
+        """Returns a sentence for each mask that has excluded nothing so far. It may be misspelled, or no longer needed."""
         return [f"The mask {mask.text} matched nothing." for mask in self._masks if mask not in self._used_masks]
 
     def is_excluded(self, name: ObjectName, path: Path) -> bool:

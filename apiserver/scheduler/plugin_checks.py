@@ -82,7 +82,7 @@ def _list_calls(plugin: object, name: str) -> Iterator[Sequence[str]]:
 
 
 def _find_attribute_problems(plugin: object) -> Iterator[str]:
-    """Yields a reason for each attribute that has the wrong type, an unknown value, or a misspelt name."""
+    """Yields a reason for each attribute that has the wrong type, an unknown value, or a misspelled name."""
     for name in METHODS:
         value = getattr(plugin, name, None)
         if value is not None and not callable(value) and hasattr(type(plugin), name):

@@ -141,7 +141,7 @@ class DriverSocket:
     async def _connect(self) -> Channel:
         async with self._opening:
             if self._is_closed:
-                raise ConnectionLostError(f"endpoint {self.path} was stopped")
+                raise ConnectionLostError(f"endpoint {self.path} has been stopped")  # the kubelet's message
             if self._channel is None or not self._channel.is_usable:
                 with _open_socket(self.path) as path:
                     try:

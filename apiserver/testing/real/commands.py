@@ -14,7 +14,7 @@ DISCOVERY_ATTEMPTS = 10
 """How often discovery is read before a resource counts as unknown.
 
 A real API server adds a new CRD to its discovery documents a moment after the CRD is established. All attempts together
-take about a second, so the error for a misspelt resource comes that much later.
+take about a second, so the error for a misspelled resource comes that much later.
 """
 
 

@@ -526,7 +526,7 @@ class ProcessCluster(ClusterMethods[str]):
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
         peers, voters = self._count_votes(learners, exclude=member.name)
         if peers <= voters // 2:
-            lost = "would lose" if is_running(member) else "has lost"
+            lost = "would lose" if is_running(member) else "lost"
             advice = self._advise_on_quorum(member, learners)
             raise ClusterError(
                 f"member {member.name} {lost} its data{'' if self.data_dir else ', which is only in memory'}, and {peers} of "

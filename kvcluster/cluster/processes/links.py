@@ -32,7 +32,7 @@ async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
         async with asyncio.timeout(APPLY_TIMEOUT_S):
             while directory.wanted_links_file.exists():
                 if not is_running(proxy):
-                    raise build_process_error(proxy, "has exited")
+                    raise build_process_error(proxy, "exited")
                 await unpatched.sleep(POLL_S)
     except TimeoutError:
         raise build_process_error(proxy, "does not respond") from None

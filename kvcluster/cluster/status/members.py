@@ -25,7 +25,7 @@ AUTH_ERRORS = (UserEmptyError, PermissionDeniedError)
 _ALARM = re.compile(r"memberID:\d+ alarm:(\w+) ")
 _DISK_ERROR = re.compile(r"(?:^|; )disk: ([^;]+)")
 _DOWN = {
-    "exited": "has exited",
+    "exited": "exited",
     "paused": "is paused",
     "unreachable": "refuses connections",
     "no response": "does not respond",

@@ -38,7 +38,7 @@ MAX_VALUE_CHARS = 60
 def checked(function: F) -> F:
     """Makes a function or a coroutine function raise TypeError for an argument of the wrong type.
 
-    The TypeError for a misspelt argument suggests the right name.
+    The TypeError for a misspelled argument suggests the right name.
     """
 
     @functools.wraps(function)

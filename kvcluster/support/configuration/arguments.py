@@ -1,4 +1,4 @@
-"""Signature helpers: forwards a constructor's arguments, and suggests the right name for a misspelt one.
+"""Signature helpers: forwards a constructor's arguments, and suggests the right name for a misspelled one.
 
     class LocalCluster:
         @with_arguments_of(LocalBackend)

@@ -32,7 +32,7 @@ from tests.ports import free_ports
 from tests.processes import holding_lock, pause_and_wait
 from tests.waiting import WAIT_S
 
-NO_QUORUM = "the store has no quorum: 1 of 3 members respond, 2 are needed: m1 is paused, m2 has exited"
+NO_QUORUM = "the store has no quorum: 1 of 3 members respond, 2 are needed: m1 is paused, m2 exited"
 
 
 def run(kubeconfig: Path, command: str) -> tuple[int, str]:
@@ -51,7 +51,7 @@ def test_commands_name_the_members_that_are_down():
     with LocalCluster(nodes=1, members=3) as kube:
         kubeconfig = kube.kubeconfig_path
         run(kubeconfig, "kill m2")
-        assert run(kubeconfig, "why") == (1, "store member m2 has exited")
+        assert run(kubeconfig, "why") == (1, "store member m2 exited")
         run(kubeconfig, "pause m1")
         for command in ("why", "why node/node-0", "top", "history node/node-0", "watch"):
             assert run(kubeconfig, command) == (1, f"apiserver: {NO_QUORUM}")
@@ -148,7 +148,7 @@ def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path
         assert not status["ready"] and "component scheduler is paused" in status["problems"]
         output_of("start", "scheduler")
         output_of("kill", "m2")
-        assert "store member m2 has exited" in output_of("status")
+        assert "store member m2 exited" in output_of("status")
         output_of("pause", "m1")
         status = json.loads(processes.invoke(tmp_path, "status", "--json").stdout)
         assert (status["ready"], status["problems"]) == (False, [NO_QUORUM])

@@ -70,7 +70,7 @@ spec:
 
 BROKEN = "".join((
     RULES,
-    deployment_yaml("misspelt", image="web:no-such-version"),
+    deployment_yaml("misspelled", image="web:no-such-version"),
     deployment_yaml("large", ", resources: {requests: {memory: 1Ti}}"),
     deployment_yaml("picky", pod=", nodeSelector: {disk: ssd}"),
     deployment_yaml("data", pod=", volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"),
@@ -81,7 +81,7 @@ BROKEN = "".join((
     deployment_yaml("probed", ", readinessProbe: {httpGet: {port: web}}"),
 ))  # fmt: skip
 REASONS = {
-    "deployment/misspelt": "ImagePullBackOff: .*web:no-such-version: not found",
+    "deployment/misspelled": "ImagePullBackOff: .*web:no-such-version: not found",
     "deployment/large": r"0/\d nodes are available: \d Insufficient memory\.$",
     "deployment/picky": r"\d node\(s\) didn't match Pod's node affinity/selector\.$",
     "deployment/data": r'persistentvolumeclaim "data" not found\.$',

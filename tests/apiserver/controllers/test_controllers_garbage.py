@@ -91,8 +91,8 @@ async def test_an_object_with_an_owner_of_an_unknown_kind_is_kept(garbage):
 
 async def test_a_reference_with_the_right_uid_but_another_name_has_no_owner(garbage):
     owner = await garbage.client.create("configmaps", named("owner"))
-    misspelt = {**owner, "metadata": {**owner["metadata"], "name": "ownr"}}
-    await garbage.client.create("configmaps", named("child", **owned_by(misspelt)))
+    misspelled = {**owner, "metadata": {**owner["metadata"], "name": "ownr"}}
+    await garbage.client.create("configmaps", named("child", **owned_by(misspelled)))
     await garbage.settle()
     assert await garbage.names("configmaps") == ["owner"]
 

@@ -36,7 +36,7 @@ The check would then end while a pod retries its pull, and shows ErrImagePull in
 """
 DETAILS = {
     "deployment/crash": ("CrashLoopBackOff", "exit code 7", 2),
-    "deployment/misspelt": ("ImagePullBackOff", 'image "web:no-such-version" not found', 1),
+    "deployment/misspelled": ("ImagePullBackOff", 'image "web:no-such-version" not found', 1),
     "deployment/extra -n small": ("FailedCreate", "exceeded quota: team", 0),
     "pod/no-volume": ("FailedMount", 'configmap "optoins" not found', 1),
     "deployment/idle": ("dangling reference", 'runtime class "gvisor" not found', 0),

@@ -151,7 +151,7 @@ spec: {containers: [{name: c, image: i, envFrom: [{secretRef: {name: db}}]}]}
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: misspelt}
+metadata: {name: misspelled}
 spec: {containers: [{name: c, image: i, env: [{name: P, valueFrom: {secretKeyRef: {name: cache, key: pasword}}}]}]}
 ---
 apiVersion: v1
@@ -179,7 +179,7 @@ def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp_path:
     assert omit_line_numbers(out).splitlines() == [
         "not ready: pod/nobody-makes-it (all.yaml)",
         '    CreateContainerConfigError: secret "db" not found',
-        "not ready: pod/misspelt (all.yaml)",
+        "not ready: pod/misspelled (all.yaml)",
         "    CreateContainerConfigError: couldn't find key pasword in Secret default/cache",
         f"4 objects, 2 problems{LIMITS}",
     ]

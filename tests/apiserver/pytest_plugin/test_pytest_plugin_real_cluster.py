@@ -189,7 +189,7 @@ def test_theirs(kube, tmp_path):
     assert kube.list("validatingwebhookconfigurations") == before
 
 
-def test_everything_that_only_the_fake_cluster_has_skips_and_a_misspelt_name_fails(kube, tmp_path: Path):
+def test_everything_that_only_the_fake_cluster_has_skips_and_a_misspelled_name_fails(kube, tmp_path: Path):
     names = sorted(name for name in {*dir(LocalCluster)} - {*dir(KubeCluster), "end_faults"} if name[0] != "_")
     suite = f"""
 from apiserver import LocalCluster
@@ -232,7 +232,7 @@ def test_matching_marker(kube): pass
     assert "needs Kubernetes 1.34, but the real cluster has 1.37" in report
 
 
-def test_a_misspelt_marker_is_an_error_and_not_a_skip(kube, tmp_path: Path):
+def test_a_misspelled_marker_is_an_error_and_not_a_skip(kube, tmp_path: Path):
     suite = """
 @pytest.mark.kube(nodse=2)
 def test_name(kube): pass

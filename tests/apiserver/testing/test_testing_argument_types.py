@@ -128,7 +128,7 @@ def check_plugin(**attributes: Any) -> None:
     check_config(SchedulerConfig(plugins=[plugin]))
 
 
-def test_no_attribute_of_a_plugin_accepts_a_string_or_a_misspelt_name():
+def test_no_attribute_of_a_plugin_accepts_a_string_or_a_misspelled_name():
     for name in (*ATTRIBUTES, *METHODS):
         with pytest.raises(PluginError, match=f"Mine has .*{name}"):
             check_plugin(**{name: "Node/Add"})

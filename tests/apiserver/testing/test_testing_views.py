@@ -36,7 +36,7 @@ def test_the_base_classes_of_clusters_are_abstract(base: type):
         base()
 
 
-def test_a_misspelt_method_is_an_attribute_error():
+def test_a_misspelled_method_is_an_attribute_error():
     with pytest.raises(AttributeError, match="'LocalCluster' object has no attribute 'aply'"):
         LocalCluster().aply  # noqa: B018
 

@@ -103,11 +103,11 @@ def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
     for method, arguments in RULES.items():
         if method in HANDLERS:
             continue
-        misspelt = getattr(kube.pods(name="misspelt"), method)(**arguments)
+        misspelled = getattr(kube.pods(name="misspelled"), method)(**arguments)
         getattr(kube.pods(name="other"), method)(**arguments, optional=True).end()
-        with pytest.raises(UnusedFaultError, match=f"the rule {method} for pods with name misspelt affected no pod"):
-            misspelt.end()
-        misspelt.end()  # it is reported once
+        with pytest.raises(UnusedFaultError, match=f"the rule {method} for pods with name misspelled affected no pod"):
+            misspelled.end()
+        misspelled.end()  # it is reported once
 
 
 @pytest.mark.parametrize("method", HANDLERS)

@@ -91,7 +91,7 @@ async def test_impossible_commands_are_rejected(tmp_path: Path):
         ):
             await cluster.restart_member("m0")
         await cluster.faults.kill("m0")
-        with pytest.raises(ClusterError, match="m0 has lost its data"):
+        with pytest.raises(ClusterError, match="m0 lost its data"):
             await cluster.start_member("m0")
         with pytest.raises(ClusterError, match="1 of 2 members can vote, and a leader needs 2"):
             await cluster.move_leader()

@@ -1,6 +1,6 @@
 """Type checking of a ValidatingAdmissionPolicy against the schemas of the resources that it matches.
 
-Type errors, such as a misspelt field, become warnings in the policy's status. They do not disable the policy.
+Type errors, such as a misspelled field, become warnings in the policy's status. They do not disable the policy.
 
 Upstream: apiserver/pkg/admission/plugin/policy/validating/typechecking.go.
 """

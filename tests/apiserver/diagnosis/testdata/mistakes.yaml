@@ -4,14 +4,14 @@ kind: ConfigMap
 metadata: {name: options}
 data: {shade: red}
 ---
-# deployment/misspelt: 0 of 1 pods are ready: ImagePullBackOff: …web:no-such-version: not found
+# deployment/misspelled: 0 of 1 pods are ready: ImagePullBackOff: …web:no-such-version: not found
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: misspelt}
+metadata: {name: misspelled}
 spec:
-  selector: {matchLabels: {app: misspelt}}
+  selector: {matchLabels: {app: misspelled}}
   template:
-    metadata: {labels: {app: misspelt}}
+    metadata: {labels: {app: misspelled}}
     spec: {containers: [{name: main, image: "web:no-such-version"}]}
 ---
 # deployment/crash: 0 of 2 pods are ready: CrashLoopBackOff: …; exit code 7

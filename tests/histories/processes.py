@@ -64,7 +64,7 @@ class Process:
         self._process = self._spawn()
         while self._transport is not None and (await send(self._transport, Verb.GET, "/readyz"))[0] != 200:
             if self._process.poll() is not None:
-                raise RuntimeError(f"{self._log.stem} has exited:\n{self._log.read_text()[-2000:]}")
+                raise RuntimeError(f"{self._log.stem} exited:\n{self._log.read_text()[-2000:]}")
             await asyncio.sleep(POLL_S)
 
     async def kill(self) -> None:

@@ -76,15 +76,15 @@ class Report:
 
 def find_missing_evidence(report: Report, faults: Collection[Fault], requests: int) -> list[Violation]:
     """Reports each reason why a run without violations would prove too little."""
-    gaps = [f"it has not reached the fault: {fault.value}" for fault in faults if not report.faults[fault]]
+    gaps = [f"it did not reach the fault: {fault.value}" for fault in faults if not report.faults[fault]]
     if report.checked < requests:
         gaps.append(f"only {report.checked} of {requests} requests had a definite response")
     for resource, verb in itertools.product(sorted({key.resource for key in KEYS}), Verb):
         if not report.acknowledged[resource, verb]:
-            gaps.append(f"no {verb.value} of {resource} has succeeded")
+            gaps.append(f"no {verb.value} of {resource} succeeded")
     for resource in DEPENDENTS:
         if not report.deletions[resource]:
-            gaps.append(f"the controllers have created and deleted no {resource}")
+            gaps.append(f"the controllers created and deleted no {resource}")
     if Fault.LOSE_RESPONSES in faults and not report.applied_unknown:
         gaps.append("no write with an unknown outcome was applied")
     return [Violation(Problem.NO_EVIDENCE, (gap,)) for gap in gaps]

@@ -15,10 +15,11 @@ from tests.histories.in_process import run_in_process
 from tests.histories.run import DEPENDENTS, Report, find_missing_evidence, run_faults
 from tests.kvcluster.failover.virtual import in_virtual_time
 
+ONE_SERVER = pytest.param(1, 1, 200, marks=pytest.mark.integration)
 MORE_SEEDS = [pytest.param(1 + seed % 2, seed, 3000, marks=pytest.mark.slow) for seed in range(3, 13)]
 
 
-@pytest.mark.parametrize(("servers", "seed", "requests"), [(2, 2, 200), *MORE_SEEDS])
+@pytest.mark.parametrize(("servers", "seed", "requests"), [(2, 2, 200), ONE_SERVER, *MORE_SEEDS])
 def test_no_fault_causes_a_violation(servers, seed, requests):
     async def run() -> Report:
         async with run_in_process(servers, seed) as plane:
@@ -64,13 +65,13 @@ COMPLETE = Report(
 @pytest.mark.parametrize(
     ("changed", "gap"),
     [
-        ({"faults": COMPLETE.faults - Counter([Fault.DELAY_WRITES])}, "it has not reached the fault: delay writes"),
+        ({"faults": COMPLETE.faults - Counter([Fault.DELAY_WRITES])}, "it did not reach the fault: delay writes"),
         ({"checked": 99, "unknown": 1000}, "only 99 of 100 requests had a definite response"),
         (
             {"acknowledged": COMPLETE.acknowledged - Counter([("services", Verb.PATCH)])},
-            "no patch of services has succeeded",
+            "no patch of services succeeded",
         ),
-        ({"deletions": COMPLETE.deletions - Counter(["pods"])}, "the controllers have created and deleted no pods"),
+        ({"deletions": COMPLETE.deletions - Counter(["pods"])}, "the controllers created and deleted no pods"),
         ({"applied_unknown": 0}, "no write with an unknown outcome was applied"),
     ],
 )

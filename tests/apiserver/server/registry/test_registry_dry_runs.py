@@ -39,6 +39,8 @@ class Rehearsal:
     def __init__(self, api: Api, kv: Client) -> None:
         self.api = api
         self._kv = kv
+        self.rejected: set[str] = set()
+        """The optional writes that failed. Their dry runs prove nothing."""
 
     async def _find_revision(self) -> int:
         await asyncio.sleep(0.1)  # the server may complete a write, as with the status of a CRD
@@ -61,18 +63,26 @@ class Rehearsal:
         assert dry_status == status < 300, (method, path, response)
         return response
 
+    async def try_optional(self, write: str, method: str, path: str, body: Any = None, type: str = JSON) -> None:
+        """Sends a dry run that some kinds reject, such as one for a subresource."""
+        if await self.try_out(method, path, body, type) >= 300:
+            self.rejected.add(write)
+
     async def try_deletions(self, collection: str, name: str) -> None:
         for options in DELETIONS:
             assert await self.try_out("DELETE", f"{collection}/{name}?{options}".rstrip("?")) < 300
         assert await self.try_out("DELETE", f"{collection}/{name}", {}) < 300
-        await self.try_out("DELETE", f"{collection}?fieldSelector=metadata.name={name}")
+        await self.try_optional("deletecollection", "DELETE", f"{collection}?fieldSelector=metadata.name={name}")
 
     async def go_through_life(self, collection: str, body: Object) -> None:
         """Creates an object, changes it in each way, and removes it with the update that removes its last finalizer."""
         name = (await self.write("POST", collection, compact(body)))["metadata"]["name"]
         path = f"{collection}/{name}"
-        await self.try_out("POST", collection, {**body, "metadata": {"generateName": "generated-"}})
-        await self.try_out("PATCH", f"{path}-new?fieldManager=m", {**body, "metadata": {}}, APPLY)
+        await self.try_optional(
+            "generateName", "POST", collection, {**body, "metadata": {"generateName": "generated-"}}
+        )
+        another = {**body, "metadata": {"name": f"{name}-new"}}
+        await self.try_optional("create by apply", "PATCH", f"{path}-new?fieldManager=m", another, APPLY)
         await self.try_deletions(collection, name)
 
         obj = await self.api.ok("GET", path)
@@ -81,9 +91,10 @@ class Rehearsal:
         await self.write("PATCH", path, [{"op": "add", "path": "/metadata/annotations/json", "value": "a"}], JSON_PATCH)
         change = {"apiVersion": obj["apiVersion"], "kind": obj["kind"], "metadata": {"annotations": {"other": "a"}}}
         assert await self.try_out("PATCH", f"{path}?fieldManager=m", change, APPLY) == 200
-        await self.try_out("PATCH", path, change, STRATEGIC)
-        await self.try_out("PATCH", f"{path}/status", {**change, "status": {"observedGeneration": 1}}, MERGE)
-        await self.try_out("PATCH", f"{path}/scale", {"spec": {"replicas": 7}}, MERGE)
+        await self.try_optional("strategic merge patch", "PATCH", path, change, STRATEGIC)
+        status = {**change, "status": {"observedGeneration": 1}}
+        await self.try_optional("status", "PATCH", f"{path}/status", status, MERGE)
+        await self.try_optional("scale", "PATCH", f"{path}/scale", {"spec": {"replicas": 7}}, MERGE)
 
         await self.write("PATCH", path, {"metadata": {"finalizers": ["example.com/held"]}}, MERGE)
         await self.try_deletions(collection, name)
@@ -131,21 +142,26 @@ async def test_every_built_in_kind():
             await rehearsal.go_through_life(collection, body)
 
 
+NAMESPACE = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a"}}
+EVENT = {"apiVersion": "v1", "kind": "Event", "metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}}
+
+
 @pytest.mark.parametrize(
-    ("collection", "body"),
+    ("collection", "body", "unsupported"),
     [
-        (PODS, builders.pod("p")),
-        ("/apis/apps/v1/namespaces/default/deployments", builders.deployment()),
-        ("/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a"}}),
-        (f"{CORE}/events", {"metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}}),
+        (PODS, builders.pod("p"), {"scale"}),
+        ("/apis/apps/v1/namespaces/default/deployments", builders.deployment(), set()),
+        ("/api/v1/namespaces", NAMESPACE, {"deletecollection", "scale"}),
+        (f"{CORE}/events", EVENT, {"status", "scale"}),
     ],
     ids=["counted by quotas", "scalable", "with finalizers in its spec", "with a lease of the store"],
 )
 @virtual_time
-async def test_a_kind_of_each_sort(collection: str, body: Object):
+async def test_a_kind_of_each_sort(collection: str, body: Object, unsupported: set[str]):
     async with rehearse() as rehearsal:
         await add_quota(rehearsal.api, "q", "pods", "count/deployments.apps")
         await rehearsal.go_through_life(collection, body)
+    assert rehearsal.rejected == unsupported
 
 
 @virtual_time
@@ -157,6 +173,7 @@ async def test_a_service_with_allocations_endpoints_and_two_quotas():
             await add_quota(rehearsal.api, name, "services", "services.nodeports")
         await rehearsal.api.ok("POST", f"{CORE}/endpoints", {"metadata": {"name": "s"}})
         await rehearsal.go_through_life(services, service)
+        assert rehearsal.rejected == {"scale"}
 
         held = {"name": "s", "finalizers": ["example.com/held"]}
         await rehearsal.api.ok("POST", f"{CORE}/endpoints", {"metadata": held})
@@ -185,6 +202,7 @@ async def test_a_custom_resource_in_a_version_that_is_not_stored():
     async with rehearse() as rehearsal:
         await rehearsal.write("POST", crds, {"metadata": {"name": "things.example.com"}, "spec": spec})
         await rehearsal.go_through_life("/apis/example.com/v2/things", thing)
+        assert rehearsal.rejected == {"strategic merge patch"}
         await rehearsal.write("POST", "/apis/example.com/v2/things", thing)
         await rehearsal.try_deletions(crds, "things.example.com")
 

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import sysconfig
+from importlib.util import cache_from_source
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,17 @@ def test_setup_py_names_modules_that_exist(table: str):
             assert path.is_dir() or path.with_suffix(".py").exists(), path
 
 
+def copy_bytecode(installed: Path) -> None:
+    """Gives the installed modules the cached bytecode of this checkout, because compiling them again would take seconds."""
+    for module in installed.glob("*/**/*.py"):
+        original = ROOT / module.relative_to(installed)
+        cached, copy = Path(cache_from_source(original)), Path(cache_from_source(module))
+        if cached.exists():
+            copy.parent.mkdir(exist_ok=True)
+            shutil.copy(cached, copy)
+            shutil.copystat(original, module)  # the bytecode is valid only for a source with this modification time
+
+
 @pytest.mark.integration
 @pytest.mark.skipif(not CAN_COMPILE, reason="needs a C compiler and the headers of Python")
 def test_a_build_with_one_compiled_package_passes_its_tests(tmp_path: Path):
@@ -72,6 +84,7 @@ def test_a_build_with_one_compiled_package_passes_its_tests(tmp_path: Path):
     run_python("-m", "pip", "install", *offline, "--no-compile", "--target", installed, source, **compiler)
     shutil.rmtree(source)
     assert list(installed.glob("kvcluster/lease/lessor.*.so"))
+    copy_bytecode(installed)
 
     without_compiler = {"PATH": "", "PYTHONPATH": str(installed)}
     assert " compiled " in run_python("-m", "kvcluster", "--version", **without_compiler)

@@ -5,7 +5,6 @@ The tests look at the names of the loaded modules, not at the time. tests/kvclus
 
 from __future__ import annotations
 
-import ast
 import re
 import subprocess
 from collections.abc import Iterator
@@ -206,13 +205,13 @@ def test_packages_offer_only_names_that_others_import():
     assert not wrong, "\n".join(wrong)
 
 
-def find_from_imports(node: ast.AST) -> Iterator[ast.ImportFrom]:
-    """Skips the expressions, which are most of the nodes and cannot contain an import."""
-    for child in ast.iter_child_nodes(node):
-        if isinstance(child, ast.ImportFrom):
-            yield child
-        elif not isinstance(child, ast.expr):
-            yield from find_from_imports(child)
+LONG_STRING_OR_COMMENT = re.compile(r'"""(?s:.*?)"""|# .*')
+
+
+def list_imported_names(source: str) -> Iterator[tuple[str, str]]:
+    """(module, name) for each import from this project, except in docstrings. Parsing all modules would take seconds."""
+    for module, words in imports(LONG_STRING_OR_COMMENT.sub("", source)):
+        yield module, words[0]
 
 
 @pytest.mark.integration
@@ -222,12 +221,11 @@ def test_no_modules_import_each_other():
     names = {".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path for path in files}
     imports: dict[str, set[str]] = {name: set() for name in names}
     for name, path in names.items():
-        for node in find_from_imports(ast.parse(path.read_text())):
-            for alias in node.names:
-                submodule = f"{node.module}.{alias.name}"
-                imported = submodule if submodule in names else node.module
-                if imported in names and imported != name:
-                    imports[name].add(imported)
+        for module, imported_name in list_imported_names(path.read_text()):
+            submodule = f"{module}.{imported_name}"
+            imported = submodule if submodule in names else module
+            if imported in names and imported != name:
+                imports[name].add(imported)
         if name.startswith("kvcluster.bench."):
             quoted_names = re.findall(r'"(kvcluster\.bench\.[\w.]+)"', path.read_text())
             imports[name].update(quoted_names)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -63,6 +64,7 @@ def _creators(node: ast.AST, names: tuple[str, ...] = ()) -> Iterator[str]:
         yield from _creators(child, (*names, child.name) if is_named else names)
 
 
+@cache
 def _find_all_creators() -> set[str]:
     return {
         f"{path.relative_to(ROOT)} {creator}"

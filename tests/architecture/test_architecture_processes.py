@@ -24,9 +24,16 @@ def find(pattern: str, *, outside: tuple[str, ...]) -> list[str]:
 
 def test_one_function_builds_the_command_line_of_python():
     """Any other command line, also that of `multiprocessing`, imports files from the working directory."""
-    interpreter = r"(?<!Path\()(?<!dirname\()sys\.(executable|orig_argv)|[\[(]\s*\"python3?\",\s*\"-"
-    libraries = r"^\s*(import|from) multiprocessing|ProcessPoolExecutor"
-    assert find(f"{interpreter}|{libraries}", outside=(PROCESS + "interpreter.py",)) == []
+    interpreter = r"sys\.(?<!Path\(sys\.)(?<!dirname\(sys\.)(executable|orig_argv)"
+    # A pattern that begins with fixed text is searched much faster than alternatives or a lookbehind.
+    for pattern in (
+        interpreter,
+        r"\"python3?\",\s*\"-",
+        "import multiprocessing",
+        "from multiprocessing",
+        "ProcessPoolExecutor",
+    ):
+        assert find(pattern, outside=(PROCESS + "interpreter.py",)) == [], pattern
 
 
 def test_only_a_named_plugin_extends_the_import_path():

@@ -43,8 +43,9 @@ class Player:
 
     async def create(self, manifests: str) -> None:
         """Creates objects, and reports their status if they have one."""
+        discovery = await discover(self.client)
         for obj in yaml.safe_load_all(dedent(manifests)):
-            served = (await discover(self.client)).find_kind(obj["apiVersion"].rpartition("/")[0], obj["kind"])
+            served = discovery.find_kind(obj["apiVersion"].rpartition("/")[0], obj["kind"])
             assert served is not None
             if served.namespaced:
                 obj["metadata"]["namespace"] = self.namespace

@@ -34,6 +34,7 @@ def run(directory: Path, *command: str, timeout_s: float = WAIT_S) -> str:
         "XDG_STATE_HOME": str(directory),
         "PYTHONPATH": str(ROOT),
         "PYTEST_ADDOPTS": " ".join(WITHOUT_UNUSED_PLUGINS),
+        **{name: os.environ[name] for name in ("GOGC", "GOMEMLIMIT")},  # see tests/conftest.py
     }
     done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=timeout_s)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -90,7 +90,7 @@ def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
 
 @pytest.mark.integration
 def test_the_stop_of_member_processes_does_not_wait_for_a_watch(tmp_path: Path):
-    with up(tmp_path, "--nodes", "0", "--processes", "--members", "3") as (process, found):
+    with up(tmp_path, "--nodes", "0", "--controllers=", "--processes", "--members", "3") as (process, found):
         watch = OpenWatch(found["store_urls"][0])
         process.terminate()
         assert watch.read_end() is End.AT_ONCE

@@ -1,6 +1,6 @@
 """Generated scenarios give the same objects with and without the skipping of idle work (decision 0061).
 
-The objects' timestamps and the Events show when everything happened. To search further: SKIPPING_SEEDS=100 pytest …
+The objects' timestamps and the Events show when everything happened. To search further: SKIPPING_SEEDS=100 make slow …
 """
 
 from __future__ import annotations
@@ -24,8 +24,9 @@ from apiserver.client import Object
 from apiserver.cluster.observers import Observers
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.cluster.idle_objects import build, build_template
+from tests.repetitions import slow_after
 
-SEEDS = range(int(os.environ.get("SKIPPING_SEEDS", "2")))
+SEEDS = slow_after(1, range(int(os.environ.get("SKIPPING_SEEDS", "2"))))
 START_S = 1_800_000_000
 NODES = ("node-0", "node-1", "node-2")
 RESOURCES = (

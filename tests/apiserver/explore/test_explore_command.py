@@ -139,6 +139,7 @@ async def test_a_signal_ends_with_a_report_of_what_is_known(tmp_path: Path, numb
     """One run passes, and the other waits for a retry that comes after the test."""
     write_steps(tmp_path, STEPS)
     flags = ("--only=kill:create:secrets:blog-a:1", "--only=500:create:secrets:blog-b:1", "--patience=900")
+    flags += ("--nodes=0", "--controllers=")
     process = await start(
         tmp_path, "explore", "--steps=steps.yaml", *flags, "--rbac=role.yaml", "--", *MIRROR, "slow-retry=900"
     )

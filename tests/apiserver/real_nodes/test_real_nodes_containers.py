@@ -62,14 +62,19 @@ def test_a_deployment_runs_containers_from_an_image(tmp_path, monkeypatch):
 
 
 @pytest.mark.skipif(bool(missing_packages("cri")), reason=f"not installed: {' '.join(missing_packages('cri'))}")
-def test_the_flag_for_host_namespaces_reaches_the_process_of_the_nodes(tmp_path, monkeypatch):
+def test_the_flags_for_host_namespaces_and_extra_mounts_reach_the_process_of_the_nodes(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    write_busybox(tmp_path / "true.tar", "true:1", ["sh", "-c", "exit 0"])
-    ImageArchives().add(tmp_path / "true.tar")
-    pod = builders.pod("exporter", containers=[builders.container(image="true:1")], restartPolicy="Never", hostPID=True)
+    write_busybox(tmp_path / "writer.tar", "writer:1", ["sh", "-c", ": > /data/new"])
+    ImageArchives().add(tmp_path / "writer.tar")
+    (tmp_path / "out").mkdir()
+    container = builders.container(image="writer:1", volumeMounts=[{"name": "data", "mountPath": "/data"}])
+    volume = {"name": "data", "hostPath": {"path": "/data"}}
+    pod = builders.pod("exporter", containers=[container], volumes=[volume], restartPolicy="Never", hostPID=True)
     (tmp_path / "pod.json").write_text(json.dumps(pod))
-    flags = ["--processes", "--nodes=1", "--runtime=cri", "--allow-host-namespaces", "--apply=pod.json"]
+    flags = ["--processes", "--nodes=1", "--runtime=cri", "--apply=pod.json"]
+    flags += ["--allow-host-namespaces", "--extra-mount=out:/data"]
     wait = ["wait", "pod/exporter", "--for=jsonpath={.status.phase}=Succeeded", f"--timeout={WAIT_S / 2}s"]
     command = [sys.executable, "-m", "apiserver", "run", *flags, "--", find_binary("kubectl"), *wait]
     ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
     assert ran.returncode == 0, ran.stderr
+    assert (tmp_path / "out/new").exists()

@@ -225,8 +225,8 @@ def test_the_files_of_a_node_are_deleted_with_it(cluster: LocalCluster):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="real nodes need Linux")
-@pytest.mark.parametrize("processes", [[], ["--processes"]], ids=["one process", "several processes"])
-def test_the_flag_gives_the_nodes_an_extra_mount(tmp_path: Path, processes: list[str]):
+def test_the_flag_gives_the_nodes_an_extra_mount(tmp_path: Path):
+    """test_real_nodes_containers.py checks the same with --processes."""
     (tmp_path / "out").mkdir()
     container = builders.container(
         command=["sh", "-c", "touch $POD_ROOT/data/new"], volumeMounts=[{"name": "data", "mountPath": "/data"}]
@@ -236,7 +236,7 @@ def test_the_flag_gives_the_nodes_an_extra_mount(tmp_path: Path, processes: list
     kubectl = kubectl_command(tmp_path / "kubeconfig")
     wait = [*kubectl, "wait", "pod/p", "--for=jsonpath={.status.phase}=Succeeded", f"--timeout={WAIT_S}s"]
     flags = ["--nodes=1", "--runtime=process", "--extra-mount=out:/data", "--apply=pod.json", "--kubeconfig=kubeconfig"]
-    command = [sys.executable, "-m", "apiserver", "run", *flags, *processes, "--", *wait]
+    command = [sys.executable, "-m", "apiserver", "run", *flags, "--", *wait]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
     assert result.returncode == 0, result.stderr
     assert os.listdir(tmp_path / "out") == ["new"]

@@ -49,7 +49,7 @@ def test_a_cluster_does_not_start_unless_a_sandbox_does(
 
 
 def test_the_process_of_the_nodes_is_not_started_again(tmp_path: Path) -> None:
-    command = python_command("apiserver", "run", "--processes", "--runtime=cri", "--", "true")
+    command = python_command("apiserver", "run", "--processes", "--runtime=cri", "--controllers=", "--", "true")
     result = Kind(tmp_path).run(command, PATH=break_binary(tmp_path, "unshare"))
     assert result.returncode == 1
     (line,) = result.stderr.splitlines()

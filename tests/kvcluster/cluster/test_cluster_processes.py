@@ -34,6 +34,7 @@ from kvcluster.support.process.inspection import is_alive, is_paused
 from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports
 from tests.processes import delay_sigstop
+from tests.repetitions import slow_after
 from tests.waiting import WAIT_S
 
 PREFIX = b"writes/"
@@ -119,7 +120,8 @@ async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
 
 
 @pytest.mark.integration
-async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_path: Path):
+@pytest.mark.parametrize("writes", slow_after(1, [30, 100]))
+async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_path: Path, writes: int):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with (
         ProcessCluster(members=3, serve_args=["--snapshot-count=100"], **options) as cluster,
@@ -128,7 +130,7 @@ async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_pa
         clients = [await stack.enter_async_context(await connect(cluster.client_urls)) for _ in range(10)]
         writers = [Writer(client, PREFIX + b"%d/" % number) for number, client in enumerate(clients)]
         writing = [asyncio.ensure_future(writer.run()) for writer in writers]
-        await asyncio.gather(*(writer.wait_acknowledged(100) for writer in writers))
+        await asyncio.gather(*(writer.wait_acknowledged(writes) for writer in writers))
         names = [member.name for member in cluster.members]
         await asyncio.gather(*map(cluster.faults.kill, names))
         for task in writing:
@@ -171,7 +173,8 @@ async def check_old_identity_is_rejected(cluster: ProcessCluster, killed: str) -
 
 
 @pytest.mark.integration
-async def test_killing_followers_during_writes_affects_no_other_member(tmp_path: Path):
+@pytest.mark.parametrize("writes", slow_after(1, [10, 50]))
+async def test_killing_followers_during_writes_affects_no_other_member(tmp_path: Path, writes: int):
     async with (
         ProcessCluster(members=5, base_port=0, state_dir=tmp_path / "state") as cluster,
         AsyncExitStack() as stack,
@@ -184,9 +187,9 @@ async def test_killing_followers_during_writes_affects_no_other_member(tmp_path:
         async with asyncio.TaskGroup() as group:
             writing = [group.create_task(writer.run()) for writer in writers]
             for name in followers[:2]:
-                await writers[0].wait_acknowledged(50)
+                await writers[0].wait_acknowledged(writes)
                 await cluster.faults.kill(name)
-            await writers[0].wait_acknowledged(50)
+            await writers[0].wait_acknowledged(writes)
             for task in writing:
                 task.cancel()
         assert [row.name for row in await cluster.status() if not row.alive] == followers[:2]

@@ -110,7 +110,7 @@ def steps(seed: int, operations: int) -> Iterator[Step]:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("seed", "operations"), [(1, 1500), pytest.param(2, 5000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("seed", "operations"), [(1, 750), pytest.param(2, 5000, marks=pytest.mark.slow)])
 async def test_responses_with_authentication_equal_those_of_etcd(tmp_path: Path, seed: int, operations: int):
     async with serving("etcd", tmp_path) as etcd, serving("native", tmp_path) as ours:
         sides = [Side(connection) for connection in await asyncio.gather(connect(etcd), connect(ours))]

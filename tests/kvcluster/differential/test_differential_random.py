@@ -25,8 +25,9 @@ pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not
     ("transport", "operations"),
     [
         ("native", 200),
-        pytest.param("native", 1_000, marks=pytest.mark.integration),
-        pytest.param("grpcio", 500, marks=pytest.mark.integration),
+        pytest.param("native", 700, marks=pytest.mark.integration),
+        pytest.param("grpcio", 200, marks=pytest.mark.integration),
+        pytest.param("grpcio", 2_000, marks=pytest.mark.slow),
         pytest.param("native", 20_000, marks=pytest.mark.slow),
     ],
 )

@@ -1,7 +1,7 @@
 """No request stops a member: the work of one turn does not grow with the store.
 
 The requests are generated from the descriptors of the services, so a new RPC or option is covered without a change here. Each
-request goes to a store of N keys and to one of 10 N. A turn is measured in two ways, neither of which trusts the costs that the
+request goes to a store of N keys and to a larger one. A turn is measured in two ways, neither of which trusts the costs that the
 code reports: the records whose fields are read, even by a sort in C, and the lines of Python that are executed.
 """
 
@@ -30,6 +30,8 @@ pytestmark = pytest.mark.pure  # compiled code cannot be traced
 
 N = 100
 """Large enough that every kind of work fills a turn."""
+LARGER = 4 * N
+"""The keys of the larger store in CI. `make slow` has 10 N."""
 STEP_RECORDS = 4
 LEASE = 7000
 OLD, NEWEST = -2, -3
@@ -229,23 +231,25 @@ def seen_keys(monkeypatch: pytest.MonkeyPatch) -> set[bytes]:
     return seen
 
 
-def find_growth(path: str, requests: list[dict[str, Any]], seen_keys: set[bytes]) -> list[str]:
+def find_growth(path: str, requests: list[dict[str, Any]], seen_keys: set[bytes], larger: int = LARGER) -> list[str]:
     """Describes the requests whose largest turn is larger on the larger store."""
-    small_store, large_store = Meter(N, seen_keys), Meter(10 * N, seen_keys)
+    small_store, large_store = Meter(N, seen_keys), Meter(larger, seen_keys)
     grown = []
     for options in requests:
         small, large = small_store.measure(path, options), large_store.measure(path, options)
         # A longer run has more chances that a turn ends with a full step, or combines the two most expensive stages.
-        # Work in one piece would add 9 N records, and at least as many lines.
-        if large.records > small.records + N // 2 or large.lines > small.lines + 9 * N:
-            grown.append(f"{options}: {small} with {N} keys, {large} with {10 * N}")
+        # Work in one piece would add a record for each further key, and at least as many lines.
+        if large.records > small.records + N // 2 or large.lines > small.lines + larger - N:
+            grown.append(f"{options}: {small} with {N} keys, {large} with {larger}")
     return grown
 
 
-@pytest.mark.parametrize("combinations", [10, pytest.param(200, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("combinations", "larger"), [(10, LARGER), pytest.param(200, 10 * N, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("path", integration_if(lambda path: not path.endswith(("/Put", "/RangeStream")), METHODS))
-def test_the_work_of_a_turn_does_not_grow_with_the_store(path: str, combinations: int, seen_keys: set[bytes]) -> None:
-    assert find_growth(path, generate_requests(path, combinations), seen_keys) == []
+def test_the_work_of_a_turn_does_not_grow_with_the_store(
+    path: str, combinations: int, larger: int, seen_keys: set[bytes]
+) -> None:
+    assert find_growth(path, generate_requests(path, combinations), seen_keys, larger) == []
 
 
 def test_events_that_a_filter_drops_count_as_work(seen_keys: set[bytes]) -> None:

@@ -3,8 +3,8 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 NODE_CLIENT := @kubernetes/client-node@2.0.1
-# setuptools' default for editable packages makes every start of Python 30 ms slower.
-INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt --config-settings editable_mode=compat
+# Python compiles the modules that are imported, which are a small part of those that pip would compile.
+INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile -c constraints.txt
 # Builds of some packages come months after a new version of Python. pip then tries to compile them, and fails.
 EXPLAIN = { echo 'If a package could not be built: it has no build for this version of Python yet. Remove $(VENV), and choose another one: make PYTHON=python3.13'; exit 1; }
 BINARIES := $(wildcard tools/binaries/*)
@@ -33,6 +33,7 @@ help:  ## Show the targets
 $(BIN)/pip:
 	@$(PYTHON) -c 'import sys; sys.exit("kvcluster needs Python 3.11 or newer: make PYTHON=python3.11" if sys.version_info < (3, 11) else 0)'
 	$(PYTHON) -m venv $(VENV)
+	@$(INSTALL) pip  # the pip of Python 3.11 takes twice as long to read the index
 
 $(PROJECT_STAMP): pyproject.toml constraints.txt | $(BIN)/pip
 	@echo 'Installing this project into $(VENV). This happens once, and takes about a minute.'
@@ -60,7 +61,7 @@ $(INTEGRATION_STAMP): $(TEST_STAMP)
 
 $(LINT_STAMP): pyproject.toml constraints.txt | $(BIN)/pip
 	@echo 'Installing ruff, mypy and mkdocs into $(VENV). This happens once.'
-	@$(INSTALL) --no-compile -e '.[lint]' || $(EXPLAIN)
+	@$(INSTALL) -e '.[lint]' || $(EXPLAIN)
 	@touch $@
 
 up: $(RUN_STAMP)  ## Start a cluster in one process, deploy examples/web.yaml, stay up until Ctrl-C
@@ -73,7 +74,7 @@ test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (
 	$(PYTEST) -p tests.without_integration -n auto --dist worksteal $(ARGS)
 
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
-	$(PYTEST) -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
+	$(PYTEST) -p tests.only_integration -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
 
 SITE_PACKAGES := -c 'import sysconfig; print(sysconfig.get_path("purelib"))'
 OLDEST_TESTS := tests/architecture/test_architecture_help.py tests/kvcluster/cli/test_cli_commands.py \
@@ -131,7 +132,7 @@ real-images: $(INTEGRATION_STAMP)  ## Test real images as root and as an ordinar
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/real_images.py $(ARGS)
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
-	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)
+	cd examples && $(CURDIR)/$(BIN)/python -m pytest $(CI_ARGS) faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)
 
 explore-recordings: $(INTEGRATION_STAMP)  ## Record the explorations that tests replay (ARGS='-k drift' for some)
 	PATH="$(CURDIR)/$(BIN):$$PATH" RECORD_EXPLORATIONS=1 $(BIN)/python -m pytest tests/apiserver/explore -m recorded -n auto --dist worksteal $(ARGS)
@@ -250,7 +251,7 @@ dist: $(TOOLS)/uv  ## Build dist/, check the wheels of all platforms, and run ev
 	$(INSTALL_$(or $(VERSIONS),newest))
 	PATH="$$PATH:$(CURDIR)/$(BIN)" $(USER_PYTHON) tools/binaries kubectl etcdctl
 	$(USER_PYTHON) -m pip freeze --disable-pip-version-check --exclude kvcluster | xargs
-	$(USER_PYTHON) -I -m pytest -q -c /dev/null --rootdir tools -p no:cacheprovider tools/dist_smoke.py $(ARGS)
+	EXTRAS=$(EXTRAS) $(USER_PYTHON) -I -m pytest -q -c /dev/null --rootdir tools -p no:cacheprovider tools/dist_smoke.py $(ARGS)
 
 clean:  ## Remove the environment and caches
 	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build dist *.egg-info

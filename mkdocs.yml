@@ -37,7 +37,7 @@ plugins:
           paths: [.]
           options:
             extensions: [tools/docs_extension.py]
-            preload_modules: [kvcluster, apiserver]
+            preload_modules: [kvcluster]  # not apiserver, which the first page would load again
             docstring_options: {warn_missing_types: false, warn_unknown_params: false, returns_multiple_items: false}
             docstring_section_style: list
             filters: ["!^_", "^__init__$"]

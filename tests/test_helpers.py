@@ -48,14 +48,26 @@ def test_make_test_and_make_integration_divide_the_tests_between_them(tmp_path: 
         "pathlib.Path('imported').touch()\n"
         "def test_browser(): pass\n"
     )
+    (tmp_path / "test_plain.py").write_text("def test_cheap(): pass\n")
 
     def collect(*options: str) -> list[str]:
         command = [*RUN_PYTEST, "--disable-plugin-autoload", "--collect-only", *options]
         return re.findall(r"\.py::(\S+)", subprocess.check_output(command, cwd=tmp_path, text=True))
 
-    assert collect("-p", "tests.without_integration") == ["test_seed[0]"]
+    assert collect("-p", "tests.without_integration") == ["test_seed[0]", "test_cheap"]
     assert not (tmp_path / "imported").exists()
-    assert collect("-m", "integration") == ["test_seed[1]", "test_browser"]
+    (tmp_path / "test_plain.py").write_text("raise AssertionError('imported')\n")
+    assert collect("-p", "tests.only_integration", "-m", "integration") == ["test_seed[1]", "test_browser"]
+
+
+@pytest.mark.integration
+def test_make_test_fails_for_a_test_that_make_integration_would_not_find(tmp_path: Path):
+    (tmp_path / "marks.py").write_text("import pytest\nexpensive = pytest.mark.integration\n")
+    (tmp_path / "test_hidden.py").write_text("from marks import expensive\n@expensive\ndef test_large(): pass\n")
+    command = [*RUN_PYTEST, "--disable-plugin-autoload", "--collect-only", "-p", "tests.without_integration"]
+    collected = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert collected.returncode != 0
+    assert "`make integration` ignores this file" in collected.stdout
 
 
 @pytest.mark.integration

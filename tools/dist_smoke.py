@@ -189,14 +189,14 @@ SCRIPTS = {
 }
 
 EXTRA_SCRIPTS = {
-    "matplotlib": """
+    "plots": """
         kvcluster up --members 1 --base-port 0
         eval "$(kvcluster env)"
         kvcluster bench put --total 20 --warm-up 0 --html put.html --png put.png
         one_step kvcluster bench sweep put --html knee.html --png knee.png
         kvcluster down
     """,
-    "distributed": """
+    "dask": """
         kvcluster up --members 1 --base-port 0
         eval "$(kvcluster env)"
         dask scheduler --host 127.0.0.1 --port $PORT_1 --no-dashboard --dashboard-address 127.0.0.1:0 &
@@ -205,13 +205,13 @@ EXTRA_SCRIPTS = {
         kvcluster bench put --total 20 --warm-up 0 --dask 127.0.0.1:$PORT_1
         kvcluster down
     """,
-    "kubernetes_validate": """
+    "explain": """
         apiserver up --detach --port 0 --kubeconfig kubeconfig
         kubectl --kubeconfig kubeconfig explain pod.spec.nodeName | grep scheduled
         apiserver down
     """,
 }
-"""By the module that an extra installs."""
+"""By the name of the extra."""
 
 
 @pytest.fixture
@@ -289,11 +289,11 @@ def test_commands(name: str, directory: Path):
     run(directory, SCRIPTS[name])
 
 
-@pytest.mark.parametrize("module", EXTRA_SCRIPTS)
-def test_extras(module: str, directory: Path):
-    if importlib.util.find_spec(module) is None:
-        pytest.skip("the extra is not installed")
-    run(directory, EXTRA_SCRIPTS[module])
+@pytest.mark.parametrize("extra", EXTRA_SCRIPTS)
+def test_extras(extra: str, directory: Path):
+    if extra not in os.environ.get("EXTRAS", "").split(","):
+        pytest.skip("does not apply: EXTRAS does not name this extra")
+    run(directory, EXTRA_SCRIPTS[extra])
 
 
 def test_the_fixtures_come_with_the_package(kube, etcd):

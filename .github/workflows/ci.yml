@@ -37,6 +37,8 @@ jobs:
         with:
           node-version: 20
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # it belongs to the runner's user
+      - name: Allow ordinary users to create user namespaces, or the tests of real nodes skip those cases
+        run: echo 0 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns
       - run: .ci/run ${{ matrix.targets }}
 
   # macOS has neither Debian's packages nor namespaces, so it must skip tests. It runs the README's command as a user does.

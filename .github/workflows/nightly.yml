@@ -43,4 +43,6 @@ jobs:
       - name: Install micromamba, with which tools/binaries gets the binaries of Kubernetes
         uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # it belongs to the runner's user
+      - name: Allow ordinary users to create user namespaces, or the tests of real nodes skip those cases
+        run: echo 0 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns
       - run: .ci/run ${{ matrix.target }}

@@ -163,7 +163,7 @@ def _find_effects(tree: ast.AST) -> Iterator[str]:
 @pytest.mark.parametrize("module", DECIDING)
 def test_deciding_modules_do_no_io_and_read_no_clock(module: str):
     if not (ROOT / module).parent.is_dir():
-        pytest.skip("`make test-core` has deleted this application")
+        pytest.skip("does not apply: `make test-core` deleted this application")
     assert not [f"{path}: {effect}" for path, tree in _parse(module) for effect in _find_effects(tree)]
 
 

@@ -57,6 +57,12 @@ def test_ci_fails_if_a_debian_package_is_missing(tmp_path: Path, targets: tuple[
     assert "CI needs these Debian packages: faketime\n" in run.stderr
 
 
+def test_only_the_third_party_tests_need_java(tmp_path: Path):
+    for target, exit_code in (("slow", 0), ("third-party", 1)):
+        (tmp_path / target).mkdir()
+        assert run_ci(tmp_path / target, target, missing="default-jre-headless").returncode == exit_code
+
+
 @pytest.mark.parametrize("targets", [(), ("slow", "third-party", "test-fast")])
 def test_each_run_of_the_tests_in_ci_fails_on_a_skip(tmp_path: Path, targets: tuple[str, ...]):
     commands = [line for line in run_ci(tmp_path, *targets).stdout.splitlines() if "-m pytest" in line]

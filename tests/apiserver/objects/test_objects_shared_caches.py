@@ -15,7 +15,7 @@ from apiserver.objects.meta import schema
 from apiserver.objects.protobuf import decoder, encoder
 from apiserver.server.http.responses import message_name
 
-pytestmark = pytest.mark.skipif(not decoder.__file__.endswith(".py"), reason="compiled modules cannot be patched")
+pytestmark = pytest.mark.pure
 SELECTOR = {"spec": {"selector": {"app": "web"}}}
 TABLE = {"v1.Thing": {"f": {"first": "string", "second": "string"}}}
 

@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 
 from apiserver.objects.meta.cel import DYN, Budget, CompileError, EvaluationError, compile_expression
+from tools.install_libraries import KNOWN_GAPS
 
 pytestmark = pytest.mark.integration
 
-cel = pytest.importorskip("cel_expr_python.cel")
+NO_WHEEL = "does not apply: cel-expr-python has no wheel for this version of Python"
+cel = pytest.importorskip("cel_expr_python.cel", reason=NO_WHEEL if "cel-expr-python" in KNOWN_GAPS else None)
 
 DATA = {"i": 7, "d": 2.5, "s": "hello world", "l": [3, 1, 2], "m": {"a": 1, "b": {"c": "x"}}, "n": None}
 FEW = ("i", "s", "l", "m", "m.b.d", "l[1]", "true")

@@ -266,7 +266,7 @@ def kube_session(request: pytest.FixtureRequest, kube_arguments: dict[str, Any])
     """The cluster for fixtures with a wider scope than one test, such as one that starts your operator.
 
     In a test that depends on it, `kube` is the same cluster, so a marker that asks for other arguments is an error. What
-    the test and its function fixtures do is undone afterwards. The address, the credentials and what wider fixtures have
+    the test and its function fixtures do is undone afterward. The address, the credentials and what wider fixtures have
     set up stay. On a real cluster, it has its own namespace.
 
     Yields:

@@ -405,7 +405,7 @@ class InformerFactory:
         """Yields a list that collects the informers that the block requests. The block must not await.
 
         Their new handlers get the cached objects at the end of the block, because a constructor that adds a handler
-        may set the handler's state only afterwards.
+        may set the handler's state only afterward.
         """
         requested: list[Informer] = []
         replays: Handlers = []

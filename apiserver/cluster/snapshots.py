@@ -27,7 +27,7 @@ class ClusterSnapshot(NamedTuple):
         server: What the API server knows besides the store.
         components: The simulated nodes, what they have assumed, and which components are still dormant.
         clock: The time of the virtual clock; None with the real clock.
-        pod_rules: The active rules of simulated pods, with the UIDs that count towards `times`. Only a baseline has them.
+        pod_rules: The active rules of simulated pods, with the UIDs that count toward `times`. Only a baseline has them.
         down_nodes: The simulated nodes that have failed or were removed. Only a baseline has them.
         faults: The active faults of the API server. Only a baseline has them.
         kubeconfig: The kubeconfig file if clients have changed it, or else b"". Only a baseline has it; others have None.

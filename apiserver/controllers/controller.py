@@ -125,7 +125,7 @@ class Controller(ABC, Generic[OtherKey]):
 
     @abstractmethod
     async def reconcile(self, key: str | OtherKey) -> None:
-        """Moves the actual state of one object towards its desired state. It must be idempotent.
+        """Moves the actual state of one object toward its desired state. It must be idempotent.
 
         If it raises, the key is retried with exponential backoff. One key is never reconciled concurrently.
 

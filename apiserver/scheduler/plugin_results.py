@@ -143,7 +143,7 @@ class PluginResults:
 
     @property
     def entries(self) -> int:
-        """The number of partition entries that count towards MAX_PARTITION_ENTRIES."""
+        """The number of partition entries that count toward MAX_PARTITION_ENTRIES."""
         return 0
 
     @property

@@ -154,7 +154,7 @@ class SchedulingQueue:
         # The pods that may skip their backoff, by the whole second at which it ends, and then by their sort key, as upstream.
         self._skippable: list[tuple[int, tuple[Any, ...], int, PodKey]] = []
         self._skippable_keys: dict[PodKey, int] = {}
-        # For each pod whose victims are being deleted, whether it is to be retried afterwards.
+        # For each pod whose victims are being deleted, whether it is to be retried afterward.
         self._preempting: dict[PodKey, bool] = {}
         self._waiting: OrderedDict[Hashable, UnschedulableGroup] = OrderedDict()  # ordered by tried_s
         self._waiting_by_event: dict[str, dict[Hashable, None]] = {}  # The keys in _waiting that each event may help.

@@ -53,7 +53,7 @@ log = logging.getLogger(__name__)
 HOLD_ENDED = "Hold/End"
 """The event that requeues a pod which a StateGate has held. It names the pod, so that the other pods are not checked."""
 SLOW_BINDING_S = 1.0
-"""The seconds after which a binding stops counting towards `max_bindings`, as when it waits for a volume.
+"""The seconds after which a binding stops counting toward `max_bindings`, as when it waits for a volume.
 
 An ordinary binding is one write, and takes far less. Without this limit, waiting pods could stop all scheduling.
 """
@@ -137,7 +137,7 @@ class Scheduler:
         self.is_watching = asyncio.Event()
         """Set when `run` has listed all objects, and sees each further change."""
         self._bindings: dict[PodKey, asyncio.Task[None]] = {}
-        # The start times of the bindings that count towards `max_bindings`, oldest first.
+        # The start times of the bindings that count toward `max_bindings`, oldest first.
         self._recent: dict[PodKey, float] = {}
         self._tasks = Tasks(self._failure.set, expected=ORDINARY_ERRORS)
         self._permits = Permits(self._clock)

@@ -69,7 +69,7 @@ class ClientEnvironment:
     async def open_account(self, service_account: str, optional: bool) -> Account:
         """Writes a kubeconfig with a new token of a ServiceAccount. `KubeCluster.env` describes the arguments and errors.
 
-        The file exists until `close`, because a process that was started in the block may read it afterwards.
+        The file exists until `close`, because a process that was started in the block may read it afterward.
         """
         backend = self._backend
         kubeconfig = await build_account_kubeconfig(
@@ -119,7 +119,7 @@ class ClientEnvironment:
 
 @contextmanager
 def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> Iterator[None]:
-    """Sets a key of a mapping inside the block, and restores it afterwards. The value None removes the key."""
+    """Sets a key of a mapping inside the block, and restores it afterward. The value None removes the key."""
     before = names.pop(name, None)
     if value is not None:
         names[name] = value

@@ -38,7 +38,7 @@ from kvcluster.mvcc import KeyValue, ReadView, Txn
 from kvcluster.steps import RECORD_COST, Steps
 
 FEW_OPS: Final = 4
-"""A transaction with more operations counts towards the budget of a turn. Hundreds of them may have waited for a large write."""
+"""A transaction with more operations counts toward the budget of a turn. Hundreds of them may have waited for a large write."""
 
 # Compare.target
 VERSION_TARGET: Final = 0

@@ -293,7 +293,7 @@ class WatchResult(Record):
         first_violation: The first event that was lost, duplicated, out of order, wrong or undelivered, or the first wrong list.
         lists: The lists of watchers and readers that were compared with the writes, including those of the warm-up.
         wrong_lists: The lists that differ from the state at their revision, or whose revision is stale or invented.
-        unconfirmed_lists: The lists with a revision above all writes, if the server's revision could not be read afterwards.
+        unconfirmed_lists: The lists with a revision above all writes, if the server's revision could not be read afterward.
         unchecked: Why the check of the events is incomplete, or "".
         foreign_events: Events for the changes of other clients.
         compacted: Watchers that the server cancelled because of a compaction.

@@ -244,7 +244,7 @@ OUTPUT: dict[str, Flag] = {
     "html_file": (OutputFile, None, "Write an HTML page with plots (needs matplotlib)."),
     "png_file": (OutputFile, None, "Write the plots as a PNG file (needs matplotlib)."),
     "fail_if": (list[str], [], "Exit with code 1 if this is true, such as 'p99_ms > 20'. Can be repeated."),
-    "delete": (bool, False, "Afterwards, delete the keys that load tests wrote."),
+    "delete": (bool, False, "Afterward, delete the keys that load tests wrote."),
     "dask": (str, "", "Address of a Dask scheduler to run the workers on (needs the package distributed)."),
     "no_progress": (bool, False, "Do not print progress."),
 }

@@ -27,7 +27,7 @@ class DiskQueue:
 
     Attributes:
         room_bytes: Set by the driver. The limit on the size of the pending proposals, or None. One is always allowed.
-        held: The writes, oldest first. The member appends to it, and counts them towards `max_pending_requests`.
+        held: The writes, oldest first. The member appends to it, and counts them toward `max_pending_requests`.
     """
 
     __slots__ = ("room_bytes", "held", "_proposals")

@@ -34,7 +34,7 @@ class LeaseRevoker:
             self.find_expired(lessor)
 
     def find_expired(self, lessor: Lessor) -> None:
-        """Searches for expired leases now. Leases that are already queued for revocation count towards `max_found`."""
+        """Searches for expired leases now. Leases that are already queued for revocation count toward `max_found`."""
         self._due.extend(lessor.expired(self._max_found - len(self._due)))
 
     def pop_due(self, lessor: Lessor) -> list[int]:

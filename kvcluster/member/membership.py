@@ -73,7 +73,7 @@ def remove(
         if not remaining:
             raise NotEnoughStartedMembersError
         _check_started(remaining, names)
-        if id == own_id or is_up(id):  # a disconnected member does not count towards the working quorum
+        if id == own_id or is_up(id):  # a disconnected member does not count toward the working quorum
             active = sum(voter == own_id or is_healthy(voter) for voter in membership.voters)
             if active - 1 < _quorum(len(membership.voters) - 1):
                 raise UnhealthyClusterError

@@ -9,7 +9,7 @@ watchers see is encoded once. The cached bytes are as large as the values, so th
 again on the next use:
 
     for a watcher, small          cached in the event and its records for as long as the history keeps the event
-    for a watcher, large          the same, but counted towards WIRE_CACHE_BYTES
+    for a watcher, large          the same, but counted toward WIRE_CACHE_BYTES
     for a range read              only the fields before the value, in the record; the value is never copied into a cache
     for an unsynced watcher       cached only in the event, which is dropped after delivery
 
@@ -44,7 +44,7 @@ It holds 4,096 events of SMALL_BYTES. The bytes are copies of the values, so a h
 """
 
 SMALL_BYTES: Final = 4096
-"""Size up to which an event's encoded bytes do not count towards WIRE_CACHE_BYTES.
+"""Size up to which an event's encoded bytes do not count toward WIRE_CACHE_BYTES.
 
 At most two blocks of events (history.py) have such bytes. Responses to range reads share larger values with the store
 instead of copying them. So the value bounds the uncounted bytes to 8 MiB for each copy, if every revision has one event.

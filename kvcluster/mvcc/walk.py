@@ -57,7 +57,7 @@ class HistoryWalk:
         self._changes: list[_Run] = []
 
     def capture(self) -> Iterator[None]:
-        """Collects the versions, and yields once for each record. Call `Store.end_history_walk` afterwards."""
+        """Collects the versions, and yields once for each record. Call `Store.end_history_walk` afterward."""
         assert self._sources is not None, "the versions are captured already"
         index, history = self._sources
         if self.compacted_revision > 0:

@@ -102,7 +102,7 @@ REJECTIONS = (
     Verdict.OTHER_MEMBER,
     Verdict.OTHER_HISTORY,
 )
-"""The verdicts that count towards a majority of voters that reject this member."""
+"""The verdicts that count toward a majority of voters that reject this member."""
 
 
 class Decision(NamedTuple):

@@ -8,7 +8,7 @@ may be newer than first_index - 1: some older entries are kept for slow follower
 
 Snapshots are taken on demand, because only members that lag far behind need one. Entries can be dropped without a
 snapshot. If one is needed, `snapshot` raises SnapshotUnavailable and records the request (`wants_snapshot`). The caller
-creates one, Raft retries, and the caller releases it afterwards.
+creates one, Raft retries, and the caller releases it afterward.
 """
 
 from __future__ import annotations

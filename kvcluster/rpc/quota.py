@@ -19,7 +19,7 @@ from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
 
 LEASE_COST_BYTES: Final = 64
-"""etcd's leaseOverhead: what a lease counts towards the quota."""
+"""etcd's leaseOverhead: what a lease counts toward the quota."""
 PUT_COST_BYTES: Final = 256
 """etcd's kvOverhead: what a put counts besides its key and value."""
 UNLIMITED_BYTES: Final = 2**62

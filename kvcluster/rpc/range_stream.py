@@ -3,7 +3,7 @@
     barrier ─▶ pin a view, count ─▶ chunk, chunk, …  whenever the client's buffer has room ─▶ chunk with header, more, count
 
 The header has the revision of the store at the start, so a watch from the next revision misses nothing. The first chunk has
-FIRST_KEYS keys; later ones grow or shrink towards the largest request size.
+FIRST_KEYS keys; later ones grow or shrink toward the largest request size.
 
 A compaction does not disturb a stream whose client reads. But the stream keeps the compacted records in memory, so from then on
 it waits for its client only for MAX_STALL_S in total. Then it fails with CompactedError, as etcd's stream does at once.

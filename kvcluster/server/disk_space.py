@@ -52,7 +52,7 @@ class DiskSpace:
         """Whether the last reclaim has failed. The next one then waits for the next poll."""
 
     def defragment(self, done: Done) -> None:
-        """Reclaims the disk space of everything that is compacted. Calls done(None) afterwards, or done(error)."""
+        """Reclaims the disk space of everything that is compacted. Calls done(None) afterward, or done(error)."""
         if len(self._waiters) >= self._member.config.max_pending_requests:
             done(TooManyRequestsError())
             return

@@ -58,7 +58,7 @@ A request needs only a few, so the limit matters only for long chains, such as r
 STALLED_TICKS = 3
 """A leader that has not ticked for this long must confirm that it still leads before it renews a lease (etcd: isActive).
 
-It must also do so for two election timeouts afterwards. The renewals that arrived during a freeze may be read after the
+It must also do so for two election timeouts afterward. The renewals that arrived during a freeze may be read after the
 first tick, and before the first message of a successor.
 """
 SMALL_BYTES = 64 << 10
@@ -243,7 +243,7 @@ class Driver:
     def offload(self, work: Callable[[], Any], then: Callable[[Callable[[], Any]], object]) -> None:
         """Implements rpc's Offload: calls work() on a thread, then calls then(result) in the event loop.
 
-        result() returns the value of work(), or raises its exception. A turn is scheduled afterwards.
+        result() returns the value of work(), or raises its exception. A turn is scheduled afterward.
         """
 
         def done(future: asyncio.Future[Any]) -> None:

@@ -280,7 +280,7 @@ class ClientListener:
     async def drain(self, timeout_s: float) -> None:
         """Serves the open calls until all have ended, and breaks off those that last longer than `timeout_s`.
 
-        Call `stop_accepting` first, and stop the member afterwards. It also returns if the member stops meanwhile.
+        Call `stop_accepting` first, and stop the member afterward. It also returns if the member stops meanwhile.
         """
         connections = self.port.connections
         try:

@@ -110,7 +110,7 @@ class RequestMeter(asyncio.Protocol):
 
     @asynccontextmanager
     async def receiving_body(self, size_bytes: int | None, timeout_s: float) -> AsyncIterator[None]:
-        """Surrounds the reading of a body, whose size is None if it is unknown. The request is finished afterwards.
+        """Surrounds the reading of a body, whose size is None if it is unknown. The request is finished afterward.
 
         Raises TimeoutError after `timeout_s`, without the time in which the request has waited for the server.
         """

@@ -45,7 +45,7 @@ class QueuedCall:
 
     @property
     def unread_bytes(self) -> int:
-        """The bytes that count towards the server's limit on unsent responses."""
+        """The bytes that count toward the server's limit on unsent responses."""
         return self.buffered_bytes if self.backlog is None else self.backlog.server_bytes
 
     def disconnect(self) -> None:

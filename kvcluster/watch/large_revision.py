@@ -153,7 +153,7 @@ class LargeRevision:
     def build_delivery(self, view: ReadView, group: WatcherGroup, max_kept_bytes: int) -> Steps[tuple[Any, int]]:
         """Returns the arguments `events` and `count` of `EventReceiver.deliver`. The view must be pinned.
 
-        Afterwards at most `max_kept_bytes` of chunks are kept, or else only those of this delivery, for the next watcher.
+        Afterward at most `max_kept_bytes` of chunks are kept, or else only those of this delivery, for the next watcher.
         """
         if not self._blocks:
             self._blocks = yield from _divide(view, self.revision)

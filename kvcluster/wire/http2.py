@@ -195,7 +195,7 @@ class Http2:
     # ---- received frames ----
 
     def receive(self, data: bytes) -> None:
-        """Handles received bytes, which may be split anywhere. Check take_output and is_closed afterwards."""
+        """Handles received bytes, which may be split anywhere. Check take_output and is_closed afterward."""
         if self.is_closed:
             return
         try:
@@ -562,7 +562,7 @@ class Http2:
             self._highest_id = stream.id
 
     def break_cycles(self) -> None:
-        """Breaks reference cycles. The connection cannot be used afterwards."""
+        """Breaks reference cycles. The connection cannot be used afterward."""
         self.outbox.break_cycles()
         del self.take_output, self._handler
 

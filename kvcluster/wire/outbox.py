@@ -107,7 +107,7 @@ class Outbox:
         self._on_drain = on_drain
 
     def break_cycles(self) -> None:
-        """Breaks reference cycles. The outbox cannot be used afterwards."""
+        """Breaks reference cycles. The outbox cannot be used afterward."""
         del self.on_output, self.on_ended, self._on_drain
 
     @property

@@ -42,7 +42,7 @@ _RESPONSE_HEADER_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"appl
 _RESPONSE_HEADERS: Final = encode_block(_RESPONSE_HEADER_FIELDS)
 _OK: Final = ResponseFrames(_RESPONSE_HEADERS, encode_block([(b"grpc-status", b"0")]))
 DECOMPRESSED_FRAME_BYTES: Final = 4096
-"""This much decompressed data counts as one frame towards WireLimits.max_frames_per_receive: both take some microseconds.
+"""This much decompressed data counts as one frame toward WireLimits.max_frames_per_receive: both take some microseconds.
 
 Without it, one packet could expand to hundreds of megabytes in a turn.
 """

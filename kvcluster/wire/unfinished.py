@@ -188,7 +188,7 @@ class UnfinishedCalls:
         self._small.release_all()
 
     def break_cycles(self) -> None:
-        """Breaks reference cycles. The object cannot be used afterwards."""
+        """Breaks reference cycles. The object cannot be used afterward."""
         del self._fail, self._large, self._small
 
 

@@ -99,6 +99,7 @@ def test_no_file_contains_paths_of_one_machine():
 def test_the_source_and_the_documentation_use_american_spelling():
     """These are the British forms that have crept in before. "Cancelled" is allowed, because asyncio spells it so."""
     british = r"(behavi|col|fav|hon|neighb)our|(judg|acknowledg)ement|(label|model)l(ed|ing)\b|licence"
+    british += r"|(after|to)wards\b"
     command = ["git", "grep", "-niE", british, "--", "kvcluster", "apiserver", "benchmarks", "examples", "*.md"]
     found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert (found.stdout, found.stderr) == ("", "")

@@ -28,7 +28,7 @@ class Run(NamedTuple):
 def read(junit: Path) -> dict[str, Outcome]:
     """The outcome of each test by `class::test`; empty if there is no file, because the run failed early.
 
-    A test whose fixture fails afterwards has two entries in the file. Then the failure counts.
+    A test whose fixture fails afterward has two entries in the file. Then the failure counts.
     """
     found: dict[str, Outcome] = {}
     if not junit.exists():

@@ -3,7 +3,7 @@
 It does only what a network can do, and changes no byte:
 
     a lost response    the write is passed on, nothing comes back, and then the connection breaks
-    a late write       the API server's connection breaks, and the member receives the write afterwards
+    a late write       the API server's connection breaks, and the member receives the write afterward
     no route           each new connection is closed before a byte has passed
 """
 

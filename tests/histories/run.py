@@ -101,7 +101,7 @@ async def checked_workload(
     repair_s: float,
     may_leak: bool = False,
 ) -> AsyncIterator[Workload]:
-    """Runs the clients during the block. Afterwards it waits for the cleanup, and adds the results to the report."""
+    """Runs the clients during the block. Afterward it waits for the cleanup, and adds the results to the report."""
     moments = itertools.count(1)
     workload = Workload(transports, moments, Random(f"{seed}-clients"), beat_s)
     async with await kvcluster.connect(store_urls) as store, asyncio.TaskGroup() as tasks:

@@ -1,4 +1,4 @@
-"""The faults of the chaos test, which kill or pause members, or break their disks. Afterwards three members run and vote again.
+"""The faults of the chaos test, which kill or pause members, or break their disks. Afterward three members run and vote again.
 
 A killed member restarts with its data if it has a disk; otherwise a new one replaces it.
 
@@ -98,7 +98,7 @@ async def cut_power_of_all(target: TortureCluster) -> None:
 
 
 async def fill_disk(target: TortureCluster) -> None:
-    """Fills a member's disk until its writes fail. Afterwards its NOSPACE alarm must end without an administrator."""
+    """Fills a member's disk until its writes fail. Afterward its NOSPACE alarm must end without an administrator."""
     cluster, name = target.cluster, target.random.choice(target.names)
     failures = len(cluster.events("no space"))
     with cluster.full_disk(name, keeps_freed_space=target.random.random() < 0.5):

@@ -148,7 +148,7 @@ def create() -> None:
 @kubeconfig_option
 @click.pass_obj
 def create_cluster(clusters: Clusters, name: str, config: str, image: str, wait: str, kubeconfig: str) -> None:
-    """Start a fake cluster in the background, and add it to the kubeconfig. Its nodes are Ready afterwards."""
+    """Start a fake cluster in the background, and add it to the kubeconfig. Its nodes are Ready afterward."""
     with _failing_to("create cluster"):
         cluster_config = read_config(_read_config_file(config), name, image)
         name = cluster_config.name

@@ -296,7 +296,7 @@ class DeploymentController(ObjectController):
     async def _resize_all(
         self, deployment: Object, new: Object | None, old: Objects, resizes: list[Resize]
     ) -> tuple[Object | None, Objects]:
-        """Resizes ReplicaSets one after another. Returns the new one and the old ones as stored afterwards."""
+        """Resizes ReplicaSets one after another. Returns the new one and the old ones as stored afterward."""
         current = {replica_set["metadata"]["uid"]: replica_set for replica_set in old}
         for resize in resizes:
             resized = await self._resize(deployment, resize)

@@ -71,7 +71,7 @@ class NamespaceController(ObjectController):
         self.queue.add_after(key, backoff_s(attempts, RETRY_S, MAX_RETRY_S))
 
     async def _delete_content(self, namespace: str, resource: ServedResource, blockers: _Blockers) -> None:
-        """Deletes all objects of one resource, and counts those that are still there afterwards."""
+        """Deletes all objects of one resource, and counts those that are still there afterward."""
         try:
             if not (await self._client.list(resource.name, namespace, limit=1, metadata_only=True)).get("items"):
                 return

@@ -159,7 +159,7 @@ class NodeLifecycleController(Controller):
         self.queue.add(name)  # it may have no timer
 
     def _is_counted(self, name: str, sent: str | None) -> bool:
-        """Returns whether a heartbeat with this timestamp is a skipped one, which the node has written afterwards."""
+        """Returns whether a heartbeat with this timestamp is a skipped one, which the node has written afterward."""
         if name not in self._skipped_until_s or not sent:
             return False
         return -ROUNDING_S <= self._skipped_until_s[name] - parse_time(sent) < 1  # a report has whole seconds

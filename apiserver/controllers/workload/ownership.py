@@ -55,7 +55,7 @@ def selector_matches(owner: Object) -> Callable[[Object], bool]:
 async def claim(
     client: Client, resource: str, owner: Object, children: Informer, matches: Callable[[Object], bool]
 ) -> Objects:
-    """Adopts and releases objects, and returns those that the owner controls afterwards.
+    """Adopts and releases objects, and returns those that the owner controls afterward.
 
     An owner that is being deleted neither adopts nor releases. Raises StatusError if there are orphans to adopt, but
     the server reports that the owner is terminating or gone: `kubectl delete --cascade=orphan` has released its objects

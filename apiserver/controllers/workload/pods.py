@@ -136,7 +136,7 @@ def watch_pod_changes(pods: Informer, groups: Informer, changed: Callable[[Objec
 
 
 def is_progress_update(old: Object, pod: Object) -> bool:
-    """Returns whether an update only moves a pod towards readiness. It may add labels, as a binding does."""
+    """Returns whether an update only moves a pod toward readiness. It may add labels, as a binding does."""
     before, after = old["metadata"], pod["metadata"]
     return (
         is_active(pod)

@@ -208,11 +208,11 @@ class CheckCase(Case):
         goal = stage.goal if stage.goal in (*WITHIN_RUN, Goal.GONE) else Goal.SAMPLE
         checks = self._checks
         experiment = checks.build_experiment([], needs_sample=goal is not Goal.GONE)
-        afterwards = checks.expect(goal, start=len(experiment.expectations) - 1)._replace(hold_s=hold_s)
+        afterward = checks.expect(goal, start=len(experiment.expectations) - 1)._replace(hold_s=hold_s)
         late_changes = _list_late_changes(checks.first.recording, checks.tolerances)
         return Control(
             (checks.sample.label, goal),
-            experiment._replace(role="control", afterwards=afterwards),
+            experiment._replace(role="control", afterward=afterward),
             frozenset(difference.key for difference in late_changes),
         )
 
@@ -360,7 +360,7 @@ class CheckCase(Case):
         stage, _ = stages[-1]
         shown: Sequence[Difference] = ()
         if run.error:
-            error = f"{script.check.action}; afterwards, {run.error}"
+            error = f"{script.check.action}; afterward, {run.error}"
         else:
             shown = drop_consequences(run.differences, states)
             error = complain(script, stage, shown, states.expected.compare(state).differences)

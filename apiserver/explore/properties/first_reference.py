@@ -88,7 +88,7 @@ class FirstReference:
             hold_s = max(min(SLEEP_S, pool.settings.patience_s), BACKOFF_S)
         experiment = creation._replace(
             trials=[Trial(name_convergence(sample), create_step)],
-            afterwards=Expectation(Wait.TIMERS, awaits_retries=True, hold_s=hold_s),
+            afterward=Expectation(Wait.TIMERS, awaits_retries=True, hold_s=hold_s),
             inspect=self.changes.find,
         )
         recording = self.recording = await pool.run(experiment)

@@ -55,7 +55,7 @@ class SampleStates:
     Args:
         sample: The sample.
         empty: The states of the references before they created it.
-        references: Their states afterwards.
+        references: Their states afterward.
         own_resources: The resources that the operator has written in them.
         tolerances: The tolerances and the user's masks.
     """

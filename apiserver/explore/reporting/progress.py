@@ -1,4 +1,4 @@
-"""The progress of an exploration on stderr: on a terminal a bar that is erased afterwards, else a line for each result."""
+"""The progress of an exploration on stderr: on a terminal a bar that is erased afterward, else a line for each result."""
 
 from __future__ import annotations
 

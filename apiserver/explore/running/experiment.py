@@ -143,7 +143,7 @@ class Experiment(NamedTuple):
             custom resources that a user's scenario writes.
         usual_steps: The steps of the references, if a user's function may take other ones.
         last_checkpoint: The checkpoint at which the run stops; None for the end of the scenario.
-        afterwards: The expectation for one more checkpoint, which follows the last one without a step.
+        afterward: The expectation for one more checkpoint, which follows the last one without a step.
         inspect: Called with a client at the end of a run that has not failed, while the operator is still running.
     """
 
@@ -159,7 +159,7 @@ class Experiment(NamedTuple):
     own_kinds: Sequence[tuple[str, str]] = ()
     usual_steps: Sequence[Step] | None = None
     last_checkpoint: int | None = None
-    afterwards: Expectation | None = None
+    afterward: Expectation | None = None
     inspect: Callable[[Client], Awaitable[None]] | None = None
 
     @property

@@ -439,7 +439,7 @@ class RunMachine:
                 self._arrive_at_checkpoint()
                 return False
 
-        if experiment.afterwards is not None and not run.is_past_the_end:
+        if experiment.afterward is not None and not run.is_past_the_end:
             run.is_past_the_end = True
             self._arrive_at_checkpoint()
             return True

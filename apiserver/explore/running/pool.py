@@ -37,7 +37,7 @@ def count_cores() -> int:
 
 
 class ClusterPool:
-    """The copies of a cluster. Each has a thread of its own. Use the pool in one event loop, and close it afterwards.
+    """The copies of a cluster. Each has a thread of its own. Use the pool in one event loop, and close it afterward.
 
     Args:
         create_copy: Returns a new copy.

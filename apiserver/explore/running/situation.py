@@ -50,7 +50,7 @@ class Situation:
         trials: The faults or checks.
         timers: The durations, which grow with each pause that a reference shows.
         real_pause_s: The longest pause in real time that a request of the operator has ended, since a trial has begun.
-        is_past_the_end: Whether the run has got to `Experiment.afterwards`.
+        is_past_the_end: Whether the run has got to `Experiment.afterward`.
         unawaited_start: The number of the process whose webhooks need not respond; 0 if there is none.
     """
 
@@ -187,8 +187,8 @@ class Situation:
         """What must hold at that checkpoint."""
         experiment, steps = self.experiment, self.scenario.steps
         if self.is_past_the_end:
-            assert experiment.afterwards is not None
-            return experiment.afterwards
+            assert experiment.afterward is not None
+            return experiment.afterward
         if not experiment.expectations:
             return Expectation()
         expectation = experiment.expectations[self.checkpoint_number]

@@ -368,7 +368,7 @@ class LoadMachine:
         first_request, watches, startup = self.latest.first_request, self.latest.watches, self.startup
         assert first_request is not None
         assert watches.synced_s is not None
-        if watches.listed_s is not None:  # some clients open their watch first, and list afterwards
+        if watches.listed_s is not None:  # some clients open their watch first, and list afterward
             startup.sync_s = max(watches.synced_s, watches.listed_s) - first_request.time_s
         if idle_since_s is not None:
             startup.idle_s = idle_since_s - first_request.time_s

@@ -1,4 +1,4 @@
-"""The driver: checks that a run is harmless, opens its clients, and removes its objects afterwards."""
+"""The driver: checks that a run is harmless, opens its clients, and removes its objects afterward."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ class StatusWriter:
         return _version(self._pod) > self.version and is_overwritten(self._pod, self.accepted)
 
     def observe(self, pod: Object) -> None:
-        """Records an update of the pod in the API. Call `update` afterwards."""
+        """Records an update of the pod in the API. Call `update` afterward."""
         self._pod = pod
 
     def on_pod_delete(self) -> None:

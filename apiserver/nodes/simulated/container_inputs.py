@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 MAX_CHANGES = 64
-"""The changes of one Service, or of the files, that are kept for one run of a container. Afterwards they are unknown."""
+"""The changes of one Service, or of the files, that are kept for one run of a container. Afterward they are unknown."""
 MAX_HOSTS = 64
 """The Services that are watched for one container. Further ones are unknown."""
 MAX_ROUNDS = 3

@@ -77,7 +77,7 @@ class NodeHandle:
         check_resource(resource)
         condition = CONDITIONS[resource]
         if self._node.failed or not self._node.present:
-            raise ValueError(f"node {self.name} has failed or was removed, so it cannot report {condition}")
+            raise ValueError(f"node {self.name} failed or was removed, so it cannot report {condition}")
         if condition not in self._node.pressure:
             self._set_pressure((*self._node.pressure, condition))
 

@@ -91,7 +91,7 @@ async def renew_none(namespace: str, names: Iterable[str]) -> set[str]:
 
 
 class SkippedHeartbeat(NamedTuple):
-    """A key of the queue: the last skipped heartbeat of a node, which is written afterwards."""
+    """A key of the queue: the last skipped heartbeat of a node, which is written afterward."""
 
     name: str
 

@@ -542,7 +542,7 @@ class PodRules:
 
     @property
     def active(self) -> dict[PodRule, frozenset[str]]:
-        """The rules that have not ended, each with the UIDs of the pods that count towards its `times`. See `adopt`."""
+        """The rules that have not ended, each with the UIDs of the pods that count toward its `times`. See `adopt`."""
         return {rule: frozenset(self._takers.get(rule, ())) for rule in (*self._rules, *self._callbacks)}
 
     def adopt(self, rules: Mapping[PodRule, frozenset[str]]) -> None:

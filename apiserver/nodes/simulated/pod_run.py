@@ -329,7 +329,7 @@ class PodRun:
         return int(self.state_machine.pod["metadata"]["resourceVersion"]) >= self._status.version
 
     def stop(self) -> None:
-        """Stops the simulation and leaves the pod as it is. Call `close` afterwards if requests are in flight."""
+        """Stops the simulation and leaves the pod as it is. Call `close` afterward if requests are in flight."""
         self._is_closed = True
         for timer in self._timers:
             timer.cancel()

@@ -103,12 +103,12 @@ class Policies:
         self._policies: tuple[AdmissionPolicy, ...] = ()
 
     def configure(self, policies: Iterable[Object]) -> None:
-        """Replaces all policies. Call `Chain.clear` afterwards."""
+        """Replaces all policies. Call `Chain.clear` afterward."""
         self._sources = sorted(policies, key=lambda policy: str(policy["metadata"]["name"]))
         self._combine()
 
     def configure_bindings(self, bindings: Iterable[Object]) -> None:
-        """Replaces all bindings. Call `Chain.clear` afterwards."""
+        """Replaces all bindings. Call `Chain.clear` afterward."""
         self._bindings = sorted(map(Binding, bindings), key=lambda binding: binding.name)
         self._combine()
 

@@ -141,7 +141,7 @@ class Webhooks:
         self._webhooks: tuple[Webhook, ...] = ()
 
     def configure(self, configurations: Iterable[Object]) -> None:
-        """Replaces all webhooks. Call `Chain.clear` afterwards."""
+        """Replaces all webhooks. Call `Chain.clear` afterward."""
         ordered = sorted(configurations, key=lambda configuration: str(configuration["metadata"]["name"]))
         self._webhooks = tuple(
             Webhook(configuration, source, self._decide)

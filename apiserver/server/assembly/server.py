@@ -132,7 +132,7 @@ class ApiServer:
     """An API server. `kv` is a client of the store, which the caller closes.
 
     By default, the server has a listener of its own. With `listener`, the caller binds it before `start`, lets it serve
-    the server's `pipeline` afterwards, and closes it.
+    the server's `pipeline` afterward, and closes it.
 
     Raises ValueError or OSError for invalid settings.
     """

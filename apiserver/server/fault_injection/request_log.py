@@ -201,7 +201,7 @@ class LoggedRequest:
         return len(self._body or b"") + len(self._response_body or b"")
 
     def drop_bodies(self) -> None:
-        """Drops the bodies to save memory. Afterwards `body`, `json` and `written` raise LookupError, unless they are empty."""
+        """Drops the bodies to save memory. Afterward `body`, `json` and `written` raise LookupError, unless they are empty."""
         self._read_names()
         if self._body:
             self._body = None

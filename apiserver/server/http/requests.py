@@ -136,7 +136,7 @@ class Request:
         info: The parsed verb, resource and object.
         faults: The faults that an interceptor has injected, for the request log.
         lag: The lag of the watch cache that an interceptor has injected into a read; otherwise None.
-        waited_s: The time that the request has waited for dormant components. It counts towards the timeout of a write.
+        waited_s: The time that the request has waited for dormant components. It counts toward the timeout of a write.
         warnings: The warnings for the client.
         annotations: The audit annotations from admission.
         address: The client's address, for the audit log; "" for an in-process caller.

@@ -281,7 +281,7 @@ class Persistence(ServedResources):
         related: Sequence[Replacement] = (),
         raw_texts: RawTexts | None = None,
     ) -> Stored | None:
-        """Stores `obj`, which is read-only afterwards. Returns None if `old` or an object in `related` has changed.
+        """Stores `obj`, which is read-only afterward. Returns None if `old` or an object in `related` has changed.
 
         If the object is too large for the store, it is written without managedFields, unless `needs_owners` is true.
         `raw_texts` are the texts to store for its raw fields. Raises 500 if it is too large, or 504 after the deadline.

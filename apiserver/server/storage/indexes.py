@@ -128,7 +128,7 @@ class _Bucket:
     Attributes:
         value: The value.
         keys: The sorted keys of the objects that have the value.
-        changes: The recent changes in which the object had the value, before or afterwards. The oldest is first.
+        changes: The recent changes in which the object had the value, before or afterward. The oldest is first.
         size_bytes: The memory of the bucket without its entries.
     """
 
@@ -396,7 +396,7 @@ class Indexes:
         return heapq.merge(*[map(keys.__getitem__, positions) for keys, positions in best])
 
     def find_changes(self, terms: Iterable[Term], after: int) -> list[CacheEvent]:
-        """Returns the changes after a revision whose object may satisfy all terms, before or afterwards. The oldest is first."""
+        """Returns the changes after a revision whose object may satisfy all terms, before or afterward. The oldest is first."""
         best: list[tuple[list[CacheEvent], int]] | None = None
         fewest = 0
         for term in terms:

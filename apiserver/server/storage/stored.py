@@ -362,7 +362,7 @@ class Stored:
                 self._obj = None
 
     def set_decoded(self, obj: Object) -> None:
-        """Sets the decoded object. The caller must not mutate it afterwards."""
+        """Sets the decoded object. The caller must not mutate it afterward."""
         if obj is not self._obj:
             obj["metadata"]["resourceVersion"] = str(self.revision)
             self._cache_decoded(obj)

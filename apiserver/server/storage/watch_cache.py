@@ -514,7 +514,7 @@ class WatchCache:
     def expect(self, key: bytes, value: bytes, obj: Object) -> None:
         """Registers `obj` as the decoded `value` of a pending write, whose event often arrives before the response.
 
-        `add` or `cancel_expected` must follow. The object is read-only afterwards.
+        `add` or `cancel_expected` must follow. The object is read-only afterward.
         """
         if self._keeps_decoded:
             self._expected[key] = value, obj
@@ -707,7 +707,7 @@ class WatchCache:
         self._oldest = oldest.revision
 
     def evict_changes(self, revision: int) -> None:
-        """Drops the cached lists, and the changes up to this revision. Afterwards no watch can start before it."""
+        """Drops the cached lists, and the changes up to this revision. Afterward no watch can start before it."""
         self._invalidate_pages()
         while self._ring and self._ring[0].revision <= revision:
             self._evict_oldest()

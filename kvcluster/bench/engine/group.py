@@ -152,7 +152,7 @@ class Group:
                 await self._check(logs, compacted, is_complete=True)
                 if not self._tally.undelivered:
                     return
-            # Only progress towards our last writes renews the timeout. Other clients may cause events for ever.
+            # Only progress toward our last writes renews the timeout. Other clients may cause events for ever.
             if context.now() - measured_s >= ADVANCE_POLL_S:
                 measured_s = context.now()
                 remaining = sum(max(last_revisions[watcher.keys] - watcher.revision, 0) for watcher in self._watchers)

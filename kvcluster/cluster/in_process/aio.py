@@ -365,7 +365,7 @@ class AsyncCluster(ClusterMethods[int]):
         try:
             await local_member.reopen_ports()
         except ConfigError:
-            await self._stop(local_member)  # etcd exits too, so the member must not count towards a quorum
+            await self._stop(local_member)  # etcd exits too, so the member must not count toward a quorum
             raise
         for client in list(self._clients):
             client.resume_watches()

@@ -247,7 +247,7 @@ class RequestFaults:
 
     @contextmanager
     def restoring(self) -> Iterator[None]:
-        """Encloses a restore: ends the rules before it, and afterwards clears the log and reports unused faults."""
+        """Encloses a restore: ends the rules before it, and afterward clears the log and reports unused faults."""
         with self.rules.ledger.checking_rules():
             self.reject_all()
             yield

@@ -104,7 +104,7 @@ class Ledger:
         _raise_unused(self._take_messages(ended))
 
     def check_rules(self) -> None:
-        """Raises UnusedFaultError if a rule has had no hit so far. Afterwards, the present rules need none."""
+        """Raises UnusedFaultError if a rule has had no hit so far. Afterward, the present rules need none."""
         _raise_unused(self._take_messages(list(self.unchecked)))
 
     @contextmanager

@@ -141,7 +141,7 @@ class Child:
             self._lifeline.flush()
 
     def detach(self) -> None:
-        """Lets the child outlive this process. Only daemon.py's record of the child can stop it afterwards."""
+        """Lets the child outlive this process. Only daemon.py's record of the child can stop it afterward."""
         self.tell(DETACH)
         self.close_lifeline()
 

@@ -36,7 +36,7 @@ from kvcluster.support.process.interpreter import python_command
 GRACE_S = 5.0
 """The grace period after SIGTERM.
 
-A member needs it only to flush its WAL and close its connections. One that hangs exits with 1 afterwards.
+A member needs it only to flush its WAL and close its connections. One that hangs exits with 1 afterward.
 """
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36

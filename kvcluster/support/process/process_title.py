@@ -52,7 +52,7 @@ def set_command_line(command: Sequence[str]) -> None:
     name = ctypes.create_string_buffer(os.fsencode(os.path.basename(command[0])))
     libc.prctl(PR_SET_NAME, ctypes.addressof(name), 0, 0, 0)
 
-    # Any allocation can move the end of the heap, so that address is read last, and checked afterwards.
+    # Any allocation can move the end of the heap, so that address is read last, and checked afterward.
     heap_end = libc.sbrk(0)
     struct.pack_into("Q", memory_map, BRK_OFFSET, heap_end)
     if libc.prctl(PR_SET_MM, PR_SET_MM_MAP, ctypes.addressof(memory_map), MEMORY_MAP.size, 0) != 0:

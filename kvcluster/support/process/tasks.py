@@ -117,7 +117,7 @@ class Tasks:
             await asyncio.wait(self._running)
 
     async def stop(self) -> None:
-        """Cancels the tasks that run now, and waits for them. New tasks can be started afterwards."""
+        """Cancels the tasks that run now, and waits for them. New tasks can be started afterward."""
         await cancel_tasks(self)
 
     async def _restart(

@@ -37,7 +37,7 @@ DEADLINE_S = 0.5
 
 @asynccontextmanager
 async def with_files(cluster: Any) -> AsyncIterator[None]:
-    """Runs a cluster that has written its kubeconfig, and checks that the file is gone afterwards."""
+    """Runs a cluster that has written its kubeconfig, and checks that the file is gone afterward."""
     path = None
     try:
         async with cluster:

@@ -202,7 +202,7 @@ def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalClu
     }
     [alarm] = kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=2, **options).alarms
     assert alarm.verdict == "operator exited"
-    assert alarm.symptoms[0].endswith("afterwards, the operator exits with code 1")
+    assert alarm.symptoms[0].endswith("afterward, the operator exits with code 1")
 
 
 @pytest.mark.recorded
@@ -286,7 +286,7 @@ def reconcile(api, site):
 controller.run(reconcile)
 """
     options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "properties": ["recovery"], "faults": []}
-    with pytest.raises(AssertionError, match="afterwards, the operator exits with code 1"):
+    with pytest.raises(AssertionError, match="afterward, the operator exits with code 1"):
         kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], **options)
 
 

@@ -223,7 +223,7 @@ CALLS: dict[str, Call] = {
     "kubectl get": lambda kube: kubectl(kube, "get sites"),
     "kubectl create": lambda kube: kubectl(kube, "create namespace shop"),
     "kubectl config": lambda kube: kubectl(kube, "config set-context --current --namespace=shop"),
-    "LocalCluster.outage": lambda kube: kube.outage(),  # last, because kubectl cannot connect afterwards
+    "LocalCluster.outage": lambda kube: kube.outage(),  # last, because kubectl cannot connect afterward
 }
 """In this order, every call succeeds."""
 

@@ -391,7 +391,7 @@ NEWS = {
         lambda queue: queue.add(change(status={"conditions": [{"type": "PodScheduled"}]})),
     ),
 }
-"""What may happen to the pod "a", and whether it may fit afterwards."""
+"""What may happen to the pod "a", and whether it may fit afterward."""
 
 
 @pytest.mark.parametrize("has_equivalents", [False, True])

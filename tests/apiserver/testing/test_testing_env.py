@@ -1,4 +1,4 @@
-"""Inside `kube.env()`, no client reaches the developer's own cluster; afterwards, everything is as before."""
+"""Inside `kube.env()`, no client reaches the developer's own cluster; afterward, everything is as before."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ A ListLiar does the same with one list. The lying proxies of both protocols use 
 It imports nothing of the load tester, and it knows the honest stream, which the
 load tester does not. So it is an independent oracle for the load tester's checks.
 
-    server ─▶ proxy ─▶ Liar.pass_on(message) ─▶ proxy ─▶ watcher          afterwards: Liar.has_broken_a_guarantee()
+    server ─▶ proxy ─▶ Liar.pass_on(message) ─▶ proxy ─▶ watcher          afterward: Liar.has_broken_a_guarantee()
 """
 
 from __future__ import annotations

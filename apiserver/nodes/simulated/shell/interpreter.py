@@ -126,7 +126,7 @@ def run_command(
 
 
 def _run_to_exit(process: Process, main: Callable[[], object]) -> None:
-    """Runs a process and its EXIT trap. Afterwards, `now_s` is the time of its exit, and `status` its exit code."""
+    """Runs a process and its EXIT trap. Afterward, `now_s` is the time of its exit, and `status` its exit code."""
     try:
         try:
             main()

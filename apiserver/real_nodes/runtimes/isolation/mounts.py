@@ -37,7 +37,7 @@ def run_in_child(work: Callable[[], tuple[str, list[int]]]) -> tuple[str, list[i
     with parent_socket:
         response, files, _, _ = socket.recv_fds(parent_socket, 65536, 1)
     os.waitpid(child, 0)
-    result, *more = json.loads(response or b'[0, "a process of the node has exited"]')
+    result, *more = json.loads(response or b'[0, "a process of the node exited"]')
     if more:
         raise OSError(result, *more)
     for file in files:

@@ -105,7 +105,7 @@ class Comparison:
 
     @asynccontextmanager
     async def pair(self) -> AsyncIterator[Pair]:
-        """Yields sessions in a new API group, and deletes their CRD afterwards."""
+        """Yields sessions in a new API group, and deletes their CRD afterward."""
         group = f"g{uuid.uuid4().hex[:12]}.example.com"
         pair = Pair(*(Session(transport, group) for transport in self._transports))
         try:

@@ -95,7 +95,7 @@ def _trimmed(obj: Object) -> Object:
 
 
 class Recorder:
-    """Plays one scenario, and deletes its objects afterwards."""
+    """Plays one scenario, and deletes its objects afterward."""
 
     def __init__(self, client: Client, scenario: Scenario) -> None:
         self._client = client

@@ -52,7 +52,7 @@ def _describe_experiment(experiment: Experiment) -> str:
         words.append("impatient")
     if experiment.last_checkpoint is not None:
         words.append(f"until checkpoint {experiment.last_checkpoint}")
-    for expectation in (*experiment.expectations, experiment.afterwards):
+    for expectation in (*experiment.expectations, experiment.afterward):
         if expectation is not None and expectation.hold_s:
             words.append(f"holding for {expectation.hold_s:g} s")
     if isinstance(experiment.scenario, partial):  # it has the calls of its steps

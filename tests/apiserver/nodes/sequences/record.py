@@ -2,7 +2,7 @@
 
     python -m tests.apiserver.nodes.sequences.record KUBECONFIG [RUNS]
 
-It needs kubectl, and a cluster whose nodes have the two images. The pods run in a new namespace, which is deleted afterwards.
+It needs kubectl, and a cluster whose nodes have the two images. The pods run in a new namespace, which is deleted afterward.
 Every distinct sequence is kept, with the number of runs that had it.
 """
 

@@ -85,7 +85,7 @@ async def stall(client: Http2Client, count: int, *, has_length: bool = True) -> 
             if size > 0:
                 await stream.send(b" " * size, end=False)
                 sent[stream] += size
-        await client.open("GET", "/healthz").read()  # afterwards, the readers of the bodies have had their turn
+        await client.open("GET", "/healthz").read()  # afterward, the readers of the bodies have had their turn
         if sent == before:
             return sent
 

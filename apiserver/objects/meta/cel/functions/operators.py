@@ -54,7 +54,7 @@ def _add_nanoseconds(time: Timestamp, nanoseconds: int) -> Timestamp:
 
 
 def _quotient(left: int, right: int) -> int:
-    """Divides integers, rounding towards zero."""
+    """Divides integers, rounding toward zero."""
     if not right:
         raise ZeroDivisionError("division by zero")
     return abs(left) // abs(right) * (1 if (left < 0) == (right < 0) else -1)

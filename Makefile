@@ -132,7 +132,7 @@ real-images: $(INTEGRATION_STAMP)  ## Test real images as root and as an ordinar
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/real_images.py $(ARGS)
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
-	cd examples && $(CURDIR)/$(BIN)/python -m pytest $(CI_ARGS) faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)
+	cd examples && $(CURDIR)/$(BIN)/python -m pytest $(CI_ARGS) faulty_operators website_operator -m '' $(or $(ARGS),-n auto)
 
 explore-recordings: $(INTEGRATION_STAMP)  ## Record the explorations that tests replay (ARGS='-k drift' for some)
 	PATH="$(CURDIR)/$(BIN):$$PATH" RECORD_EXPLORATIONS=1 $(BIN)/python -m pytest tests/apiserver/explore -m recorded -n auto --dist worksteal $(ARGS)

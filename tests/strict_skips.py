@@ -5,6 +5,8 @@ For a user, a test whose program or library is missing is skipped. In CI, that w
 
 from __future__ import annotations
 
+from collections.abc import Generator
+
 import pytest
 
 ALLOWED_REASONS = (
@@ -28,6 +30,19 @@ def find_unexpected_skips(reporter: pytest.TerminalReporter) -> list[str]:
         if not reason.startswith(ALLOWED_REASONS):
             lines.append(f"{report.nodeid}: {reason}")
     return lines
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)  # around the hook that applies `xfail`
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Fails a test whose expected failure is a skip by another name: the test may also pass, or it does not run."""
+    report = yield
+    if hasattr(report, "wasxfail"):
+        marker = item.get_closest_marker("xfail")
+        if marker is None or not marker.kwargs.get("strict") or not marker.kwargs.get("run", True):
+            del report.wasxfail
+            report.outcome = "failed"
+            report.longrepr = "CI must not skip this test. An expected failure needs the marker `xfail(strict=True)`."
+    return report
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:

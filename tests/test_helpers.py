@@ -61,13 +61,26 @@ def test_make_test_and_make_integration_divide_the_tests_between_them(tmp_path: 
 
 
 @pytest.mark.integration
-def test_make_test_fails_for_a_test_that_make_integration_would_not_find(tmp_path: Path):
-    (tmp_path / "marks.py").write_text("import pytest\nexpensive = pytest.mark.integration\n")
-    (tmp_path / "test_hidden.py").write_text("from marks import expensive\n@expensive\ndef test_large(): pass\n")
-    command = [*RUN_PYTEST, "--disable-plugin-autoload", "--collect-only", "-p", "tests.without_integration"]
+@pytest.mark.parametrize(
+    ("markers", "plugin", "message"),
+    [
+        ("from marks import pytestmark", "tests.without_integration", "`make integration` ignores this file"),
+        (
+            "pytestmark = pytest.mark.integration\npytestmark = []",
+            "tests.only_integration",
+            "`make test` ignores this file",
+        ),
+    ],
+)
+def test_each_target_fails_for_a_test_that_the_other_would_miss(
+    tmp_path: Path, markers: str, plugin: str, message: str
+):
+    (tmp_path / "marks.py").write_text("import pytest\npytestmark = pytest.mark.integration\n")
+    (tmp_path / "test_hidden.py").write_text(f"import pytest\n{markers}\ndef test_hidden(): pass\n")
+    command = [*RUN_PYTEST, "--disable-plugin-autoload", "--collect-only", "-p", plugin]
     collected = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert collected.returncode != 0
-    assert "`make integration` ignores this file" in collected.stdout
+    assert message in collected.stdout
 
 
 @pytest.mark.integration

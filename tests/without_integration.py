@@ -8,20 +8,16 @@ A file whose `pytestmark` contains the marker is not even imported. Such a file 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Generator
 from pathlib import Path
 
 import pytest
 
-from tests.only_integration import may_have_integration_tests
-
-MARKS_WHOLE_FILE = re.compile(r"^pytestmark = (\[\s*)?pytest\.mark\.integration\b", re.MULTILINE)
-"""In a list of several markers, `integration` must be the first. Otherwise the file is imported, and then deselected."""
+from tests.integration_files import has_only_integration_tests, may_have_integration_tests
 
 
 def pytest_ignore_collect(collection_path: Path) -> bool | None:
-    if collection_path.match("test_*.py") and MARKS_WHOLE_FILE.search(collection_path.read_text(encoding="utf-8")):
+    if collection_path.match("test_*.py") and has_only_integration_tests(collection_path):
         return True
     return None  # pytest's own rules decide
 
@@ -36,7 +32,7 @@ def pytest_make_collect_report(
     if any(test.get_closest_marker("integration") for test in tests) and not may_have_integration_tests(collector.path):
         report.outcome = "failed"
         report.longrepr = (
-            "`make integration` ignores this file. Add the helper that marks its tests to tests/only_integration.py."
+            "`make integration` ignores this file. Add the helper that marks its tests to tests/integration_files.py."
         )
     return report
 

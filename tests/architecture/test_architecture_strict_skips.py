@@ -22,6 +22,10 @@ ROOT = Path(__file__).resolve().parents[2]
         ("def test(): pytest.skip('the kernel has no IPv6')", "0", 0),
         ("def test(): pytest.skip('nginx is not installed')", "1", 1),
         ("pytest.importorskip('a_missing_library')", "1", 1),
+        ("def test(): pytest.xfail('nginx is not installed')", "0", 1),
+        ("@pytest.mark.xfail\ndef test(): import a_missing_library", "0", 1),
+        ("@pytest.mark.xfail(strict=True, run=False)\ndef test(): pass", "0", 1),
+        ("@pytest.mark.xfail(strict=True)\ndef test(): assert False", "0", 0),
     ],
 )
 def test_only_a_listed_reason_may_skip_a_test(tmp_path: Path, code: str, workers: str, exit_code: int):

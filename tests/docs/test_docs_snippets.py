@@ -112,7 +112,7 @@ def test_snippets_with_tests_pass(tmp_path: Path):
         for file, code in files.items():
             smaller = code.replace(MANY_NODES, "nodes=12").replace(MANY_PODS, '"replicas": 24')
             (tmp_path / page / file).write_text(smaller)
-    command = [*RUN_PYTEST, "--ignore=examples"]
+    command = [*RUN_PYTEST, "-p", "tests.strict_skips", "--ignore=examples"]
     run = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
     assert run.returncode == 0, run.stdout + run.stderr
 

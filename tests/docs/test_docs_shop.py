@@ -37,9 +37,12 @@ def count_processes(shop: Path) -> int:
 
 @pytest.fixture
 def settings(tmp_path: Path) -> dict[str, str]:
-    """Environment variables with which buildah uses only this test's directory for images, and no registry."""
+    """Environment variables with which buildah uses only this test's directory for images, and no registry.
+
+    The driver vfs mounts nothing. A mount below a crowded /tmp would make /tmp read-only for the pods of other tests.
+    """
     (tmp_path / "storage.conf").write_text(
-        f'[storage]\ndriver = "overlay"\ngraphroot = "{tmp_path}/images"\nrunroot = "{tmp_path}/run"\n'
+        f'[storage]\ndriver = "vfs"\ngraphroot = "{tmp_path}/images"\nrunroot = "{tmp_path}/run"\n'
     )
     (tmp_path / "registries.conf").write_text('[[registry]]\nlocation = "docker.io"\nblocked = true\n')
     return {

@@ -12,6 +12,7 @@ import pytest
 from kvcluster import AsyncCluster, pb
 from kvcluster.bench import LoadError, Plan, PlanError, Result, run_plan
 from kvcluster.bench.connections import BenchChannel
+from kvcluster.bench.metrics import is_measured_in
 from kvcluster.bench.report import build_html, build_text, parse_condition
 from kvcluster.client import connect
 from tests.kvcluster.bench.stub import run_workers
@@ -41,8 +42,8 @@ def faults_of(result: dict[str, Any]) -> tuple[int, int, int]:
 
 def failure(condition: str, result: dict[str, Any]) -> str | None:
     """Returns why the condition does not pass, apart from doubts about the host."""
-    claim = parse_condition(condition).claim(Result.from_json(result))
-    return parse_condition(condition).failure(Result.from_json(result)) if claim.checked else claim.gap
+    parsed, measured = parse_condition(condition), Result.from_json(result)
+    return parsed.failure(measured) if is_measured_in(measured, parsed.metric) else parsed.claim(measured).gap
 
 
 @pytest.fixture(params=["kvcluster", "etcd"])

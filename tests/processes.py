@@ -25,7 +25,7 @@ _UNUSED_PLUGINS = "cacheprovider randomly schemathesis anyio hypothesispytest pl
 WITHOUT_UNUSED_PLUGINS = [f"-pno:{name}" for name in _UNUSED_PLUGINS.split()]
 """Options of pytest. Most of these plugins take longer to load than the tests take to run."""
 
-_MAIN = "import gc; gc.set_threshold(50_000); import pytest; raise SystemExit(pytest.console_main())"
+_MAIN = "import gc; gc.set_threshold(50_000); import pytest; raise SystemExit(pytest.main())"
 RUN_PYTEST = (sys.executable, "-c", _MAIN, "-q", *WITHOUT_UNUSED_PLUGINS)
 """The command that runs pytest in another process, with the same environment and as few collections (tests/conftest.py)."""
 

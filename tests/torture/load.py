@@ -27,8 +27,6 @@ OLD_KEY_SHARE = 0.2
 TIMEOUT_S = 2.0
 """The timeout of a call. The outcome of a timed-out call is unknown: it may still take effect, at most once."""
 MAX_THINK_TIME_S = 0.02
-MAX_PACED_THINK_TIME_S = 0.2
-"""A third of the shortest wait of a fault, so that each client still makes calls during every fault."""
 RETRY_S = 0.05
 MAX_REPLAY = 500
 """The maximum number of revisions that an observer replays."""
@@ -40,22 +38,12 @@ FAILURES = (KvClusterError, OSError, TimeoutError)
 
 
 class LoadProgress:
-    """Counts the acknowledged calls of each member. `wait_for_calls` waits for additional calls.
+    """Counts the acknowledged calls of each member. `wait_for_calls` waits for additional calls."""
 
-    With `is_paced`, the clients slow down while nobody waits for their calls, as during the start of a member.
-    """
-
-    def __init__(self, members: Iterable[str], *, is_paced: bool) -> None:
+    def __init__(self, members: Iterable[str]) -> None:
         self.acknowledged = dict.fromkeys(members, 0)
         self.unknown = 0
         self._changed = asyncio.Event()
-        self._is_paced = is_paced
-        self._is_awaited = False
-
-    @property
-    def max_think_time_s(self) -> float:
-        """The longest pause of a client between two calls."""
-        return MAX_PACED_THINK_TIME_S if self._is_paced and not self._is_awaited else MAX_THINK_TIME_S
 
     def record(self, member: str) -> None:
         self.acknowledged[member] += 1
@@ -64,13 +52,9 @@ class LoadProgress:
     async def wait_for_calls(self, members: Iterable[str], calls: int = 20) -> None:
         """Waits until each of these members has acknowledged `calls` more calls."""
         goals = {member: self.acknowledged[member] + calls for member in members}
-        self._is_awaited = True
-        try:
-            while any(self.acknowledged[member] < goal for member, goal in goals.items()):
-                self._changed.clear()
-                await self._changed.wait()
-        finally:
-            self._is_awaited = False
+        while any(self.acknowledged[member] < goal for member, goal in goals.items()):
+            self._changed.clear()
+            await self._changed.wait()
 
 
 class LoadClient:
@@ -97,7 +81,7 @@ class LoadClient:
                 async with await connect(self._url, timeout_s=TIMEOUT_S) as client:
                     while True:
                         await self._call(client)
-                        await asyncio.sleep(self._random.uniform(0, self._progress.max_think_time_s))
+                        await asyncio.sleep(self._random.uniform(0, MAX_THINK_TIME_S))
             except FAILURES:
                 self._progress.unknown += 1
                 await asyncio.sleep(RETRY_S)

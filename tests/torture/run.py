@@ -75,12 +75,7 @@ class TortureReport(NamedTuple):
 
 
 async def torture(
-    rounds: int,
-    seed: int = 0,
-    log: Callable[[str], object] = lambda line: None,
-    *,
-    disks: bool = False,
-    is_paced: bool = False,
+    rounds: int, seed: int = 0, log: Callable[[str], object] = lambda line: None, *, disks: bool = False
 ) -> TortureReport:
     """Runs the chaos test and returns its report.
 
@@ -89,7 +84,6 @@ async def torture(
         seed: The seed for the order of faults and calls. Timing depends on the host.
         log: A callback that gets one line per round.
         disks: Whether the members keep their data on disk, which adds power cuts and full disks to the faults.
-        is_paced: Whether the clients slow down while the run does not wait for their calls, to save CPU time.
 
     Raises:
         Violation: A guarantee was broken, or the cold tier was not reached. The message has the last lines of the members' logs.
@@ -98,8 +92,7 @@ async def torture(
         cluster = FaultyCluster(Path(directory), disks=disks)
         async with cluster:
             try:
-                run = _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS, is_paced=is_paced)
-                return await run.run_rounds(rounds, log)
+                return await _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS).run_rounds(rounds, log)
             except* Violation as group:
                 logs = "".join(f"\n{member.name}: {_log_tail(cluster, member.name)}" for member in cluster.members)
                 raise Violation(f"{_first_leaf_exception(group)}{logs}") from group
@@ -118,14 +111,14 @@ def _log_tail(cluster: FaultyCluster, name: str) -> str:
 
 
 class _Run:
-    def __init__(self, cluster: FaultyCluster, random: Random, faults: Mapping[str, Fault], *, is_paced: bool) -> None:
+    def __init__(self, cluster: FaultyCluster, random: Random, faults: Mapping[str, Fault]) -> None:
         self._cluster = cluster
         self._faults = faults
         self._random = random
         self._history = ChangeHistory()
         self._checker = Linearizability(self._history)
         self._urls = {member.name: member.client_url for member in cluster.members}
-        self._progress = LoadProgress(self._urls, is_paced=is_paced)
+        self._progress = LoadProgress(self._urls)
         self._slowest_catch_up_s = 0.0
         expiries = ExpiryTracker()
         self._clients, self._observers, self._holders = [], [], []

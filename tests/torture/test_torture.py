@@ -17,23 +17,19 @@ from tests.torture.lists import Listing, check_listing
 from tests.torture.load import Compactor, Observer
 from tests.waiting import WAIT_S
 
-each_load = pytest.mark.parametrize("is_paced", [True, pytest.param(False, marks=pytest.mark.slow)])
-
 
 @pytest.mark.integration
 @pytest.mark.timeout(600)
-@each_load
-async def test_members_without_disks_are_replaced_without_a_violation(is_paced: bool):
+async def test_members_without_disks_are_replaced_without_a_violation():
     """The faults of this seed begin with a killed leader and a slow snapshot."""
-    report = await torture(2, seed=2, is_paced=is_paced)
+    report = await torture(2, seed=2)
     assert report.acknowledged > 20 and report.events > report.revisions and report.snapshots, report
 
 
 @pytest.mark.integration
 @pytest.mark.timeout(600)
-@each_load
-async def test_no_fault_causes_a_violation_on_members_with_disks(is_paced: bool):
-    report = await torture(len(DISK_FAULTS), seed=20, disks=True, is_paced=is_paced)
+async def test_no_fault_causes_a_violation_on_members_with_disks():
+    report = await torture(len(DISK_FAULTS), seed=20, disks=True)
     assert report.leases and report.cold_keys and report.snapshots, report
     assert report.power_cuts == 4 and report.failed_writes, report
 
@@ -43,7 +39,7 @@ async def test_a_run_that_does_not_reach_the_cold_tier_fails(monkeypatch):
     monkeypatch.setattr("tests.torture.load.NEW_KEY_SHARE", 0)
     monkeypatch.setattr("tests.torture.run.HOLDERS_PER_MEMBER", 0)
     with pytest.raises(Violation, match="did not reach the cold tier"):
-        await torture(1, is_paced=True)
+        await torture(1)
 
 
 def test_a_lease_that_ends_early_is_a_violation():

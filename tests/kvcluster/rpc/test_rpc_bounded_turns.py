@@ -81,7 +81,7 @@ def generate_values(field: Any, depth: int) -> list[Any]:
         return ["x"]
     if field.name.endswith("revision"):
         return [OLD, NEWEST]
-    return [2, 5 * N]
+    return [2, 2 * N]  # as a limit, the second cuts off only the results of the larger store
 
 
 def generate_requests(path: str, combinations: int) -> list[dict[str, Any]]:

@@ -67,12 +67,15 @@ def list_shares() -> list[Any]:
     """Returns each change with the names of its kinds. In CI, the changes that have the same effect divide the kinds.
 
     So each effect meets each kind there, and `make slow` runs the remaining pairs of a change and a kind.
+    The changes without an effect have no code in common, so each of them meets all kinds.
     """
-    shares = [pytest.param("nothing", list(KINDS), id="nothing")]
+    shares = []
     by_effect = defaultdict(list)
     for name, change in CHANGES.items():
-        if name != "nothing":
+        if change.effect:
             by_effect[change.effect].append(name)
+        else:
+            shares.append(pytest.param(name, list(KINDS), id=name))
     for changes in by_effect.values():
         stride = min(len(changes), MAX_SHARES)
         for position, change in enumerate(changes):

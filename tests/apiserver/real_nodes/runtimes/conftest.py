@@ -169,7 +169,6 @@ class CriPods(Pods):
         """Only reads the log, because the runtime may attach after the text was printed."""
         while not any(text in line for line in self.log(name)):
             assert await self.runtime.list_containers()
-            await asyncio.sleep(0.02)
 
 
 _shared: dict[int, SharedContainerd | UnsupportedError] = {}

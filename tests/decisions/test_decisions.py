@@ -173,12 +173,9 @@ def test_the_recorded_version_decides_without_differences(
 
 
 def question_param(name: str) -> object:
-    """Leaves a question to `make slow`, unless its responses have changed since the recorded version.
-
-    For all other questions, the test of the default version expects the same responses.
-    """
+    """Leaves a question to `make integration`, unless its responses have changed since the recorded version."""
     has_changed = any(each.is_newer for step in QUESTIONS[name].steps for each in step.differences)
-    return pytest.param(name, marks=() if has_changed else pytest.mark.slow)
+    return pytest.param(name, marks=() if has_changed else pytest.mark.integration)
 
 
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)

@@ -59,31 +59,6 @@ def list_changes() -> dict[str, Change]:
 
 
 CHANGES = list_changes()
-MAX_SHARES = 3
-"""Among how many changes the kinds are divided. With a third of them, each change meets Jobs, servers and deleted pods."""
-
-
-def list_shares() -> list[Any]:
-    """Returns each change with the names of its kinds. In CI, the changes that have the same effect divide the kinds.
-
-    So each effect meets each kind there, and `make slow` runs the remaining pairs of a change and a kind.
-    The changes without an effect have no code in common, so each of them meets all kinds.
-    """
-    shares = []
-    by_effect = defaultdict(list)
-    for name, change in CHANGES.items():
-        if change.effect:
-            by_effect[change.effect].append(name)
-        else:
-            shares.append(pytest.param(name, list(KINDS), id=name))
-    for changes in by_effect.values():
-        stride = min(len(changes), MAX_SHARES)
-        for position, change in enumerate(changes):
-            own = list(KINDS)[position % stride :: stride]
-            shares.append(pytest.param(change, own, id=change))
-            if others := [name for name in KINDS if name not in own]:
-                shares.append(pytest.param(change, others, id=f"{change}-others", marks=pytest.mark.slow))
-    return shares
 
 
 def simulate(kinds: dict[str, Kind], change: Change, delays: str) -> dict[str, list[str]]:
@@ -181,10 +156,9 @@ def check_sequence(name: str, actual: list[str], effect: str) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("change", "names"), list_shares())
-def test_with_realistic_delays_every_kind_of_pod_has_the_recorded_states(change: str, names: list[str]):
-    kinds = {name: KINDS[name] for name in names}
-    for name, actual in simulate(kinds, CHANGES[change], "realistic").items():
+@pytest.mark.parametrize("change", CHANGES)
+def test_with_realistic_delays_every_kind_of_pod_has_the_recorded_states(change: str):
+    for name, actual in simulate(KINDS, CHANGES[change], "realistic").items():
         print(name, *actual, sep="\n  ")  # The output of a failed test ends with the pod that differs.
         check_sequence(name, actual, CHANGES[change].effect)
 

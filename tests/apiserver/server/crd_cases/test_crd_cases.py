@@ -23,8 +23,6 @@ from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 FILES = sorted(cases.TESTDATA.glob("*.jsonl"))
-LARGEST = cases.TESTDATA / "general.jsonl"
-"""CI plays each of its cases with the default version, and with the recorded version only those that are in NEWER."""
 NEWER = {line for line in (cases.TESTDATA / "newer.txt").read_text().splitlines() if line and not line.startswith("#")}
 
 
@@ -48,15 +46,7 @@ async def play(version: KubernetesVersion, played: Iterable[cases.Case], known: 
     return differences
 
 
-def load_listed_cases() -> list[cases.Case]:
-    return [case for file in FILES for case in cases.load(file) if case["name"] in NEWER]
-
-
-@pytest.mark.parametrize(
-    "file",
-    [*integration_after(1, [file for file in FILES if file != LARGEST]), pytest.param(LARGEST, marks=pytest.mark.slow)],
-    ids=lambda file: file.stem,
-)
+@pytest.mark.parametrize("file", integration_after(1, FILES), ids=lambda file: file.stem)
 async def test_responses_are_those_of_kubernetes(file: Path):
     assert await play("1.34", cases.load(file)) == {}
 
@@ -69,9 +59,9 @@ async def test_the_default_version_differs_in_no_other_cases(file: Path):
 
 
 @pytest.mark.integration
-async def test_only_the_default_version_differs_in_the_listed_cases():
-    assert await play("1.34", load_listed_cases()) == {}
-    assert (await play(DEFAULT_VERSION, load_listed_cases(), NEWER)).keys() == NEWER
+async def test_the_default_version_differs_in_the_listed_cases():
+    listed = [case for file in FILES for case in cases.load(file) if case["name"] in NEWER]
+    assert (await play(DEFAULT_VERSION, listed, NEWER)).keys() == NEWER
 
 
 def test_case_names_are_unique():

@@ -14,6 +14,8 @@ import yaml
 pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).resolve().parents[2]
+TARGETS = ("test", "test-oldest", "integration", "lint", "dist")
+"""What .ci/run makes if it has no arguments."""
 
 
 @pytest.mark.parametrize(
@@ -38,14 +40,23 @@ def test_only_a_listed_reason_may_skip_a_test(tmp_path: Path, code: str, workers
     assert ("CI must not skip" in run.stdout) is bool(exit_code)
 
 
-def run_ci(tmp_path: Path, *targets: str, missing: str = "nothing") -> subprocess.CompletedProcess[str]:
-    """Runs .ci/run with stubs. The package `missing` cannot be installed, and make only prints its commands."""
+def run_ci(
+    tmp_path: Path, *targets: str, missing: str = "nothing", failing: str = "nothing"
+) -> subprocess.CompletedProcess[str]:
+    """Runs .ci/run with stubs, with which make only prints its commands.
+
+    The package `missing` cannot be installed, and the target `failing` fails.
+    """
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     stubs = {
         "apt-get": "exit 100",
         "dpkg-query": f'case "$*" in *{missing}) exit 1;; *) printf installed;; esac',
         "git": "true",
-        "make": f'case "$1" in --keep-going) exec {shutil.which("make")} --dry-run --directory {ROOT} "$@";; esac',
+        "make": f"""
+            printf 'argument of make: %s\\n' "$@"
+            case " $* " in *" {failing} "*) exit 2;; esac
+            case "$1" in --keep-going) exec {shutil.which("make")} --dry-run --directory {ROOT} "$@";; esac
+        """,
     }
     for name, script in stubs.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
@@ -59,6 +70,14 @@ def test_ci_fails_if_a_debian_package_is_missing(tmp_path: Path, targets: tuple[
     run = run_ci(tmp_path, *targets, missing="faketime")
     assert run.returncode == 1
     assert "CI needs these Debian packages: faketime\n" in run.stderr
+
+
+@pytest.mark.parametrize("failing", ["nothing", *TARGETS])
+def test_ci_runs_all_targets_and_fails_if_any_of_them_fails(tmp_path: Path, failing: str):
+    run = run_ci(tmp_path, failing=failing)
+    assert (run.returncode == 0) == (failing == "nothing"), run.stderr
+    for target in TARGETS:
+        assert f"argument of make: {target}\n" in run.stdout
 
 
 def test_only_the_third_party_tests_need_java(tmp_path: Path):

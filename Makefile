@@ -44,11 +44,11 @@ $(RUN_STAMP): $(PROJECT_STAMP) $(BINARIES)
 	@$(BIN)/python tools/binaries kubectl etcdctl || true  # the cluster works without them
 	@touch $@
 
+# pip uses one core. Meanwhile another one compiles our packages, which each of the first processes would otherwise do.
 $(TEST_STAMP): $(PROJECT_STAMP) $(BINARIES)
 	@echo 'Installing pytest, and the clients of etcd and Kubernetes, into $(VENV). This happens once.'
-	@$(BIN)/python tools/install_libraries.py test
+	@$(BIN)/python -m compileall -q apiserver kvcluster & $(BIN)/python tools/install_libraries.py test && wait $$!
 	@$(BIN)/python tools/binaries kubectl etcdctl etcdutl etcd
-	@$(BIN)/python -m compileall -q apiserver kvcluster  # once, instead of in each of the first processes
 	@touch $@ $(RUN_STAMP)
 
 $(INTEGRATION_STAMP): $(TEST_STAMP)
@@ -226,7 +226,8 @@ decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with 
 
 $(TOOLS)/uv: constraints.txt
 	$(PYTHON) -m venv build/packaging
-	$(TOOLS)/python -m pip install --quiet --disable-pip-version-check --no-compile -c constraints.txt build twine uv
+	$(TOOLS)/python -m pip install --quiet --disable-pip-version-check --no-compile -c constraints.txt uv
+	$(TOOLS)/uv pip install --quiet --python $(TOOLS)/python --constraints constraints.txt build twine
 	@touch $@
 
 # One file for all versions of Python. It also pins the tools that write it.
@@ -240,14 +241,16 @@ INSTALL_newest = $(USER_PYTHON) -m pip install --quiet --disable-pip-version-che
 INSTALL_lowest = $(TOOLS)/uv pip install --quiet --python $(USER_PYTHON) --compile-bytecode --resolution lowest-direct \
   --only-binary :all: --requirements pyproject.toml --extra pytest$(EXTRAS:%=,%) dist/*.whl
 
+# The user's environment gets the pinned pip, for the same reason as $(VENV).
 # -I and -c keep the checkout's packages and settings out of the tests.
 dist: $(TOOLS)/uv  ## Build dist/, check the wheels of all platforms, and run every command of the installed wheel (VERSIONS=newest or lowest, EXTRAS=plots,dask,explain)
 	$(if $(INSTALL_$(or $(VERSIONS),newest)),,$(error VERSIONS must be newest or lowest))
 	rm -rf dist build/dist *.egg-info
-	$(TOOLS)/python -m build --quiet
+	$(TOOLS)/python -m build --quiet --installer uv
 	$(TOOLS)/twine check --strict dist/*
 	$(TOOLS)/python tools/check_wheels.py
-	$(PYTHON) -m venv build/dist
+	$(PYTHON) -m venv --without-pip build/dist
+	$(TOOLS)/uv pip install --quiet --python $(USER_PYTHON) --constraints constraints.txt pip
 	$(INSTALL_$(or $(VERSIONS),newest))
 	PATH="$$PATH:$(CURDIR)/$(BIN)" $(USER_PYTHON) tools/binaries kubectl etcdctl
 	$(USER_PYTHON) -m pip freeze --disable-pip-version-check --exclude kvcluster | xargs

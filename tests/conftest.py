@@ -6,6 +6,7 @@ process they start inherits that. A Go binary then ignores the SIGINT with which
 
 from __future__ import annotations
 
+import atexit
 import gc
 import itertools
 import math
@@ -41,8 +42,11 @@ st.register_type_strategy(str, st.text(st.characters(exclude_categories=["Cs"]))
 raise_open_files_limit()  # for the clients that attack a server
 
 # A worker holds all tests and client libraries, so a full collection takes 0.5 s. With the default threshold of 700, the
-# collector took 9 of the 32 s that collecting the tests takes.
-gc.set_threshold(50_000)
+# collector took 9 of the 32 s that collecting the tests takes. With 50,000, it still took 6 % of `make test`, because
+# many clusters survived one collection and were visited again.
+gc.set_threshold(200_000)
+# At its exit, Python would collect several times more. pytest has collected by then, and has reported errors in finalizers.
+atexit.register(gc.freeze)
 
 # Go binaries collect no garbage until they use this much memory. kubectl exits earlier, and takes up to a quarter less
 # CPU time.

@@ -25,9 +25,17 @@ _UNUSED_PLUGINS = "cacheprovider randomly schemathesis anyio hypothesispytest pl
 WITHOUT_UNUSED_PLUGINS = [f"-pno:{name}" for name in _UNUSED_PLUGINS.split()]
 """Options of pytest. Most of these plugins take longer to load than the tests take to run."""
 
-_MAIN = "import gc; gc.set_threshold(50_000); import pytest; raise SystemExit(pytest.main())"
-RUN_PYTEST = (sys.executable, "-c", _MAIN, "-q", *WITHOUT_UNUSED_PLUGINS)
-"""The command that runs pytest in another process, with the same environment and as few collections (tests/conftest.py)."""
+_MAIN = """
+import atexit, gc
+gc.set_threshold(200_000)
+atexit.register(gc.freeze)
+import pytest
+raise SystemExit(pytest.main())
+"""
+PYTEST = (sys.executable, "-c", _MAIN)
+"""Like `python -m pytest`, but with as few garbage collections as this process has (tests/conftest.py)."""
+RUN_PYTEST = (*PYTEST, "-q", *WITHOUT_UNUSED_PLUGINS)
+"""The command that runs pytest on a user's project, where it finds its plugins by itself."""
 
 
 def find_bundled(name: str) -> str | None:

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.processes import PYTEST
+
 SETTINGS = """[pytest]
 asyncio_mode = auto
 asyncio_default_fixture_loop_scope = function
@@ -38,7 +40,7 @@ def _write_suite(directory: Path, suite: str) -> None:
 def run_pytest_process(directory: Path, suite: str, *options: str) -> str:
     """Like `run_pytest`, but in a new process, which has imported nothing of ours yet."""
     _write_suite(directory, suite)
-    command = [sys.executable, "-m", "pytest", str(directory), *options]
+    command = [*PYTEST, str(directory), *options]
     result = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)
     return f"{result.stdout}{result.stderr}\nexit code {result.returncode}"
 

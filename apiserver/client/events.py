@@ -65,7 +65,7 @@ class EventRecorder:
     Example:
 
         recorder = EventRecorder(client, component="backup-controller")
-        recorder.event(await client.get("nodes", "node-0"), "Normal", "BackedUp", "The backup has completed.")
+        recorder.event(await client.get("nodes", "node-0"), "Normal", "BackedUp", "The backup completed.")
         await recorder.flushed()
     """
 

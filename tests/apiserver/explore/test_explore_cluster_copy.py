@@ -82,7 +82,7 @@ def test_the_autoscaler_changes_nothing_however_long_a_run_takes(kube: LocalClus
 
 
 @pytest.mark.integration
-def test_handlers_apply_in_each_run_and_afterwards_in_the_original(kube: LocalCluster):
+def test_handlers_apply_in_each_run_and_afterward_in_the_original(kube: LocalCluster):
     rule = kube.pods(name="db").on_logs(lambda pod, container: "ready\n")
     with start_copy(kube) as copy:
         assert not copy.has_exec_handlers

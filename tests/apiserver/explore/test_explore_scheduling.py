@@ -217,11 +217,11 @@ def test_without_its_tolerance_an_exit_after_a_fault_is_an_alarm(kube: LocalClus
 def test_an_error_of_a_late_run_does_not_discard_the_alarms(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     run_cases = scheduler.Scheduler.run
 
-    async def fail_afterwards(self: scheduler.Scheduler, cases, budget) -> None:
+    async def fail_afterward(self: scheduler.Scheduler, cases, budget) -> None:
         await run_cases(self, cases[:1], budget)
         raise ExplorationError("the operator cannot be started")
 
-    monkeypatch.setattr(scheduler.Scheduler, "run", fail_afterwards)
+    monkeypatch.setattr(scheduler.Scheduler, "run", fail_afterward)
     only = ["500:create:configmaps:step-1:1", "kill:create:configmaps:step-2:1"]
     with pytest.raises(ExplorationError, match="(?s)^the operator cannot be started.*step-3 is missing") as caught:
         explore_source(kube, FORGETFUL, scenario=scale_to_three, samples=None, only=only)

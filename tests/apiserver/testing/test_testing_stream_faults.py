@@ -246,7 +246,7 @@ async def test_an_outage_ends_watches_and_breaks_other_streams(kube: AsyncLocalC
 
 @pytest.mark.integration
 @in_cluster_loop
-async def test_a_silent_exec_goes_on_afterwards_and_new_ones_work(kube: AsyncLocalCluster):
+async def test_a_silent_exec_goes_on_afterward_and_new_ones_work(kube: AsyncLocalCluster):
     pod = await start_pod(kube)
     async with Call(kube, KINDS["exec"], pod) as silenced:
         silence = await kube.silence_connections(resource="pods/exec")

@@ -68,7 +68,7 @@ async def test_result_has_the_metrics_of_the_run(url: str, unit: str, plan: Plan
     assert Plan(**json.loads(json.dumps(result["plan"]))) == replace(plan, endpoints=[url], server_pids=[os.getpid()])
 
 
-async def test_operations_of_the_warm_up_do_not_count_towards_the_total():
+async def test_operations_of_the_warm_up_do_not_count_toward_the_total():
     async with AsyncCluster(members=1) as cluster:
         plan = replace(SMALL, endpoints=[await cluster.listen()], clients=1, total=5, warm_up_s=0.3)
         result = await run_plan(plan)

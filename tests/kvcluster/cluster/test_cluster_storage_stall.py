@@ -55,7 +55,7 @@ async def test_the_shortcuts_and_snapshots_avoid_a_stalled_leader(etcd: AsyncClu
 
 
 @with_three_members
-async def test_a_stalled_member_votes_and_counts_towards_the_quorum(etcd: AsyncCluster):
+async def test_a_stalled_member_votes_and_counts_toward_the_quorum(etcd: AsyncCluster):
     await etcd.stall_storage("m0")
     assert await etcd.move_leader("m1") == 1
     await etcd.kill("m2")

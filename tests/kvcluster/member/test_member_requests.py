@@ -229,7 +229,7 @@ def test_too_large_requests_and_too_many_are_rejected() -> None:
     assert isinstance(renewals[3].only, TooManyRequestsError) and not renewals[0]
 
 
-def test_all_requests_fail_when_the_member_stops_and_afterwards(three: Network) -> None:
+def test_all_requests_fail_when_the_member_stops_and_afterward(three: Network) -> None:
     follower = three.follower()
     three.hosts[follower.id].is_cut = True
     results = [Results() for _ in range(5)]

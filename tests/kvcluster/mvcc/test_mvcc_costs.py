@@ -101,7 +101,7 @@ def test_events_of_one_store_do_not_evict_the_encoded_bytes_of_another():
     assert event.wire(quiet.wire_cache) is cached
 
 
-def test_encoded_bytes_of_large_events_count_towards_the_limit():
+def test_encoded_bytes_of_large_events_count_toward_the_limit():
     store = Store()
     store.wire_cache.max_bytes = 100_000
     events = [store.put(b"k%d" % number, b"v" * records.SMALL_BYTES) for number in range(100)]

@@ -214,7 +214,7 @@ def test_request_over_the_quota_raises_the_nospace_alarm() -> None:
     assert bench.call("KV/Put", pb.PutRequest(key=b"b", value=b"x" * 600)) == full
 
 
-def test_writes_through_other_members_count_towards_the_quota() -> None:
+def test_writes_through_other_members_count_toward_the_quota() -> None:
     bench = Bench(quota_bytes=2000)
     large = pb.PutRequest(key=b"a", value=b"x" * 2000).SerializeToString()
     bench.member.propose(ops.PUT, large, lambda applied: None)  # as an entry of a member without a quota

@@ -182,7 +182,7 @@ async def test_the_memory_of_a_backlog_is_returned_to_the_system(server: MemberS
     assert trims
 
 
-async def test_unread_responses_of_the_gateway_count_towards_the_same_limit(server: MemberServer):
+async def test_unread_responses_of_the_gateway_count_toward_the_same_limit(server: MemberServer):
     port = server.client_port
     port.backlog.limit_bytes = 500_000
     writer = await open_caller(server)

@@ -171,7 +171,7 @@ def test_a_failed_post_start_hook_restarts_the_container():
     ("hook_s", "term_s", "grace_s"),
     [(0, 0, 30), (10, 10, 20), (29, 29, 2), (100, 30, 2)],  # at least 2 s remain after the hook
 )
-def test_the_pre_stop_hook_counts_towards_the_grace_period(hook_s: float, term_s: float, grace_s: float):
+def test_the_pre_stop_hook_counts_toward_the_grace_period(hook_s: float, term_s: float, grace_s: float):
     web = app_container("web", lifecycle={"preStop": {"exec": {"command": ["sleep"]}}})
     sim = PodSimulation(shop_pod(web), web=Behavior(hook_s=hook_s, stops_s=1000))
     sim.delete(grace_s=30)

@@ -44,7 +44,7 @@ $(RUN_STAMP): $(PROJECT_STAMP) $(BINARIES)
 	@$(BIN)/python tools/binaries kubectl etcdctl || true  # the cluster works without them
 	@touch $@
 
-# pip uses one core. Meanwhile another one compiles our packages, which each of the first processes would otherwise do.
+# pip uses one core. Meanwhile, compileall uses a second core. Otherwise each of the first processes would compile our packages.
 $(TEST_STAMP): $(PROJECT_STAMP) $(BINARIES)
 	@echo 'Installing pytest, and the clients of etcd and Kubernetes, into $(VENV). This happens once.'
 	@$(BIN)/python -m compileall -q apiserver kvcluster & $(BIN)/python tools/install_libraries.py test && wait $$!
@@ -241,7 +241,7 @@ INSTALL_newest = $(USER_PYTHON) -m pip install --quiet --disable-pip-version-che
 INSTALL_lowest = $(TOOLS)/uv pip install --quiet --python $(USER_PYTHON) --compile-bytecode --resolution lowest-direct \
   --only-binary :all: --requirements pyproject.toml --extra pytest$(EXTRAS:%=,%) dist/*.whl
 
-# The user's environment gets the pinned pip, for the same reason as $(VENV).
+# The user's environment gets the pinned pip, because the pip of Python 3.11 is slow.
 # -I and -c keep the checkout's packages and settings out of the tests.
 dist: $(TOOLS)/uv  ## Build dist/, check the wheels of all platforms, and run every command of the installed wheel (VERSIONS=newest or lowest, EXTRAS=plots,dask,explain)
 	$(if $(INSTALL_$(or $(VERSIONS),newest)),,$(error VERSIONS must be newest or lowest))

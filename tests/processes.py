@@ -25,17 +25,11 @@ _UNUSED_PLUGINS = "cacheprovider randomly schemathesis anyio hypothesispytest pl
 WITHOUT_UNUSED_PLUGINS = [f"-pno:{name}" for name in _UNUSED_PLUGINS.split()]
 """Options of pytest. Most of these plugins take longer to load than the tests take to run."""
 
-_MAIN = """
-import atexit, gc
-gc.set_threshold(200_000)
-atexit.register(gc.freeze)
-import pytest
-raise SystemExit(pytest.main())
-"""
+_MAIN = "import gc; gc.set_threshold(200_000); import pytest; raise SystemExit(pytest.main())"
 PYTEST = (sys.executable, "-c", _MAIN)
 """Like `python -m pytest`, but with as few garbage collections as this process has (tests/conftest.py)."""
 RUN_PYTEST = (*PYTEST, "-q", *WITHOUT_UNUSED_PLUGINS)
-"""The command that runs pytest on a user's project, where it finds its plugins by itself."""
+"""Like PYTEST, but quiet and without the unused plugins."""
 
 
 def find_bundled(name: str) -> str | None:

@@ -10,6 +10,7 @@ The records of all threads count, but not those of other processes.
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import re
 import warnings
@@ -46,7 +47,12 @@ def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
+    if nextitem is None:
+        # Finalizers report errors too, such as the unread exception of a task. pytest collects the remaining garbage only
+        # after a worker of xdist has sent its results. Here, such an error of any earlier test fails the last one.
+        gc.collect()
+
     problems: list[str] = []
     close = asyncio.Runner.close
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import re
 import subprocess
-import sys
 from pathlib import Path
+
+import pytest
+
+from tests.processes import PYTEST
 
 TESTS = """
 import asyncio, logging, pytest
@@ -25,11 +28,36 @@ async def test_leftover(): asyncio.create_task(asyncio.sleep(1000))
 
 async def test_awaited(): await asyncio.create_task(asyncio.sleep(0))
 """
+GARBAGE = """
+import gc, logging
+
+gc.disable()
+
+class Cycle:
+    def __init__(self): self.itself = self
+    def __del__(self): {finalizer}
+
+def test_leaves_garbage(): Cycle()
+
+def test_last(): pass
+"""
+
+
+def run_tests(directory: Path, tests: str) -> str:
+    """Runs a module of tests with the settings of this project, and returns pytest's report."""
+    (directory / "test_examples.py").write_text(tests)
+    root = Path(__file__).parents[1]
+    command = [*PYTEST, "-c", root / "pyproject.toml", "--rootdir", directory, directory]
+    return subprocess.run(command, cwd=root, capture_output=True, text=True, check=False).stdout
 
 
 def test_unexpected_errors_and_leftover_tasks_fail_their_tests(tmp_path: Path):
-    (tmp_path / "test_examples.py").write_text(TESTS)
-    root = Path(__file__).parents[1]
-    command = [sys.executable, "-m", "pytest", "-c", root / "pyproject.toml", "--rootdir", tmp_path, tmp_path]
-    output = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False).stdout
+    output = run_tests(tmp_path, TESTS)
     assert re.findall(r"ERROR at teardown of test_(\w+)", output) == ["unexpected", "another", "leftover"], output
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("finalizer", ["logging.error('broken')", "raise ValueError('broken')"])
+def test_an_error_in_the_finalizer_of_uncollected_garbage_fails_the_last_test(tmp_path: Path, finalizer: str):
+    output = run_tests(tmp_path, GARBAGE.format(finalizer=finalizer))
+    assert "ERROR at teardown of test_last" in output and "broken" in output, output

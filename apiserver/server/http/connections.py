@@ -26,6 +26,7 @@ from apiserver.server.http.http1 import Http1Connection
 from apiserver.server.http.http2 import Http2Connection, Http2Settings
 from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import SWEEP_S
+from kvcluster.support.process.free_memory import return_free_memory
 from kvcluster.support.process.tasks import Nursery
 
 MAX_UNREAD_BYTES = 256 * 1024 * 1024
@@ -33,6 +34,8 @@ MAX_UNREAD_BYTES = 256 * 1024 * 1024
 
 Beyond it, the connections and streams with the largest buffers are aborted.
 """
+DRAINED_SHARE = 1 / 16
+"""A burst that exceeded MAX_UNREAD_BYTES is over when this share of it is left. A busy server's buffers are never all empty."""
 
 
 class _Buffer(Protocol):
@@ -66,6 +69,7 @@ class HttpServer:
         self._http2_settings = http2
         self._http2_connections: dict[Http2Connection, None] = {}
         self._sweeper: asyncio.TimerHandle | None = None
+        self._was_full = False
 
     def __call__(self) -> asyncio.Protocol:
         if self._sweeper is None:
@@ -97,15 +101,30 @@ class HttpServer:
         for connection in self.connections:
             connection.expire(now_s)
         self._shared.uploads.check()
+        self._return_memory_of_burst()  # first, because aborted buffers are freed only in a later turn
         self._enforce_buffer_limit()
 
-    def _enforce_buffer_limit(self) -> None:
+    def _list_buffers(self) -> list[_Buffer]:
         buffers: list[_Buffer] = [*self._list_http1_connections()]
         for connection in self._http2_connections:
             buffers += connection.list_buffers()
+        return buffers
+
+    def _return_memory_of_burst(self) -> None:
+        """Returns the memory of drained buffers to the system. The allocator would keep whatever lies between live blocks."""
+        if not self._was_full:
+            return
+        unread_bytes = sum(buffer.buffered_bytes for buffer in self._list_buffers())
+        if unread_bytes <= DRAINED_SHARE * MAX_UNREAD_BYTES:
+            self._was_full = False
+            return_free_memory()
+
+    def _enforce_buffer_limit(self) -> None:
+        buffers = self._list_buffers()
         excess_bytes = sum(buffer.buffered_bytes for buffer in buffers) - MAX_UNREAD_BYTES
         if excess_bytes <= 0:
             return
+        self._was_full = True
         for buffer in sorted(buffers, key=attrgetter("buffered_bytes"), reverse=True):
             if excess_bytes <= 0:
                 break

@@ -273,6 +273,25 @@ async def test_the_limit_on_unread_responses_resets_the_streams_with_the_most(ht
         assert large.reset_code == frames.INTERNAL_ERROR
 
 
+async def test_memory_is_returned_once_after_a_burst_of_unread_responses(http: Http, monkeypatch):
+    trims = []
+    monkeypatch.setattr(connections, "return_free_memory", lambda: trims.append(True))
+    monkeypatch.setattr(connections, "MAX_UNREAD_BYTES", 30_000)
+    await http.create("large", filler="x" * 50_000)
+    await http.create("small", filler="x" * 5000)
+    async with connect_http2(await open_tls(http.server), window_bytes=1000) as client:
+        small = client.open("GET", f"{CONFIGMAPS}/small")
+        await small.status()
+        await client.open("GET", f"{CONFIGMAPS}/large").status()
+        let_time_pass(http, 0)  # resets the stream of the large response
+        let_time_pass(http, 0)
+        assert not trims, "the small response is still unread"
+        await small.read()
+        let_time_pass(http, 0)
+        let_time_pass(http, 0)
+        assert len(trims) == 1
+
+
 async def test_large_responses_do_not_wait_for_the_next_check_of_that_limit(http: Http, monkeypatch):
     monkeypatch.setattr(connections, "MAX_UNREAD_BYTES", 300_000)
     monkeypatch.setattr(exchanges, "BUFFER_CHECK_BYTES", 300_000)

@@ -21,6 +21,8 @@ jobs:
     container:
       image: python:${{ matrix.python }}-bookworm
       options: --privileged --init
+    env:
+      PYTHON: python3 # the image's Python, instead of Debian's
     timeout-minutes: 60
     strategy:
       fail-fast: false

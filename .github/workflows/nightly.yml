@@ -17,6 +17,8 @@ jobs:
     container:
       image: python:3.11-bookworm
       options: --privileged --init
+    env:
+      PYTHON: python3 # the image's Python, instead of Debian's
     timeout-minutes: 240
     strategy:
       fail-fast: false

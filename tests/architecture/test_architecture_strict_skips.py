@@ -41,11 +41,11 @@ def test_only_a_listed_reason_may_skip_a_test(tmp_path: Path, code: str, workers
 
 
 def run_ci(
-    tmp_path: Path, *targets: str, missing: str = "nothing", failing: str = "nothing"
+    tmp_path: Path, *targets: str, missing: str = "nothing", failing: str = "nothing", **variables: str
 ) -> subprocess.CompletedProcess[str]:
     """Runs .ci/run with stubs, with which make only prints its commands.
 
-    The package `missing` cannot be installed, and the target `failing` fails.
+    The package `missing` cannot be installed, and the target `failing` fails. `variables` are added to the environment.
     """
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     stubs = {
@@ -54,6 +54,8 @@ def run_ci(
         "git": "true",
         "make": f"""
             printf 'argument of make: %s\\n' "$@"
+            echo "Python of make: $PYTHON"
+            touch {tmp_path}/make-has-started
             case " $* " in *" {failing} "*) exit 2;; esac
             case "$1" in --keep-going) exec {shutil.which("make")} --dry-run --directory {ROOT} "$@";; esac
         """,
@@ -61,7 +63,7 @@ def run_ci(
     for name, script in stubs.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", **variables}
     return subprocess.run([tmp_path / ".ci/run", *targets], env=environment, capture_output=True, text=True)
 
 
@@ -78,6 +80,21 @@ def test_ci_runs_all_targets_and_fails_if_any_of_them_fails(tmp_path: Path, fail
     assert (run.returncode == 0) == (failing == "nothing"), run.stderr
     for target in TARGETS:
         assert f"argument of make: {target}\n" in run.stdout
+
+
+@pytest.mark.parametrize(("variables", "python"), [({}, "/usr/bin/python3"), ({"PYTHON": "python3"}, "python3")])
+def test_each_target_gets_the_python_of_debian_unless_another_is_named(
+    tmp_path: Path, variables: dict[str, str], python: str
+):
+    lines = run_ci(tmp_path, **variables).stdout.splitlines()
+    assert {line for line in lines if line.startswith("Python of make:")} == {f"Python of make: {python}"}
+
+
+def test_a_python_without_venv_is_completed_before_any_target_starts(tmp_path: Path):
+    """Here the installation fails, so no target may have started."""
+    run = run_ci(tmp_path, missing="faketime", PYTHON="false")
+    assert run.returncode == 1
+    assert not (tmp_path / "make-has-started").exists()
 
 
 def test_only_the_third_party_tests_need_java(tmp_path: Path):
@@ -98,3 +115,4 @@ def test_each_job_on_linux_calls_the_script(workflow: Path):
     for job in yaml.safe_load(workflow.read_text())["jobs"].values():
         if not job["runs-on"].startswith("macos"):
             assert job["steps"][-1]["run"].startswith(".ci/run")
+            assert job["env"]["PYTHON"] == "python3", "the job would not test the Python of its image"

@@ -69,7 +69,7 @@ def fetch(suite: Suite) -> None:
         pip = _make_environment(directory, [suite.requirement, *suite.needs, "pytest-timeout<3"])
         if suite.source == "sdist":
             _run([*pip, "download", "--no-binary", ":all:", "--no-deps", "--dest", str(directory), suite.requirement])
-            _unpack(directory)
+            unpack_sdist(directory)
     (directory / "stamp").write_text(_fingerprint(suite))
 
 
@@ -99,10 +99,13 @@ def _make_environment(directory: Path, arguments: Sequence[str]) -> list[str]:
     return pip
 
 
-def _unpack(directory: Path) -> None:
+def unpack_sdist(directory: Path) -> None:
+    """Extracts the only sdist in a directory into its subdirectory `source/`."""
     (archive,) = directory.glob("*.tar.gz")
     with tarfile.open(archive) as tar:
-        tar.extractall(directory / "unpacked", filter="data")
+        # Debian 12's Python 3.11.2 has no filters. pip has already run the build script of this sdist, so it is trusted.
+        tar.extraction_filter = getattr(tarfile, "data_filter", None)
+        tar.extractall(directory / "unpacked")
     (top,) = (directory / "unpacked").iterdir()
     top.rename(directory / "source")
 

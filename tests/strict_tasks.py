@@ -14,7 +14,7 @@ import gc
 import logging
 import re
 import warnings
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 
 import pytest
 
@@ -46,13 +46,19 @@ def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
     return (yield)
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
-    if nextitem is None:
-        # Finalizers report errors too, such as the unread exception of a task. pytest collects the remaining garbage only
-        # after a worker of xdist has sent its results. Here, such an error of any earlier test fails the last one.
-        gc.collect()
+@pytest.fixture(scope="session", autouse=True)
+def collect_last_garbage() -> Iterator[None]:
+    """Collects garbage after the teardown of the other fixtures, so that an error in a finalizer fails the last test.
 
+    Finalizers report errors such as the unread exception of a task. pytest itself collects this garbage only after a worker
+    of xdist has sent its results. What the last test got from its own fixtures is still referenced, and is not checked.
+    """
+    yield
+    gc.collect()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
     problems: list[str] = []
     close = asyncio.Runner.close
 

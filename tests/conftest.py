@@ -45,7 +45,7 @@ raise_open_files_limit()  # for the clients that attack a server
 # collector took 9 of the 32 s that collecting the tests takes. With 50,000, it still took 6 % of `make test`, because
 # many clusters survived one collection and were visited again.
 gc.set_threshold(200_000)
-# At its exit, Python would collect several times more. That takes seconds, and is too late to fail a test (strict_tasks.py).
+# At its exit, Python would run several more collections. That takes seconds, and is too late to fail a test (strict_tasks.py).
 atexit.register(gc.freeze)
 
 # Go binaries collect no garbage until they use this much memory. kubectl exits earlier, and takes up to a quarter less

@@ -55,7 +55,7 @@ def run_ci(
         "make": f"""
             printf 'argument of make: %s\\n' "$@"
             echo "Python of make: $PYTHON"
-            touch {tmp_path}/make-has-started
+            touch {tmp_path}/make-started
             case " $* " in *" {failing} "*) exit 2;; esac
             case "$1" in --keep-going) exec {shutil.which("make")} --dry-run --directory {ROOT} "$@";; esac
         """,
@@ -94,7 +94,7 @@ def test_a_python_without_venv_is_completed_before_any_target_starts(tmp_path: P
     """Here the installation fails, so no target may have started."""
     run = run_ci(tmp_path, missing="faketime", PYTHON="false")
     assert run.returncode == 1
-    assert not (tmp_path / "make-has-started").exists()
+    assert not (tmp_path / "make-started").exists()
 
 
 def test_only_the_third_party_tests_need_java(tmp_path: Path):

@@ -35,7 +35,10 @@ MAX_UNREAD_BYTES = 256 * 1024 * 1024
 Beyond it, the connections and streams with the largest buffers are aborted.
 """
 DRAINED_SHARE = 1 / 16
-"""A burst that exceeded MAX_UNREAD_BYTES is over when this share of it is left. A busy server's buffers are never all empty."""
+"""A burst that exceeded MAX_UNREAD_BYTES is over when at most this share of MAX_UNREAD_BYTES is still unread.
+
+The share is not zero, because the buffers of a busy server are never all empty.
+"""
 
 
 class _Buffer(Protocol):

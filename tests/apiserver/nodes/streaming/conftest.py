@@ -6,7 +6,7 @@ import asyncio
 import queue
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from subprocess import PIPE
 
@@ -60,6 +60,9 @@ class Process:
         if self._process.returncode is None:
             self._process.kill()
         await self._process.communicate()  # wait() alone would wait for output that nobody reads
+        # Python 3.11.2 logs an error if the process left input unread and nobody asks how its stdin was closed.
+        with suppress(ConnectionError):
+            await self._stdin.wait_closed()
         self.is_closed.set()
 
 

@@ -47,7 +47,7 @@ INTERPRETED = {
     "kvcluster/mvcc": "deferred_free hashing walk",
     "kvcluster/raft": "confchange confstate sanity storage",
     "kvcluster/rpc": "auth cluster downgrade election health learner lock maintenance methods passwords range_stream recipe "
-    "reflection snapshot start_gate status tokens version",
+    "reflection snapshot status tokens version",
 }
 """Modules of these packages that stay Python, because they run seldom: each would cost a second of compile time.
 

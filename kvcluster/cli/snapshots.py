@@ -27,9 +27,9 @@ from kvcluster.cli.click_flags import (
 )
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import fail, run_command
-from kvcluster.client import Client, connect
+from kvcluster.client import RemoteClient, connect
 from kvcluster.config import ServerConfig
-from kvcluster.errors import ConfigError, EtcdError, KvClusterError, PermissionDeniedError
+from kvcluster.errors import ConfigError, ConnectionLostError, EtcdError, KvClusterError, PermissionDeniedError
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.process.private_dir import open_private_file
 from kvcluster.support.process.user_files import read_file
@@ -51,11 +51,13 @@ def _run(command: Callable[[], Awaitable[None]]) -> Never:
     sys.exit(run_command(run, KvClusterError, OSError))
 
 
-async def check_serving(client: Client) -> None:
-    """Raises ClusterError if the member holds its calls. A download has no deadline, so it would wait silently."""
+async def connect_to_serving(connecting: Awaitable[RemoteClient]) -> RemoteClient:
+    """Returns the connected client. Raises ClusterError with advice if the members accept connections, but stay silent."""
     try:
-        await client.get(b"health", serializable=True)
-    except TimeoutError:
+        return await connecting
+    except (TimeoutError, ConnectionLostError) as error:
+        if not isinstance(error, TimeoutError) and not isinstance(error.__cause__, TimeoutError):
+            raise
         raise ClusterError(
             "the member does not respond. After its start, it serves no snapshot until it has had a leader. Start a quorum; "
             "if the quorum is gone for good, stop the member and copy its data directory"
@@ -75,8 +77,8 @@ def save(file: Path, connection: ConnectionFlags) -> None:
     async def download() -> None:
         from kvcluster.server import extract_database
 
-        async with await connect(connection.endpoints, user=user, password=password, tls=tls) as client:
-            await check_serving(client)
+        connecting = connect(connection.endpoints, user=user, password=password, tls=tls)
+        async with await connect_to_serving(connecting) as client:
             with open_private_file(file) as output:
                 async for chunk in client.snapshot():
                     output.write(chunk)

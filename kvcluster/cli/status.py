@@ -85,7 +85,7 @@ def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
         no_quorum or "no leader: the members are electing one, or cannot reach each other",
         "Meanwhile, writes, leases, locks and ordinary reads fail.",
         "Serializable reads still work, but may be stale: etcdctl get --consistency=s KEY",
-        "A member that has had no leader since its start holds those reads too.",
+        "A member that has had no leader since its start does not serve those reads either.",
     ]
 
 

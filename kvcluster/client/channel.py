@@ -95,7 +95,7 @@ async def open_channel(
         channel.handshake_done.cancel()  # nothing awaits it any more
         channel.close()
         if isinstance(error, TimeoutError):
-            raise ConnectionLostError(f"{endpoint} did not respond within {timeout_s:g} s") from None
+            raise ConnectionLostError(f"{endpoint} did not respond within {timeout_s:g} s") from error
         if isinstance(error, UnicodeError):  # the host is not a valid domain name
             raise ConnectionLostError(f"{endpoint}: {error}") from error
         if endpoint.is_tls and isinstance(error, ssl.SSLError | ConnectionResetError):

@@ -34,7 +34,6 @@ from kvcluster.rpc.range_stream import RangeStreams
 from kvcluster.rpc.recipe import Recipes
 from kvcluster.rpc.reflection import REFLECTION_METHODS
 from kvcluster.rpc.snapshot import SnapshotService
-from kvcluster.rpc.start_gate import StartGate
 from kvcluster.rpc.tokens import DEFAULT_TTL_S, build_tokens
 from kvcluster.rpc.watch import WatchService
 from kvcluster.support.timing.clock import Clock, SystemClock
@@ -102,8 +101,6 @@ class RpcServices:
         clock: Clock | None = None,
         # Returns the method to serve instead of the one at a path, for fault injection.
         intercept: Callable[[bytes, RpcMethod], RpcMethod] | None = None,
-        # Holds the calls until the member is ready. None: they are served from the start.
-        gate: StartGate | None = None,
     ) -> None:
         """Creates the services. Raises ConfigError for invalid token keys."""
         self.quota_bytes = quota_bytes
@@ -185,9 +182,6 @@ class RpcServices:
         self._leaderless_checks = 0
         self._unrestricted = dict(self.methods)
         self._intercept = intercept
-        self._gate = gate
-        if gate is not None:
-            gate.on_open.append(self._update_methods)
         self._is_restricted: bool | None = None
         member.on_membership.append(self._observe_membership)
         self._observe_membership()
@@ -201,8 +195,6 @@ class RpcServices:
     def _update_methods(self) -> None:
         """Changes the table in place, because transports keep it."""
         methods: Methods = restrict_to_learner(self._unrestricted) if self._is_restricted else self._unrestricted
-        if self._gate is not None:
-            methods = self._gate.guard(methods)
         if self._intercept is not None:
             methods = {path: self._intercept(path, method) for path, method in methods.items()}
         self.methods.update(methods)

@@ -3,7 +3,7 @@
 server                              the public class `Server`: a member's lifecycle, and its clients in this process
 member_server, joining              builds everything from a configuration; joins an existing cluster
 assembly                            the parts of a member that in-process clusters build too
-transitions                         holds calls at the start, and dismisses the waiters for locks at the stop
+start_gate, transitions             hold clients at the start, and dismiss the waiters for locks at the stop
 driver                              runs the member, once per event loop iteration
 event_log, peer_monitor             log elections, membership changes and lost peers
 data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a data directory

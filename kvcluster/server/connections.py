@@ -4,6 +4,8 @@
         │                                          └──LINGER_S──▶ aborted
         └──anything else──▶ passed to the HTTP/1.1 side, with the bytes read so far
 
+Until the member is ready for the first time, the preface gets no response (start_gate.py).
+
 While the socket's buffer is full, nothing is written. Messages wait in the queues of their streams, so the watch
 service sees the backlog and stops sending. All other frames wait in the output buffer of kvcluster.wire, which is
 limited too (WireLimits). Reads wait while too many responses are unsent (wire/backlog.py). If all connections
@@ -53,6 +55,11 @@ SNIFF_S = 30.0
 
 It allows for several TCP retransmissions. Then the connection is closed, so that silent ones cannot pile up.
 """
+MAX_HELD_BYTES = 128 * 1024
+"""How much is read from a connection that waits for the member's start, in order to notice if its client disconnects.
+
+It is twice the data that a client may send without SETTINGS. Then reading pauses, and the connection is closed after SNIFF_S.
+"""
 LINGER_S = 1.0
 """Timeout for the client to read the rest after a connection was closed.
 
@@ -93,9 +100,15 @@ class ClientPort:
         self._read_at_s = 0.0
         self._checked_s = -CHECK_S
         self._trimmer = MemoryTrimmer()
+        if not driver.gate.is_open:
+            driver.gate.on_open.append(self._release_connections)
 
     def __call__(self) -> ClientProtocol:
         return ClientProtocol(self)
+
+    def _release_connections(self) -> None:
+        for connection in self.connections:
+            self.driver.loop.call_soon(connection.release)
 
     def expire(self, now_s: float) -> None:
         """Fails calls whose deadline has passed, drops dead clients, and drops stalled ones if the backlog is full."""
@@ -163,7 +176,7 @@ class ClientProtocol(asyncio.Protocol):
 
     Attributes:
         transport: The socket's transport, or None after the connection is lost.
-        wire: The gRPC connection, or None until the client has sent the HTTP/2 preface.
+        wire: The gRPC connection, or None until the client has sent the HTTP/2 preface and the start gate is open.
         is_paused: Whether the socket's buffer is full, because the client does not read.
     """
 
@@ -228,6 +241,9 @@ class ClientProtocol(asyncio.Protocol):
             if len(first) < len(PREFACE):
                 self._first = first
                 return
+            if not self._driver.gate.is_open:
+                self._hold(transport, first)
+                return
             self._first = b""
             self._stop_timer()
             address = transport.get_extra_info("peername")
@@ -252,6 +268,19 @@ class ClientProtocol(asyncio.Protocol):
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
         protocol.data_received(first)
+
+    def _hold(self, transport: asyncio.Transport, received: bytes) -> None:
+        """Keeps the input of an HTTP/2 client until `release`. Meanwhile, TCP keepalive finds a client that is dead."""
+        self._first = received
+        self._stop_timer()
+        if len(received) > MAX_HELD_BYTES:
+            transport.pause_reading()
+            self._timer = asyncio.get_running_loop().call_later(self._port.sniff_s, self.abort)
+
+    def release(self) -> None:
+        """Serves the connection if it has waited for the start gate."""
+        if self._first.startswith(PREFACE):
+            self._continue()
 
     def _mark_dirty(self) -> None:
         if not self._is_dirty:

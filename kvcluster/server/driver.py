@@ -38,6 +38,7 @@ from kvcluster.peer import PeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage, Message, MessageType, Ready, payload_size
 from kvcluster.server.event_log import EventLog
 from kvcluster.server.lease_clock import LeaseClock
+from kvcluster.server.start_gate import StartGate
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.free_memory import MemoryTrimmer
 from kvcluster.support.process.tasks import Tasks
@@ -95,6 +96,8 @@ class Driver:
         """The tasks without which the member must not go on. Whoever stops the driver stops them."""
         member.leader_requests.is_stalled = self._is_stalled
         self.on_tick: list[Callable[[], object]] = []
+        self.gate = StartGate()
+        """Holds the clients of the ports. Embedded clients pass: they have deadlines, and may read without a quorum."""
         self.storage = storage
         self.peers = peers
         self.unauthenticated_services: RpcServices | None = None

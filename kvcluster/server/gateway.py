@@ -24,6 +24,7 @@ from aiohttp.http import HttpProcessingError
 from google.protobuf.message import Message
 
 from kvcluster import pb
+from kvcluster.errors import StoppedError
 from kvcluster.server.driver import Driver
 from kvcluster.server.gateway_body import DocumentWriter, ResponseBody, WebSocketBody
 from kvcluster.server.gateway_json import (
@@ -202,6 +203,8 @@ class Gateway:
             return _error(grpc_codes.NOT_FOUND, "Not Found")
         is_upgrade = request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket"
         if is_upgrade and route.server_streams:
+            if not await self._driver.gate.wait():
+                return _error(grpc_codes.UNAVAILABLE, StoppedError.message)
             with self._open_call(request) as call:
                 return await self._websocket(request, meter, route, call)
         if request.method != "POST":
@@ -212,6 +215,8 @@ class Gateway:
         except ValueError:
             return _error(grpc_codes.INVALID_ARGUMENT, f"invalid grpc-timeout: {timeout}")
         try:
+            if not self._driver.gate.is_open:
+                timeout_s = await self._wait_for_start(timeout_s)
             with self._open_call(request) as call:
                 if route.server_streams:
                     return await self._stream(request, meter, route, call, headers, timeout_s)
@@ -220,6 +225,14 @@ class Gateway:
             return _error(error.code, str(error))
         except TimeoutError:
             return _error(*DEADLINE_EXCEEDED)
+
+    async def _wait_for_start(self, timeout_s: float | None) -> float | None:
+        """Waits at the start gate, and returns the rest of the timeout. Raises TimeoutError, or BadRequest after a stop."""
+        async with asyncio.timeout(timeout_s) as timeout:
+            if not await self._driver.gate.wait():
+                raise BadRequest(StoppedError.message, grpc_codes.UNAVAILABLE)
+        deadline_s = timeout.when()
+        return None if deadline_s is None else deadline_s - self._driver.loop.time()
 
     @contextmanager
     def _open_call(self, request: web.BaseRequest) -> Iterator[QueuedCall]:

@@ -5,11 +5,13 @@ Tests run the same calls on both; a difference is a bug. There is no HTTP/1.1 on
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
 import grpc
 
+from kvcluster.errors import StoppedError
 from kvcluster.server.driver import Driver
 from kvcluster.server.keepalive import MAX_STRIKES, KeepalivePolicy
 from kvcluster.server.queued_call import QueuedCall
@@ -36,6 +38,10 @@ def _build_call(context: Any) -> QueuedCall:
     return QueuedCall(dict(context.invocation_metadata() or ()), context.peer(), common_name)
 
 
+async def _reject_at_stop(requests: AsyncIterator[bytes], context: Any) -> None:
+    await context.abort(grpc.StatusCode.UNAVAILABLE, StoppedError.message)
+
+
 class GrpcioTransport:
     """Serves `methods` on a port with grpc.aio. `max_message_bytes` limits the size of a request."""
 
@@ -50,21 +56,34 @@ class GrpcioTransport:
             ("grpc.keepalive_timeout_ms", _to_ms(keepalive.timeout_s)),
             ("grpc.http2.ping_timeout_ms", _to_ms(keepalive.timeout_s)),
         ]
-        self._server: Any = None
+        self._servers: list[Any] = []
+        self._tasks = Tasks(on_failure=driver.fail)
+        self._starts: list[asyncio.Task[None]] = []
 
-    async def start(self, host: str, port: int) -> str:
-        """Starts listening and returns the URL. Raises RuntimeError if the port is in use."""
-        self._server = grpc.aio.server(options=self._options)
-        self._server.add_generic_rpc_handlers((_Table(self),))
-        bound = self._server.add_insecure_port(f"{host}:{port}")
-        await self._server.start()
-        return f"http://{host}:{bound}"
+    def listen(self, host: str, port: int) -> None:
+        """Opens a port, which is served once the start gate is open. Raises RuntimeError if the port is in use."""
+        server = grpc.aio.server(options=self._options)
+        server.add_generic_rpc_handlers((_Table(self),))
+        server.add_insecure_port(f"{host}:{port}")
+        self._servers.append(server)
+        self._starts.append(self._tasks.start(self._start_after_gate(server), "start of grpcio"))
+
+    async def _start_after_gate(self, server: Any) -> None:
+        # Meanwhile, connections wait in the socket's backlog.
+        await self._driver.gate.wait()
+        # It starts even if the gate was closed, because grpcio releases only the port of a server that has started.
+        await server.start()
 
     async def stop(self) -> None:
-        if self._server is not None:
-            await self._server.stop(0.5)
+        self._driver.gate.close()
+        if self._starts:
+            await asyncio.wait(self._starts)
+        for server in self._servers:
+            await server.stop(0.5)
 
     def handler(self, path: str) -> Any:
+        if not self._driver.gate.is_open:
+            return grpc.stream_stream_rpc_method_handler(_reject_at_stop)
         method = self._methods.get(path.encode())
         if method is None:
             return None

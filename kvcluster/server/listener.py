@@ -288,7 +288,7 @@ class ClientListener:
                 # etcd first shuts down its HTTP server, which also serves gRPC over TLS.
                 self._http1.start_draining()
                 for connection in list(connections):
-                    if connection.wire is None:  # it has sent no request, and could still turn out to be HTTP/1.1
+                    if connection.wire is None:  # it waits at the start gate, or could still turn out to be HTTP/1.1
                         connection.abort()
                     elif connection.is_tls:
                         connection.start_draining()

@@ -1,7 +1,7 @@
 """Assembles one member with its driver, client listeners and peer transport. `kvcluster serve` and `Server` run it.
 
-    start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ accept clients, and hold their calls
-    ready: a leader is known, the cluster has this member's name and client URLs, and the member has caught up; serve the calls
+    start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ accept clients, and let them wait
+    ready: a leader is known, the cluster has this member's name and client URLs, and the member has caught up; serve clients
     drain: accept no connections, and wait for the open calls; only on SIGTERM, before the stop
     stop:  dismiss the waiters for locks, transfer leadership, fail pending requests with "server stopped", close the sockets
 
@@ -30,7 +30,7 @@ from kvcluster.peer.identity import Identity, build_identity, start_new_history
 from kvcluster.peer.secret import PeerSecret, read_secret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage
-from kvcluster.rpc import RpcServices, StartGate
+from kvcluster.rpc import RpcServices
 from kvcluster.server.assembly import build_listener, build_services, common_fields, draw_id
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
@@ -38,7 +38,7 @@ from kvcluster.server.joining import describe_membership, join
 from kvcluster.server.keepalive import build_keepalive_policy
 from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
 from kvcluster.server.peer_monitor import PeerMonitor
-from kvcluster.server.transitions import dismiss_waiters, open_when_ready
+from kvcluster.server.transitions import dismiss_waiters, hold_clients_until_ready
 from kvcluster.support.process.listening import is_unix_socket
 from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.security.tls import ReloadingTls, build_peer_client_context
@@ -88,7 +88,6 @@ class MemberServer:
         self.client_url = ""
         self._driver: Driver | None = None
         self._directory: DataDir | None = None
-        self._gate: StartGate | None = None
         self._services: RpcServices | None = None
         self._listener: ClientListener | None = None
         self._grpcio: object | None = None
@@ -168,14 +167,12 @@ class MemberServer:
         self._driver.slow_apply_s = config.warning_apply_duration_s
         await self._start_peers(member_config, identity)
         self._warn_about_open_peer_port()
-        self._gate = StartGate(member)
-        services = self._services = self._build_services(gate=self._gate)
-        # Embedded clients have no gate: their calls have deadlines of their own, and may read without a quorum.
+        services = self._services = self._build_services()
         self._driver.build_unauthenticated_services = partial(self._build_services, trusts_callers=True)
         self._driver.start()
-        self._driver.tasks.start(open_when_ready(self._driver, self._gate), "start gate")
+        hold_clients_until_ready(self._driver)
         if config.transport == "grpcio":
-            await self._start_grpcio(services, sockets)
+            self._start_grpcio(services, sockets)
         else:
             await self._start_listener(services, sockets)
         if parse_retention(config.auto_compaction_mode, config.auto_compaction_retention):
@@ -248,12 +245,11 @@ class MemberServer:
             raise StoppedError
         return driver
 
-    def _build_services(self, *, trusts_callers: bool = False, gate: StartGate | None = None) -> RpcServices:
+    def _build_services(self, *, trusts_callers: bool = False) -> RpcServices:
         return build_services(
             self.config,
             self.driver,
             trusts_callers=trusts_callers,
-            gate=gate,
             offload=self.driver.offload,
             up_s=self._peers.up_s if self._peers is not None else lambda member: 0,
         )
@@ -344,7 +340,7 @@ class MemberServer:
             self.member.campaign()
             self.driver.wake()
 
-    async def _start_grpcio(self, services: RpcServices, sockets: list[socket.socket]) -> None:
+    def _start_grpcio(self, services: RpcServices, sockets: list[socket.socket]) -> None:
         from kvcluster.server.grpcio_transport import GrpcioTransport  # noqa: PLC0415 - grpcio is slow to load
 
         transport = GrpcioTransport(
@@ -357,7 +353,7 @@ class MemberServer:
         for listening in dict.fromkeys(sockets):
             host, port = listening.getsockname()[:2]
             listening.close()
-            await transport.start(host, port)
+            transport.listen(host, port)
 
     async def wait_replayed(self) -> None:
         """Returns once the member has applied what it can of its own log. That needs no other member.
@@ -383,8 +379,7 @@ class MemberServer:
         Raises the error of `failed`, or StoppedError. Limit the time with asyncio.timeout.
         """
         member = self.member
-        gate = self._gate
-        assert gate is not None, "the server is not started"
+        gate = self.driver.gate
         await self._wait_until(lambda: gate.is_open and bool(member.leader) and member.is_published)
 
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
@@ -399,10 +394,10 @@ class MemberServer:
     async def drain(self) -> None:
         """Accepts no new connection, and serves the open calls for at most the request timeout. `stop` must follow.
 
-        etcd does so after SIGTERM. A leader still leads meanwhile. A member that was never ready fails its held calls at once.
+        etcd does so after SIGTERM. A leader still leads meanwhile. A member that was never ready drops its clients at once.
         """
-        if self._gate is not None:
-            self._gate.close()
+        if self._driver is not None:
+            self._driver.gate.close()
         if self._listener is None:  # the start has not come that far, or the transport is grpcio
             return
         timeout_s = request_timeout_ms(self.config) / 1000

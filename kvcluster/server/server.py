@@ -138,7 +138,7 @@ class Server:
     async def ready(self) -> None:
         """Waits until this member knows a leader, has caught up with it once, and has published its name and client URLs.
 
-        Until then, the member holds the calls to its client URLs, but not those of `client()`.
+        Until then, the clients of its URLs wait, but `client()` does not.
 
         It needs a quorum, so first start enough members. It has no timeout; use `asyncio.timeout` for one.
 

@@ -10,7 +10,7 @@ from kvcluster.errors import EtcdError, StoppedError
 from kvcluster.server.driver import Driver
 
 if TYPE_CHECKING:
-    from kvcluster.rpc import RpcServices, StartGate
+    from kvcluster.rpc import RpcServices
 
 LEAVE_QUEUES_S = 0.4
 """How long a stopping member waits until the keys of its waiters are deleted. A key that is left ends with its lease.
@@ -19,7 +19,13 @@ With LEADER_TRANSFER_S (driver.py) and SHUTDOWN_GRACE_S (listener.py), it must f
 """
 
 
-async def open_when_ready(driver: Driver, gate: StartGate) -> None:
+def hold_clients_until_ready(driver: Driver) -> None:
+    """Makes the clients of a starting member wait at its gate. Call it before the member has a client port."""
+    driver.gate.hold()
+    driver.tasks.start(_open_when_ready(driver), "start gate")
+
+
+async def _open_when_ready(driver: Driver) -> None:
     """Opens the gate when the member is ready for the first time. Closes it after a stop or a cancellation.
 
     A member whose disk is full may never get ready. Its gate opens too, because only a client can ask it to free space.
@@ -29,10 +35,10 @@ async def open_when_ready(driver: Driver, gate: StartGate) -> None:
             is_ready = False
             while not is_ready and not driver.member.disk_problem:
                 is_ready = await _try_to_catch_up(driver)
-            gate.open()
+            driver.gate.open()
             driver.wake()
     finally:
-        gate.close()
+        driver.gate.close()
 
 
 async def _try_to_catch_up(driver: Driver) -> bool:

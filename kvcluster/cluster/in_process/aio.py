@@ -361,7 +361,7 @@ class AsyncCluster(ClusterMethods[int]):
         if local_member.driver is not None:
             state = "paused; `resume` continues it" if local_member.driver.is_paused else "running"
             raise ValueError(f"member {member} is {state}")
-        self._members.start(local_member, holds_calls=True)
+        self._members.start(local_member, holds_clients=True)
         try:
             await local_member.reopen_ports()
         except ConfigError:

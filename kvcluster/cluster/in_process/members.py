@@ -29,14 +29,14 @@ from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
 from kvcluster.server.assembly import build_listener, build_services
 from kvcluster.server.lease_clock import LeaseClock
-from kvcluster.server.transitions import dismiss_waiters, open_when_ready
+from kvcluster.server.transitions import dismiss_waiters, hold_clients_until_ready
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.process.tasks import finish_all
 from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
-    from kvcluster.rpc import RpcServices, StartGate
+    from kvcluster.rpc import RpcServices
     from kvcluster.server import ClientListener
     from kvcluster.wire import RpcMethod
 
@@ -177,8 +177,6 @@ class LocalMember:
         self.newest: Member | None = None
         """The Member of the last start, even if it has stopped since."""
         self.services: RpcServices | None = None
-        self.gate: StartGate | None = None
-        """Holds the calls to the ports after a restart."""
         self.on_stop: list[Callable[[], object]] = []
         """Callbacks that run once, when the member stops next."""
         self.lease_ticker: LeaseTicker | None = None
@@ -400,10 +398,10 @@ class LocalMembers:
         self.all = members
         self.next_number = members[-1].number + 1  # the number that a new member would have got then
 
-    def start(self, member: LocalMember, *, holds_calls: bool = False) -> Driver:
+    def start(self, member: LocalMember, *, holds_clients: bool = False) -> Driver:
         """Starts a member from its storage. Raises ValueError if the cluster was stopped.
 
-        With `holds_calls`, its ports serve nothing until it is ready. A caller that waits for the member does not need that.
+        With `holds_clients`, its ports serve nothing until it is ready. A caller that waits for the member does not need that.
         """
         if self.is_stopped:
             raise ValueError("the cluster was stopped; create another one")
@@ -412,7 +410,8 @@ class LocalMembers:
         driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
         driver.peers = self.network.register(config.id, driver.deliver, member.name, observer=driver)
         member.driver, member.newest = driver, driver.member
-        member.gate = self._start_gate(member) if holds_calls else None
+        if holds_clients:
+            hold_clients_until_ready(driver)
         self._prepare_services(member)
         driver.on_tick.append(partial(self._on_tick, member))
         driver.failed.add_done_callback(partial(self._on_driver_stopped, member))
@@ -436,20 +435,13 @@ class LocalMembers:
         if driver is not None and driver.failed is failed and not self.is_stopped:
             self._on_failure(member, driver)
 
-    def _start_gate(self, member: LocalMember) -> StartGate:
-        from kvcluster.rpc import StartGate  # noqa: PLC0415 - the services are slow to load
-
-        gate = StartGate(member.running.member)
-        member.running.tasks.start(open_when_ready(member.running, gate), "start gate")
-        return gate
-
     def _prepare_services(self, member: LocalMember) -> None:
         """Lets the first port and the first embedded client of a starting member build the services that they need."""
         driver = member.running
         build = partial(build_services, self._server, driver, clock=self._clock, up_s=partial(self._up_s, member))
         intercept = None if self.intercept is None else partial(self.intercept, member.name, driver)
         driver.build_unauthenticated_services = partial(build, trusts_callers=True)
-        member.build_services = partial(build, intercept=intercept, gate=member.gate)
+        member.build_services = partial(build, intercept=intercept)
         member.services = None
         # The services raise the alarm, also for the writes of embedded clients.
         if self._server.quota_backend_bytes > 0:
@@ -475,8 +467,7 @@ class LocalMembers:
         """Does what etcd does between SIGTERM and its stop: it waits for the open calls, and then transfers leadership."""
         driver = member.running
         services = member.services
-        if member.gate is not None:
-            member.gate.close()
+        driver.gate.close()
         await member.ports.drain(timeout_s)
         if services is not None:
             await dismiss_waiters(driver, services)

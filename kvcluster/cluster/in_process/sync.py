@@ -211,7 +211,7 @@ class Cluster:
     def start_member(self, member: MemberRef) -> None:
         """Starts a stopped member with its previous storage and ports.
 
-        As in etcd, the member holds the calls to its ports until it has caught up with a leader.
+        As in etcd, the clients of its ports wait until it has caught up with a leader.
 
         Args:
             member: The member's number or name.

@@ -56,16 +56,14 @@ async def connect_as_admin(members: Sequence[MemberProcess], credentials: tuple[
 async def find_learners(members: Sequence[MemberProcess]) -> set[str]:
     """Returns the names of the learners, according to the running members. Empty if none responds.
 
-    If authentication is enabled, the member list is not public, so only learners that respond are found.
+    If authentication is enabled, or no member is ready yet, there is no member list, so only learners that respond are found.
     """
     names = {member.peer_url: member.name for member in members}
     try:
         async with await _connect(members) as client:
             learners = [info for info in await client.members() if info.is_learner]
-    except AUTH_ERRORS:
-        return {row.name for row in await query_members(members) if row.state == "learner"}
     except STORE_ERRORS:
-        return set()
+        return {row.name for row in await query_members(members) if row.state == "learner"}
     return {names.get(info.peer_urls[0], info.name or f"{info.id:x}") for info in learners}
 
 

@@ -24,11 +24,12 @@ from kvcluster.cluster.status.members import (
     MemberStatus,
     describe_lost_quorum,
     fill_in_lags,
+    query_if_starting,
     query_published,
     query_status,
 )
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.process.tasks import Nursery, race
 from kvcluster.support.timing.timeouts import response_timeout
 
 QUORUM_TIMEOUT_S = 0.8
@@ -96,8 +97,9 @@ class _Survey:
         base, _ = self._members[index]
         for url in urls:
             try:
-                async with _connect_once(url, self._tls) as client:
-                    self._members[index] = await query_status(client, base)
+                self._members[index] = await race(
+                    _call_status(url, self._tls, base), query_if_starting(url, self._tls, base), expected=STORE_ERRORS
+                )
                 return
             except AUTH_ERRORS:
                 self._members[index] = base._replace(state="unknown"), 0
@@ -105,6 +107,11 @@ class _Survey:
                 return
             except STORE_ERRORS as error:
                 self._members[index] = _describe_failure(base, error), 0
+
+
+async def _call_status(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
+    async with _connect_once(url, tls) as client:
+        return await query_status(client, base)
 
 
 @asynccontextmanager

@@ -5,6 +5,7 @@ Upstream: `etcdctl endpoint status`.
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
@@ -13,13 +14,16 @@ from kvcluster.client import TlsConfig, UnaryCalls
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.child import read_log
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.process.tasks import race, run_all
+from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from kvcluster.cluster.processes.state import MemberProcess, StateDir
 
 QUERY_TIMEOUT_S = 2.0
 """As etcdctl's --dial-timeout. A member that is frozen delays the status by this much."""
+GRPC_HEAD_START_S = 0.25
+"""A member that serves gRPC responds well within this time, so an ordinary query does not load aiohttp."""
 AUTH_ERRORS = (UserEmptyError, PermissionDeniedError)
 """The responses to a client without a user, or with the user in a certificate, if authentication is enabled."""
 _ALARM = re.compile(r"memberID:\d+ alarm:(\w+) ")
@@ -148,23 +152,38 @@ async def _query_once(member: MemberProcess) -> tuple[MemberStatus, int]:
 async def _query_url(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
     from kvcluster.client import connect  # noqa: PLC0415 - an embedded cluster starts faster without the gRPC client
 
-    try:
+    async def call_status() -> tuple[MemberStatus, int]:
         async with await connect(url, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
             return await query_status(client, base)
+
+    try:
+        return await race(call_status(), query_if_starting(url, tls, base), expected=STORE_ERRORS)
     except AUTH_ERRORS:
         return await query_published(url, tls, base)
     except STORE_ERRORS as error:
         return base._replace(error=str(error) or "no response"), 0
 
 
+async def query_if_starting(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
+    """Asks over HTTP/1.1, because a member serves no gRPC until it is ready for the first time. Race it with the Status call.
+
+    It never returns if the member does not respond, so that the Status call provides the timeout and the error.
+    """
+    await unpatched.sleep(GRPC_HEAD_START_S)
+    row, applied_index = await query_published(url, tls, base)
+    if not row.id:
+        await asyncio.Event().wait()
+    return row, applied_index
+
+
 async def query_published(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
-    """Like `query_status`, for a member that has rejected the Status call because authentication is enabled."""
+    """Like `query_status`, for a member that is starting, or rejects the Status call because authentication is enabled."""
     from kvcluster.cluster.status.monitoring import read_published_status  # noqa: PLC0415 - aiohttp is slow to load
 
     try:
         status = await read_published_status(url, tls)
     except KvClusterError as error:
-        return base._replace(state="unknown", error=str(error)), 0
+        return base._replace(state="unknown", error=f"the Status call is not available, and {error}"), 0
     errors = [] if status.leader else [NoLeaderError.message]
     if status.disk_problem:
         errors.append(f"disk: {status.disk_problem}")

@@ -1,4 +1,4 @@
-"""Reads a member's status from /debug/vars, /metrics and /health, which need no user even if authentication is on."""
+"""Reads a member's status from /debug/vars, /metrics and /health, which need neither a user nor a leader."""
 
 from __future__ import annotations
 
@@ -99,4 +99,4 @@ async def _open_session(url: str, tls: TlsConfig) -> AsyncIterator[aiohttp.Clien
             yield session
     except (aiohttp.ClientError, OSError, KeyError, ValueError) as error:
         reason = str(error) or type(error).__name__
-        raise ClusterError(f"authentication is enabled, and HTTP on {url} failed: {reason}") from error
+        raise ClusterError(f"HTTP on {url} failed: {reason}") from error

@@ -1,12 +1,18 @@
-"""A restarted member holds the calls of its clients until it is ready, as etcd does. The time is virtual."""
+"""A restarted member holds the connections of its clients until it is ready, as etcd does. The time is virtual."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
 
 import pytest
 
 from kvcluster import pb
+from kvcluster.client import Channel, parse_endpoints
+from kvcluster.errors import ConnectionLostError
+from kvcluster.server.connections import MAX_HELD_BYTES, SNIFF_S
+from kvcluster.wire import PREFACE
 from tests.kvcluster.failover import virtual
 from tests.kvcluster.failover.player import StatusError, ask
 from tests.kvcluster.failover.table import Role
@@ -22,15 +28,31 @@ async def restart_the_follower_alone(cluster: virtual.Cluster) -> None:
     await cluster.etcd.start_member(cluster.numbers[Role.FOLLOWER])
 
 
+@asynccontextmanager
+async def connect_eagerly(cluster: virtual.Cluster) -> AsyncIterator[Channel]:
+    """Connects to the follower as a client that does not wait for SETTINGS."""
+    (endpoint,) = parse_endpoints(cluster.etcd.urls[cluster.numbers[Role.FOLLOWER]])
+    _, channel = await asyncio.get_running_loop().create_unix_connection(lambda: Channel(endpoint), endpoint.path)
+    try:
+        yield channel
+    finally:
+        channel.handshake_done.cancel()
+        channel.close()
+
+
 @in_virtual_time
-async def test_calls_wait_for_the_first_leader_but_not_for_a_later_one() -> None:
+async def test_connections_wait_for_the_first_leader_but_not_for_a_later_one() -> None:
     async with virtual.run_cluster(0) as cluster:
         await restart_the_follower_alone(cluster)
-        async with cluster.connect(Role.FOLLOWER) as follower:
+        async with connect_eagerly(cluster) as abandoned:
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(abandoned.call(*PUT[:2]), 1)
+        async with connect_eagerly(cluster) as channel:
+            await asyncio.sleep(2 * SNIFF_S)
+            assert not channel.handshake_done.done()
+            follower = virtual.WireConnection(channel)
             watch = follower.open_stream("/etcdserverpb.Watch/Watch", REQUIRE_LEADER)
             await watch.write(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString())
-            with pytest.raises(StatusError, match="DEADLINE_EXCEEDED"):
-                await follower.call(*PUT[:2], {"grpc-timeout": "20S"})
 
             await cluster.etcd.start_member(cluster.numbers[Role.OTHER])
             assert pb.WatchResponse.FromString(await watch.read()).created
@@ -54,12 +76,22 @@ async def test_the_first_serializable_read_finds_the_writes_that_the_member_miss
 
 
 @in_virtual_time
-async def test_held_calls_do_not_delay_a_stop() -> None:
+async def test_held_connections_do_not_delay_a_stop() -> None:
     async with virtual.run_cluster(0) as cluster:
         await restart_the_follower_alone(cluster)
-        async with cluster.connect(Role.FOLLOWER) as follower:
-            put = asyncio.create_task(follower.call(*PUT))
+        async with connect_eagerly(cluster) as channel:
             await asyncio.sleep(TICK_S)
             assert (await begin_stop(cluster, Role.FOLLOWER)).done()
-            with pytest.raises(StatusError, match="UNAVAILABLE"):
-                await put
+            with pytest.raises(ConnectionLostError):
+                await channel.handshake_done
+
+
+@in_virtual_time
+async def test_a_held_connection_that_floods_is_not_read_and_then_closed() -> None:
+    async with virtual.run_cluster(0) as cluster:
+        await restart_the_follower_alone(cluster)
+        (endpoint,) = parse_endpoints(cluster.etcd.urls[cluster.numbers[Role.FOLLOWER]])
+        _, writer = await asyncio.open_unix_connection(endpoint.path)
+        with closing(writer), pytest.raises(ConnectionError):
+            writer.write(PREFACE + bytes(32 * MAX_HELD_BYTES))
+            await asyncio.wait_for(writer.wait_closed(), 2 * SNIFF_S)

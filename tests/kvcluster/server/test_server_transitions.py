@@ -7,13 +7,17 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import aiohttp
 import grpc
 import pytest
 
 from kvcluster import connect, pb
-from kvcluster.cli.snapshots import check_serving
+from kvcluster.cli.snapshots import connect_to_serving
+from kvcluster.client import TlsConfig, open_channel, parse_endpoints
+from kvcluster.cluster.status import members
+from kvcluster.errors import ConnectionLostError
 from kvcluster.server import MemberServer, transitions
 from kvcluster.support.errors import ClusterError
 from tests.ports import free_ports
@@ -40,9 +44,10 @@ async def start_one_of_two(**changes: Any) -> AsyncIterator[tuple[MemberServer, 
 async def test_a_watch_that_requires_a_leader_waits_for_the_first_one(changes: dict[str, str]):
     async with start_one_of_two(**changes) as (first, second), grpc_channel(first) as channel:
         watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(metadata=[("hasleader", "true")])
-        await watch.write(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString())
-        assert (await Stubs(channel).Status()).errors == ["etcdserver: no leader"]
+        with pytest.raises(ConnectionLostError, match="did not respond"):
+            await open_channel(*parse_endpoints(first.client_url), timeout_s=0.05)
         await second.start()
+        await watch.write(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString())
         assert pb.WatchResponse.FromString(await watch.read()).created
 
 
@@ -58,10 +63,18 @@ async def test_the_gateway_holds_calls_but_probes_and_metrics_respond(session: a
 
 
 async def test_snapshot_save_does_not_wait_silently_for_the_first_leader():
-    async with start_one_of_two() as (first, _), await connect(first.client_url) as client:
-        client.timeout_s = 0.05
+    async with start_one_of_two() as (first, _):
         with pytest.raises(ClusterError, match="until it has had a leader"):
-            await check_serving(client)
+            await connect_to_serving(connect(first.client_url, timeout_s=0.05))
+
+
+async def test_the_status_describes_a_member_that_waits(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(members, "QUERY_TIMEOUT_S", WAIT_S)
+    monkeypatch.setattr(members, "GRPC_HEAD_START_S", 0)
+    async with start_one_of_two() as (first, _):
+        base = members.MemberStatus("a", 0, first.client_url, True, "no response")
+        row, _ = await members._query_url(first.client_url, TlsConfig(), base)
+        assert (row.state, row.id, row.revision) == ("no leader", first.member.id, 1)
 
 
 async def test_a_member_with_a_full_disk_holds_no_calls():
@@ -71,16 +84,28 @@ async def test_a_member_with_a_full_disk_holds_no_calls():
 
 
 @pytest.mark.parametrize("end", [MemberServer.drain, MemberServer.stop])
-async def test_a_stop_fails_the_held_calls(end: Any):
-    async with start_one_of_two() as (first, _), grpc_channel(first) as channel:
+@pytest.mark.parametrize("transport", ["native", "grpcio"])
+async def test_a_stop_fails_the_clients_that_wait(end: Any, transport: str):
+    async with start_one_of_two(transport=transport) as (first, _), grpc_channel(first) as channel:
         watch = Stubs(channel).watch()
-        await watch.write(pb.WatchRequest())
-        await Stubs(channel).Status()
         await end(first)
-        assert (await watch.code(), await watch.details()) == (
-            grpc.StatusCode.UNAVAILABLE,
-            "etcdserver: server stopped",
+        assert await watch.code() == grpc.StatusCode.UNAVAILABLE
+
+
+@pytest.mark.parametrize(("is_stopped", "status"), [(False, 200), (True, 503)])
+async def test_a_gateway_call_waits_for_the_start_or_the_stop(
+    session: aiohttp.ClientSession, is_stopped: bool, status: int
+):
+    async with start_one_of_two() as (first, second):
+        request = session.post(
+            f"{first.client_url}/v3/kv/put", json={"key": "YQ=="}, headers={"Grpc-Metadata-Hasleader": "true"}
         )
+        with mock.patch.object(first.driver.gate, "wait", wraps=first.driver.gate.wait) as wait:
+            put = asyncio.create_task(request)
+            await first.driver.until(lambda: wait.called)
+        await (first.stop() if is_stopped else second.start())
+        async with await put as response:
+            assert response.status == status
 
 
 @pytest.mark.parametrize("path", ["lock/lock", "election/campaign"])

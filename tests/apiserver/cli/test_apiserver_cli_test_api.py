@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+import threading
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from http.client import HTTPResponse
@@ -54,6 +55,7 @@ class Kube(NamedTuple):
 
     url: str
     test_url: str
+    clock: VirtualClock
 
     def __call__(self, path: str, **arguments: Any) -> Any:
         status, result = send(f"{self.test_url}/{path}", arguments)
@@ -72,7 +74,7 @@ def cluster() -> Iterator[Kube]:
     async def start() -> Kube:
         cluster = await stack.enter_async_context(LocalBackend(nodes=2, time=clock))
         await cluster.wait_ready()
-        return Kube(cluster.url, await stack.enter_async_context(serve_test_api(cluster)))
+        return Kube(cluster.url, await stack.enter_async_context(serve_test_api(cluster)), clock)
 
     try:
         yield thread.run(start)
@@ -157,28 +159,43 @@ def test_a_node_with_the_name_of_a_store_member_fails_alone(kube: Kube):
     kube("wait", reference="node/m0", until="Ready=Unknown")
 
 
-def begin_advance(kube: Kube) -> socket.socket:
-    """Advances the clock by a century, which takes hours. Returns the connection once the clock moves."""
-    begin_s = kube("now_s")
+def begin_advance(kube: Kube) -> tuple[socket.socket, threading.Event]:
+    """Begins to advance the clock by an hour, and holds the clock after a minute, so that only a cancellation ends the call.
+
+    Returns the connection of the call once the clock is held, and an event that is set when the call has ended.
+    """
+    clock, is_held, has_ended = kube.clock, threading.Event(), threading.Event()
+
+    def hold() -> None:
+        is_held.set()
+        if clock.is_advancing:
+            clock.loop.call_soon(hold)  # the clock moves only while its loop is idle
+        else:
+            has_ended.set()
+
+    clock.loop.call_soon_threadsafe(clock.call_later, 60, hold)
     where = urlsplit(kube.test_url)
     connection = socket.create_connection((where.hostname, where.port), WAIT_S)
-    body = b'{"hours": 1000000}'
+    body = b'{"hours": 1}'
     head = f"POST {where.path}/advance HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n"
     connection.sendall(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-    while kube("now_s") == begin_s:
-        pass
-    return connection
+    assert is_held.wait(WAIT_S)
+    return connection, has_ended
 
 
 def test_advance_is_cancelled_when_the_client_disconnects(kube: Kube):
-    begin_advance(kube).close()
-    while send(f"{kube.test_url}/advance", {"minutes": 1})[0] == 409:
-        pass
-    assert kube.create_config_map("a") == 201
+    began_s = kube("now_s")
+    connection, has_ended = begin_advance(kube)
+    with connection:
+        assert send(f"{kube.test_url}/advance", {"minutes": 1})[0] == 409
+    assert has_ended.wait(WAIT_S)
+    kube("advance", minutes=1)
+    assert kube("now_s") - began_s == pytest.approx(120, abs=1)
 
 
 def test_advance_is_cancelled_by_a_reset(kube: Kube):
-    with begin_advance(kube) as connection:
+    connection, _ = begin_advance(kube)
+    with connection:
         kube("reset")
         response = HTTPResponse(connection)
         response.begin()

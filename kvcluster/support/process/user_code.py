@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import sys
 import traceback
 from collections.abc import Iterable, Iterator
@@ -76,7 +77,11 @@ def find_user_level() -> int:
 
 def _name_callback(frames: Iterable[FrameType]) -> str:
     """Names the outermost frame of the user, such as "Gated.reconcile (gate.py, line 20)". Returns "" without one."""
+    # Libraries such as Hypothesis add hooks to the garbage collector. A long collection ends in such a hook, in any thread.
+    collector_hooks = [getattr(hook, "__code__", None) for hook in gc.callbacks]
     for frame in frames:
+        if frame.f_code in collector_hooks:
+            break
         if is_user_frame(frame):
             return f"{frame.f_code.co_qualname} ({frame.f_code.co_filename}, line {frame.f_lineno})"
     return ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import socket
 import threading
@@ -299,11 +300,11 @@ async def test_a_reset_has_the_deadline_too_and_restores_the_cluster(gate: Gate)
 async def test_a_call_does_not_wait_forever_for_a_blocked_loop(
     gate: Gate, is_blocking: bool, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(loop_thread, "PROBE_S", 0.01)
     kube = LocalCluster(nodes=0, controllers=[gate.build_controller(Gate.block_the_loop)], stop_timeout_s=DEADLINE_S)
     await kube.aio.start()
     try:
         await reach_the_gate(kube.aio, gate)
+        monkeypatch.setattr(loop_thread, "PROBE_S", 0.01)
         with pytest.raises(TimeoutError, match="the callback .*Gated.reconcile.* blocked the cluster"):
             if is_blocking:
                 kube.reset()
@@ -313,6 +314,34 @@ async def test_a_call_does_not_wait_forever_for_a_blocked_loop(
         gate.opened.set()
         with suppress(TimeoutError):  # on a busy host, even an ordinary stop may miss the short deadline
             await kube.aio.stop()
+
+
+async def test_a_long_garbage_collection_is_not_blamed_on_a_hook_of_the_collector(
+    gate: Gate, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(loop_thread, "PROBE_S", 0)  # a waiting call then checks the thread every few turns of its loop
+    thread = loop_thread.LoopThread("the cluster", stop_timeout_s=0)
+
+    def hook(phase: str, statistics: object) -> None:
+        if thread.is_current:
+            gate.hold()
+
+    thread.start()
+    gc.callbacks.append(hook)
+    try:
+        thread.submit(gc.collect, 0)
+        assert gate.entered.wait(WAIT_S)
+        calling = asyncio.create_task(thread.run_from_loop(os.getpid))
+        for _ in range(MAX_TURNS):
+            await asyncio.sleep(0)
+    finally:
+        thread.stop_timeout_s = WAIT_S
+        gate.opened.set()
+        gc.callbacks.remove(hook)
+    try:
+        assert await calling == os.getpid()
+    finally:
+        thread.stop()
 
 
 async def test_a_fault_does_not_hold_the_cleanup_of_a_controller(gate: Gate):

@@ -564,6 +564,10 @@ class EmbeddedWatcher(Watcher):
             Event, (event.type == DELETE, _to_key_value(event.kv), None if prev is None else _to_key_value(prev))
         )
 
+    @property
+    def is_established(self) -> bool:
+        return self._subscription is not None
+
     async def request_progress(self) -> None:
         self._wants_progress = True
         self._send_progress()

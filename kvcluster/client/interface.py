@@ -335,6 +335,10 @@ class Watcher(Protocol):
 
     async def __anext__(self) -> WatchBatch: ...
 
+    @property
+    def is_established(self) -> bool:
+        """Whether a member serves the watch now. It is False while the watch waits to be resumed, and after its end."""
+
     async def request_progress(self) -> None:
         """Requests a progress notification, which arrives once the watch has caught up (etcd's WatchProgressRequest)."""
 

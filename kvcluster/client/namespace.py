@@ -252,6 +252,10 @@ class NamespacedWatcher(Watcher):
         batch = await self._watcher.__anext__()
         return batch._replace(events=[self._namespace._strip_event(event) for event in batch.events])
 
+    @property
+    def is_established(self) -> bool:
+        return self._watcher.is_established
+
     async def request_progress(self) -> None:
         await self._watcher.request_progress()
 

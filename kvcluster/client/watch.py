@@ -86,6 +86,10 @@ class RemoteWatcher(Watcher):
     async def __anext__(self) -> WatchBatch:
         return await self.queue.get()
 
+    @property
+    def is_established(self) -> bool:
+        return self.watch_id is not None
+
     async def request_progress(self) -> None:
         self.wants_progress = True
         self._session.send_progress_request()

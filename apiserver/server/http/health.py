@@ -2,6 +2,7 @@
 
 Each check also has its own path (/readyz/etcd), and can be excluded (?exclude=etcd). `?verbose` lists the results.
 The server listens only after its startup is complete. So only the store checks can fail, and _CRDS_SYNCED after an outage.
+Unlike upstream, _INFORMERS_SYNCED fails again if the server has long had no watch of the store.
 Where a panic would end kube-apiserver, all endpoints get the additional check _TASKS, which fails.
 
 Upstream: apiserver/pkg/server/healthz.
@@ -29,12 +30,13 @@ _POST_START_HOOKS = (
 """The post-start hooks of kube-apiserver that have an equivalent in this server."""
 _STARTUP = (*(f"poststarthook/{hook}" for hook in _POST_START_HOOKS), "autoregister-completion")
 _CRDS_SYNCED = "poststarthook/crd-informer-synced"
+_INFORMERS_SYNCED = "informer-sync"
 _TASKS = "background-tasks"
 _LIVENESS = ("ping", "log", "etcd", *_STARTUP)
 CHECKS = {
     "healthz": _LIVENESS,
     "livez": _LIVENESS,
-    "readyz": ("ping", "log", "etcd", "etcd-readiness", "informer-sync", *_STARTUP, "shutdown"),
+    "readyz": ("ping", "log", "etcd", "etcd-readiness", _INFORMERS_SYNCED, *_STARTUP, "shutdown"),
 }
 """The checks of each endpoint."""
 
@@ -54,7 +56,13 @@ class HealthChecks:
         counts: The number of results for each (check, endpoint, whether it has passed).
     """
 
-    def __init__(self, check_store: Callable[[], Awaitable[StoreHealth]], has_task_failed: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        check_store: Callable[[], Awaitable[StoreHealth]],
+        has_task_failed: Callable[[], bool],
+        is_store_watch_missing: Callable[[], bool],
+    ) -> None:
+        self._is_store_watch_missing = is_store_watch_missing
         self._has_task_failed = has_task_failed
         self._check_store = check_store
         self.latest: dict[tuple[str, str], bool] = {}
@@ -96,10 +104,11 @@ class HealthChecks:
         return text_response("\n".join([*lines, f"{endpoint} check passed\n"])) if "verbose" in request.query else _ok()
 
     async def _find_failed(self, checks: Sequence[str]) -> Collection[str]:
-        if "etcd" not in checks and "etcd-readiness" not in checks:
-            return ()
-        store = await self._check_store()
-        results = {"etcd": store.serves_reads, "etcd-readiness": store.serves_writes}
+        results = {}
+        if "etcd" in checks or "etcd-readiness" in checks:
+            store = await self._check_store()
+            results = {"etcd": store.serves_reads, "etcd-readiness": store.serves_writes}
+        results[_INFORMERS_SYNCED] = not self._is_store_watch_missing()
         return [check for check in checks if not results.get(check, True)]
 
 

@@ -115,7 +115,7 @@ class Pipeline:
         self.registry = registry
         self._handlers = handlers
         self._address = address
-        self._health = HealthChecks(check_store, lambda: registry.has_failed)
+        self._health = HealthChecks(check_store, lambda: registry.has_failed, lambda: registry.is_store_watch_missing)
         self._writes = Tasks(on_failure=lambda _: None)  # however `_write` ends, its client gets a response
         self._is_draining = False
         self._routed: Catalog | None = None  # the catalog that `_routes` is for

@@ -129,6 +129,11 @@ class ServedResources:
     def has_failed(self) -> bool:
         return self._has_failed or self._store_watch.has_failed
 
+    @property
+    def is_store_watch_missing(self) -> bool:
+        """Whether the server has had no watch of the store for so long that its caches may be stale."""
+        return self._store_watch.is_missing
+
     def store(self, resource: Resource) -> ObjectStore:
         """Returns the store of a resource. Raises NotFound if the catalog no longer has it."""
         store = self._stores.get(resource.storage_prefix)

@@ -8,7 +8,8 @@ revision without an event for this watch; then a progress notification is reques
 it too early (etcd issue 15220), so with these versions the caller must read from the store instead.
 
 The watch resumes after a lost connection or a change of leader (kvcluster.client). If it cannot, all caches are reset at once,
-because they have missed changes.
+because they have missed changes. While no member serves the watch, the caches go stale, and so do the permissions that are
+read from them. After MISSING_S, the server logs that and is no longer ready.
 
 Upstream: apiserver/pkg/storage/etcd3/watcher.go.
 """
@@ -38,6 +39,10 @@ log = logging.getLogger(__name__)
 PREFIX = b"/registry/"
 RETRY_S = 0.5
 """The backoff if the watch cannot be opened: half of etcd's default election timeout. Reads wait meanwhile."""
+MISSING_S = 30.0
+"""The seconds of real time without a watch after which it counts as missing. A failover takes a fraction of that."""
+CHECK_S = 1.0
+"""The interval between two checks for a missing watch. It is etcd's default election timeout."""
 PROGRESS_DELAY_S = 0.01
 """The delay before the first progress notification is requested.
 
@@ -108,6 +113,7 @@ class StoreWatch:
         self.has_failed = False
         self._is_stopped = False
         self._watcher: Watcher | None = None
+        self._unwatched_s = 0.0
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self._pending_query: asyncio.Future[None] | None = None
         self._next_request: asyncio.Task[int] | None = None
@@ -128,6 +134,7 @@ class StoreWatch:
         if not self.has_failed:
             if not self._tasks:
                 self._tasks.keep_running(self._run, "store watch")
+                self._tasks.keep_running(self._monitor, "monitor of the store watch")
             await self._opened.wait()
         if self.has_failed:
             raise service_unavailable("the watch of the store failed")
@@ -141,6 +148,33 @@ class StoreWatch:
     @property
     def is_open(self) -> bool:
         return self._opened.is_set()
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether no member of the store has served the watch for MISSING_S."""
+        return self._unwatched_s >= MISSING_S and not self._is_established()
+
+    def _is_established(self) -> bool:
+        return self._watcher is not None and self._watcher.is_established
+
+    async def _monitor(self) -> None:
+        """Measures how long no member has served the watch. The client resumes a watch silently, however long that takes."""
+        while True:
+            earlier_revision = self.revision
+            await unpatched.sleep(CHECK_S)
+            was_reported = self._unwatched_s >= MISSING_S
+
+            # Under a high load, the client suspends the watch again and again, but changes keep arriving.
+            if self._is_established() or self.revision > earlier_revision:
+                self._unwatched_s = 0.0
+                if was_reported:
+                    log.info("the watch of the store is established again")
+                continue
+
+            # The checks are counted, so that the time in which this process was frozen is left out.
+            self._unwatched_s += CHECK_S
+            if self.is_missing and not was_reported:
+                log.warning("no watch of the store for %g s: the caches may be stale, so /readyz fails", MISSING_S)
 
     async def stop(self) -> None:
         """Stops the watch. Idempotent."""

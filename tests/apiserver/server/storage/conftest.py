@@ -47,6 +47,10 @@ class LosableWatcher:
         if not self._lost.done():
             self._lost.set_result(None)
 
+    @property
+    def is_established(self) -> bool:
+        return self._watcher.is_established
+
     async def request_progress(self) -> None:
         await self._watcher.request_progress()
 

@@ -12,9 +12,9 @@ lease itself expires, or its owner revokes it.
 A client in the member's own process knows when that member has stopped for good. The lease is then lost at once, and the
 LeaseLost is also a StoppedError.
 
-A renewal is due after a third of the TTL (as in clientv3). It may take another third, which leaves time for a failover if the
-member does not respond. Failed renewals start at least a tenth of the TTL apart. The TTL counts from the START of the last
-successful renewal, because the server may have counted from there.
+A renewal starts every third of the TTL (as in clientv3), even if the previous one is still in flight: its member may be stuck, or
+only slow. After a failure, renewals start a tenth of the TTL apart. The TTL counts from the START of the last successful renewal,
+because the server may have counted from there.
 
 Upstream: client/v3/lease.go.
 """
@@ -22,6 +22,7 @@ Upstream: client/v3/lease.go.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from types import TracebackType
 from typing import Protocol, runtime_checkable
 
@@ -101,6 +102,11 @@ class KeepAlive:
         self._lost: asyncio.Future[LeaseLost] | None = None
         self._interrupted = False
         self._cancelling = 0
+        self._renewed_s = 0.0
+        """When the newest successful renewal started."""
+        self._failure = ""
+        """Why a renewal has failed since then."""
+        self._has_result = asyncio.Event()
 
     @property
     def is_lost(self) -> bool:
@@ -118,6 +124,7 @@ class KeepAlive:
         self._cancelling = self._body.cancelling() if self._body is not None else 0
         self._lost = loop.create_future()
         self._tasks.start(self._run(), f"keep lease {self.id:x}")
+        self._tasks.start(self._lose_at_stop(), f"server of lease {self.id:x}")
         return self
 
     async def __aexit__(
@@ -140,46 +147,59 @@ class KeepAlive:
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
-        renewed_s = loop.time()
+        self._renewed_s = loop.time()
         while True:
             started_s = loop.time()
-            expiry_s = renewed_s + self._ttl_s
-            try:
-                async with asyncio.timeout(min(expiry_s - started_s, self._ttl_s / 3)):
-                    info = await self._client.keep_alive_once(self.id)
-            except LeaseNotFoundError:
-                self._set_lost(LeaseLost(f"lease {self.id:x} is gone: it expired or was revoked"))
+            self._tasks.start(self._renew(started_s), f"renewal of lease {self.id:x}")
+            if not await self._wait_until_due(started_s):
+                reason = self._failure or "no response"
+                self._set_lost(LeaseLost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}"))
                 return
-            except ClientClosedError as cause:
-                self._set_lost(LeaseLost(f"lease {self.id:x} cannot be kept alive: {cause}"))
-                return
-            except STORE_ERRORS as cause:
-                if loop.time() >= expiry_s:
-                    reason = str(cause) or "no response"
-                    self._set_lost(LeaseLost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}"))
-                    return
-                next_renewal_s = min(started_s + self._ttl_s / 10, expiry_s)
-            else:
-                renewed_s = started_s
+
+    async def _wait_until_due(self, started_s: float) -> bool:
+        """Waits for the turn of the renewal after the one of `started_s`. Returns False once the lease may have expired."""
+        while True:
+            interval_s = self._ttl_s / 10 if self._failure else self._ttl_s / 3
+            due_s = started_s + interval_s
+            expiry_s = self._renewed_s + self._ttl_s
+            self._has_result.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(min(due_s, expiry_s)):
+                    await self._has_result.wait()
+            if not self._has_result.is_set():
+                return max(due_s, asyncio.get_running_loop().time()) < expiry_s
+
+    async def _renew(self, started_s: float) -> None:
+        try:
+            async with asyncio.timeout(self._ttl_s):  # a later response would prove nothing
+                info = await self._client.keep_alive_once(self.id)
+        except LeaseNotFoundError:
+            self._set_lost(LeaseLost(f"lease {self.id:x} is gone: it expired or was revoked"))
+        except ClientClosedError as cause:
+            self._set_lost(LeaseLost(f"lease {self.id:x} cannot be kept alive: {cause}"))
+        except STORE_ERRORS as cause:
+            if started_s >= self._renewed_s:
+                self._failure = str(cause) or "no response"
+        else:
+            if started_s >= self._renewed_s:
+                self._renewed_s = started_s
                 self._ttl_s = float(info.ttl_s)
-                next_renewal_s = loop.time() + self._ttl_s / 3
-            try:
-                async with asyncio.timeout_at(next_renewal_s):
-                    await wait_stopped(self._client)
-            except TimeoutError:
-                continue
-            self._set_lost(_LeaseLostAtStop(f"lease {self.id:x} cannot be kept alive: {StoppedError.message}"))
-            return
+                self._failure = ""
+        self._has_result.set()
+
+    async def _lose_at_stop(self) -> None:
+        await wait_stopped(self._client)
+        self._set_lost(_LeaseLostAtStop(f"lease {self.id:x} cannot be kept alive: {StoppedError.message}"))
 
     def _give_up(self, error: Exception) -> None:
         """Lets the lease expire after an unexpected error. The block must not go on as if it still held the lease."""
-        self._tasks.cancel()
         reason = LeaseLost(f"lease {self.id:x} is no longer renewed, because of an unexpected error: {error!r}")
         reason.__cause__ = error
         self._set_lost(reason)
 
     def _set_lost(self, reason: LeaseLost) -> None:
         assert self._lost is not None
+        self._tasks.cancel()
         if self._lost.done():  # it was lost before, or the block has ended
             return
         self._lost.set_result(reason)

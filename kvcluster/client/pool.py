@@ -7,6 +7,8 @@ connection continue.
 A frozen member keeps its connections open, and a write that is sent to it has an unknown outcome. So an endpoint that
 did not respond loses its connection, and failover skips it until it has completed the handshake of a new one.
 
+A starting member accepts connections, but completes no handshake. After HEAD_START_S, it is skipped in the same way.
+
 A single endpoint keeps its connection after a timeout, unless a probe shows that the connection has gone silent.
 
 Upstream: client/v3/internal/resolver, with grpc-go's load balancer.
@@ -22,12 +24,19 @@ from typing import Any
 from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
 from kvcluster.client.errors import ClientClosedError
-from kvcluster.errors import WrongLoopError
+from kvcluster.errors import ConnectionLostError, WrongLoopError
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import build_grpc_client_context
+from kvcluster.support.timing.timeouts import response_timeout
 
 log = logging.getLogger(__name__)
+
+HEAD_START_S = 0.25
+"""How long a call waits for a handshake if there are other endpoints: the Connection Attempt Delay of RFC 8305.
+
+The handshake continues, so an endpoint that is only slow is used at its next turn.
+"""
 
 
 def build_pool(endpoints: str | Sequence[str], tls: TlsConfig) -> ChannelPool:
@@ -58,6 +67,8 @@ class ChannelPool:
         self._connecting: dict[int, asyncio.Task[Channel]] = {}
         self._probes: dict[Channel, asyncio.Task[bool]] = {}
         self._unresponsive: set[int] = set()
+        self._connect_errors: dict[int, str] = {}
+        """Why the last connection attempt failed, for each endpoint that has not connected since."""
         self._current = 0
         self._closed = False
 
@@ -73,7 +84,7 @@ class ChannelPool:
         """Returns a connected channel to the current endpoint.
 
         Raises:
-            ConnectionLostError: The endpoint is unreachable. Nothing was sent, and the next endpoint is now current.
+            ConnectionLostError: The endpoint is unreachable or slow. Nothing was sent, and the next endpoint is now current.
             ClientClosedError: The pool is closed.
             WrongLoopError: The pool was created in another event loop.
         """
@@ -85,12 +96,26 @@ class ChannelPool:
         channel = self._channels[index]
         if channel is not None and channel.is_usable:
             return channel
+        connecting = self._connect(index)
         try:
-            return await asyncio.shield(self._connect(index))
+            if len(self._endpoints) > 1:
+                await self._wait_head_start(index, connecting)
+            return await asyncio.shield(connecting)
         except asyncio.CancelledError:
             if self._closed:
                 raise ClientClosedError from None
             raise
+
+    async def _wait_head_start(self, index: int, connecting: asyncio.Task[Channel]) -> None:
+        """Waits for a connection attempt to end. After HEAD_START_S, it fails over and raises ConnectionLostError."""
+        try:
+            async with response_timeout(HEAD_START_S):
+                await asyncio.wait([connecting])
+        except TimeoutError as error:
+            if not connecting.done():
+                endpoint = self._endpoints[index]
+                self.fail_over(endpoint, is_unresponsive=True)
+                raise ConnectionLostError(self._connect_errors.get(index, f"{endpoint} did not respond")) from error
 
     def _connect(self, index: int) -> asyncio.Task[Channel]:
         """Returns the task that connects to an endpoint. Callers share it, and it continues if they are cancelled."""
@@ -107,6 +132,7 @@ class ChannelPool:
         if task.cancelled():
             return
         if task.exception() is not None:
+            self._connect_errors[index] = str(task.exception())
             if len(self._unresponsive) < len(self._endpoints):
                 self.fail_over(self._endpoints[index], is_unresponsive=True)
             elif index == self._current:
@@ -125,6 +151,7 @@ class ChannelPool:
             self._draining = [draining for draining in (*self._draining, previous) if not draining.is_closed]
         self._channels[index] = channel
         self._unresponsive.discard(index)
+        self._connect_errors.pop(index, None)
 
     def fail_over(self, endpoint: Endpoint, *, is_unresponsive: bool = False) -> None:
         """Fails over to the next endpoint, if `endpoint` is still the current one.

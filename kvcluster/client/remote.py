@@ -27,7 +27,7 @@ from kvcluster.client.errors import TOKEN_ERRORS
 from kvcluster.client.interface import Watcher
 from kvcluster.client.leader import needs_leader
 from kvcluster.client.pool import ChannelPool, build_pool
-from kvcluster.client.retry import call_with_retry
+from kvcluster.client.retry import call_hedged, call_with_retry
 from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError
 from kvcluster.support.configuration.argument_types import checked
@@ -35,6 +35,8 @@ from kvcluster.support.configuration.argument_types import checked
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 
 _AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
+
+_KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 DEFAULT_TIMEOUT_S = 7.0
 """The timeout of one call, including retries. It equals etcd's request timeout: 5 s + 2 election timeouts."""
@@ -133,6 +135,8 @@ class RemoteClient(UnaryCalls):
         def attempt(channel: Channel) -> Awaitable[bytes]:
             return channel.call(path, payload, require_leader=require_leader)
 
+        if path == _KEEP_ALIVE:
+            return await call_hedged(self._pool, attempt, timeout_s=self.timeout_s)
         return await call_with_retry(
             self._pool, attempt, is_read=is_read, timeout_s=self.timeout_s, require_leader=require_leader
         )

@@ -11,6 +11,8 @@ The backoff doubles from MIN_BACKOFF_S to MAX_BACKOFF_S, with 10 % jitter agains
 ms after it has tried a quorum). Each endpoint gets only a share of a read's timeout, because a frozen member accepts
 connections and never responds. A write gets that share for connecting, and all the remaining time once it is sent.
 
+The renewal of a lease is hedged instead: a late attempt stays in flight while the next endpoint is tried (`call_hedged`).
+
 The member that has failed may have been the leader. So after a failover, a read precedes the first write (leader.py).
 
 Upstream: client/v3/retry_interceptor.go.
@@ -30,6 +32,8 @@ from kvcluster.client.errors import is_endpoint_failure, is_retryable
 from kvcluster.client.leader import PROBE_KEY
 from kvcluster.client.pool import ChannelPool
 from kvcluster.errors import EtcdError, NotSupportedForLearnerError, ProposalDroppedError
+from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
 
@@ -43,6 +47,11 @@ MIN_CALLER_TIMEOUT_S = 0.05
 """An attempt that is cancelled after this time counts as timed out, because callers set timeouts of their own.
 
 An earlier cancellation says nothing about the endpoint, and causes no failover.
+"""
+HEDGE_DELAYS_S = (0.5, 0.5, 1.0, 1.0, 1.0, 1.0, 1.0)
+"""The times between the attempts of a hedged call. After the last attempt, the call only waits.
+
+The renewal of etcd's shortest lease (2 s) has 1.3 s, enough for three endpoints. The rest spans the default timeout.
 """
 
 
@@ -88,17 +97,19 @@ async def call_with_retry(
     is_read: bool,
     timeout_s: float,
     require_leader: bool = False,
+    is_hedged: bool = False,
 ) -> T:
     """Runs `attempt` on a connected channel until it succeeds or must not be retried.
 
     When `timeout_s` expires, it raises the error of the last failed attempt. It raises TimeoutError if there is none,
     or if a write is in flight: an earlier error would wrongly say that the write had no effect. If the pool has a
-    `write_timeout_s`, a write that was sent waits that long for its response instead.
+    `write_timeout_s`, a write that was sent waits that long for its response instead. With `is_hedged`, the caller
+    decides when an endpoint is too slow.
     """
     last_error: Exception | None = None
     backoff = Backoff(len(pool))
     write_timeout_s = pool.write_timeout_s
-    share_s = timeout_s / min(len(pool), 3) if len(pool) > 1 else None
+    share_s = timeout_s / min(len(pool), 3) if len(pool) > 1 and not is_hedged else None
     try:
         async with asyncio.timeout(timeout_s) as call_timeout:
             deadline_s = call_timeout.when()
@@ -118,7 +129,7 @@ async def call_with_retry(
                             is_writing, last_error = True, None
                         return await attempt(channel)
                 except asyncio.CancelledError:
-                    if pool.loop.time() - started_s >= MIN_CALLER_TIMEOUT_S:
+                    if not is_hedged and pool.loop.time() - started_s >= MIN_CALLER_TIMEOUT_S:
                         pool.fail_over(endpoint, is_unresponsive=True)
                     pool.probe(endpoint)
                     raise
@@ -140,3 +151,38 @@ async def call_with_retry(
         if last_error is not None and not isinstance(last_error, TimeoutError):
             raise last_error from None
         raise
+
+
+async def call_hedged(pool: ChannelPool, attempt: Callable[[Channel], Awaitable[T]], *, timeout_s: float) -> T:
+    """Like `call_with_retry` for a read, but a late attempt is not given up: the first response of any endpoint counts."""
+    endpoint, started_s = pool.endpoint, pool.loop.time()
+    if len(pool) == 1:
+        # Only a new connection could do better. The probe leaves this call in flight.
+        probe_timer = pool.loop.call_later(HEDGE_DELAYS_S[0], pool.probe, endpoint)
+        try:
+            return await call_with_retry(pool, attempt, is_read=True, timeout_s=timeout_s)
+        finally:
+            probe_timer.cancel()
+
+    def record_and_attempt(channel: Channel) -> Awaitable[T]:
+        nonlocal endpoint
+        endpoint = channel.endpoint
+        return attempt(channel)
+
+    # A timeout that is shorter than usual must still reach three endpoints.
+    delays_s = [min(delay_s, timeout_s / 3) for delay_s in HEDGE_DELAYS_S]
+    calls: list[asyncio.Task[T]] = []
+    try:
+        async with Nursery(expected=STORE_ERRORS) as nursery:
+            for delay_s in (*delays_s, None):
+                call = call_with_retry(pool, record_and_attempt, is_read=True, timeout_s=timeout_s, is_hedged=True)
+                calls.append(nursery.start(call, "hedged call to the store", is_daemon=True))
+                done, _ = await asyncio.wait(calls, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
+                if done:
+                    break
+                pool.fail_over(endpoint)
+    except asyncio.CancelledError:
+        if pool.loop.time() - started_s >= MIN_CALLER_TIMEOUT_S:
+            pool.fail_over(endpoint, is_unresponsive=True)
+        raise
+    return done.pop().result()

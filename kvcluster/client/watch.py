@@ -17,6 +17,10 @@ The stream requires a leader, so a partitioned member closes it after three elec
 a client with several endpoints detects it with probes (`Channel.wait_unresponsive`). Failures of other calls do not move the
 stream, because the `next_revision` of an idle watcher may have been compacted.
 
+A member may also respond to probes, and yet confirm no watch. So with several endpoints, a stream that confirms nothing for
+CREATE_TIMEOUT_S is *overdue*, and a stream to the next endpoint gets the create requests too. The first confirmation counts. The
+overdue stream may only be slow, so it keeps its watchers until it has been silent for OVERDUE_TIMEOUTS more timeouts.
+
 A slow reader does not delay other watchers of the stream. When its queue is full, its watcher is cancelled on the server, and
 created again from `next_revision` when the reader has drained it. The server then reads from its history; if that has been
 compacted meanwhile, the watch fails with CompactedError.
@@ -52,6 +56,7 @@ from kvcluster.client.retry import Backoff, is_rejected_by_learner
 from kvcluster.errors import WatchCanceledError, WrongLoopError
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.timing.clock import backoff_s
 from kvcluster.wire import ClientStream
 
 log = logging.getLogger(__name__)
@@ -61,8 +66,19 @@ PATH = "/etcdserverpb.Watch/Watch"
 PROGRESS_RETRY_S = 0.1
 """progressRequestPeriod of kube-apiserver's watch cache. An ignored request delays the notification by this much."""
 
+CREATE_TIMEOUT_S = 2.0
+"""How long a stream may confirm none of its create requests. Three endpoints fit into the default timeout of a call."""
+MAX_CREATE_TIMEOUT_S = 32.0
+"""The timeout doubles up to this after each round of all endpoints, so that an overloaded cluster gets few extra requests."""
+OVERDUE_TIMEOUTS = 4
+"""With the first timeout, that is 10 s: longer than the default timeout of a call, which thus gets any response in time."""
+
 _PROGRESS_REQUEST = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 _INVALID_ID = -1
+
+
+class _OverdueError(TimeoutError):
+    """A stream has confirmed no watch in time. Its connection may still work."""
 
 
 class RemoteWatcher(Watcher):
@@ -76,7 +92,9 @@ class RemoteWatcher(Watcher):
         self._request.start_revision = start_revision  # raises beyond 64 bits: here, and not in the shared stream
         self.next_revision = start_revision
         self.wants_progress = False
-        self.watch_id: int | None = None  # its ID on the current stream, while it is live
+        self.watch_id: int | None = None  # its ID on its stream, while it is live
+        self.generation = 0
+        """The number of its confirmations. Each one makes its create requests on other streams obsolete."""
         self.created: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.queue: WatchQueue[WatchBatch] = WatchQueue(lambda: session.register(self))
 
@@ -106,6 +124,7 @@ class RemoteWatcher(Watcher):
 
     def on_created(self, revision: int) -> None:
         """Handles the server's confirmation of the watch at `revision`."""
+        self.generation += 1
         if not self.next_revision:
             self.next_revision = revision + 1
         if not self.created.done():
@@ -137,21 +156,38 @@ class RemoteWatcher(Watcher):
 class _Stream:
     """One gRPC stream and its watchers. The server confirms them in the order of the create requests."""
 
-    def __init__(self, session: WatchSession, channel: Channel) -> None:
+    def __init__(self, session: WatchSession, channel: Channel, timeout_s: float | None) -> None:
         self._session = session
+        self._loop = asyncio.get_running_loop()
         self.channel = channel
         self.live: dict[int, RemoteWatcher] = {}
-        self.pending: deque[RemoteWatcher] = deque()
-        self.closed: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+        self.pending: deque[tuple[RemoteWatcher, int]] = deque()
+        """The watcher of each unconfirmed create request, with its generation at that time."""
+        self.closed: asyncio.Future[Exception | None] = self._loop.create_future()
+        self.overdue: asyncio.Future[Exception | None] = self._loop.create_future()
+        self._timeout_s = timeout_s
+        self._create_timer: asyncio.TimerHandle | None = None
+        self._is_silent = False
         self._stream: ClientStream = channel.open_stream(PATH, self, REQUIRE_LEADER)
 
     def create(self, watcher: RemoteWatcher) -> None:
-        self.pending.append(watcher)
+        self.pending.append((watcher, watcher.generation))
         self._stream.send(watcher.build_create())
+        if len(self.pending) == 1:
+            self._restart_create_timer()
+
+    def _restart_create_timer(self) -> None:
+        if self._create_timer is not None:
+            self._create_timer.cancel()
+        if self.pending and self._timeout_s is not None and not self.overdue.done():
+            self._create_timer = self._loop.call_later(self._timeout_s, self._become_overdue)
+
+    def _become_overdue(self) -> None:
+        self.overdue.set_result(_OverdueError(f"{self.channel.endpoint} did not confirm a watch"))
 
     def cancel(self, watcher: RemoteWatcher) -> None:
-        """Cancels a live watcher. An unconfirmed watcher is cancelled when its confirmation arrives."""
-        if watcher.watch_id is not None:
+        """Cancels a watcher that is live on this stream. An unconfirmed watcher is cancelled when its confirmation arrives."""
+        if watcher.watch_id is not None and self.live.get(watcher.watch_id) is watcher:
             del self.live[watcher.watch_id]
             self._cancel_id(watcher.watch_id)
             watcher.watch_id = None
@@ -165,6 +201,17 @@ class _Stream:
 
     def close(self) -> None:
         self._stream.cancel()
+        if self._create_timer is not None:
+            self._create_timer.cancel()
+
+    async def wait_while_useful(self) -> None:
+        """Returns when this overdue stream has ended, has no watchers left, or stays silent although it owes a response."""
+        assert self._timeout_s is not None
+        while not self.closed.done() and (self.live or self.pending):
+            self._is_silent = True
+            await asyncio.wait([self.closed], timeout=OVERDUE_TIMEOUTS * self._timeout_s)
+            if self.pending and self._is_silent:
+                return
 
     async def end_when_unresponsive(self) -> None:
         await self.channel.wait_unresponsive()
@@ -173,6 +220,7 @@ class _Stream:
     # ---- the channel's StreamReceiver ----
 
     def on_message(self, payload: bytes) -> None:
+        self._is_silent = False
         response = pb.WatchResponse.FromString(payload)
         if response.events and not response.canceled:
             watcher = self.live.get(response.watch_id)
@@ -190,8 +238,12 @@ class _Stream:
             self.closed.set_result(error)
 
     def _on_created(self, response: pb.WatchResponse) -> None:
-        watcher = self.pending.popleft()
-        if response.canceled:
+        watcher, generation = self.pending.popleft()
+        self._restart_create_timer()
+        if generation != watcher.generation:  # another stream was faster
+            if not response.canceled:
+                self._cancel_id(response.watch_id)
+        elif response.canceled:
             error = error_from_cancel_reason(response.cancel_reason, response.compact_revision)
             if isinstance(error, TOKEN_ERRORS) and self._session.log_in is not None:
                 self.close()
@@ -251,6 +303,11 @@ class WatchSession:
         self._pool = pool
         self._watchers: dict[RemoteWatcher, None] = {}
         self._stream: _Stream | None = None
+        """The stream that gets the create requests."""
+        self._streams: list[_Stream] = []
+        """That stream and the overdue ones."""
+        self._overdue_count = 0
+        """The number of streams that became overdue since the last confirmation."""
         self._tasks = Tasks(on_failure=self._on_task_failed)
         self._task: asyncio.Task[None] | None = None
         self._backoff = Backoff(len(pool))
@@ -290,18 +347,19 @@ class WatchSession:
             self._task = self._tasks.start(self._run(), "kvcluster watches")
 
     def drop(self, watcher: RemoteWatcher) -> None:
-        """Removes a watcher that its reader has closed."""
+        """Removes a watcher that has failed, or that its reader has closed."""
         self._watchers.pop(watcher, None)
-        if self._stream is not None:
-            self._stream.cancel(watcher)
+        for stream in self._streams:
+            stream.cancel(watcher)
 
     def fail(self, watcher: RemoteWatcher, error: Exception) -> None:
         """Removes a watcher and fails it with an error."""
-        self._watchers.pop(watcher, None)
+        self.drop(watcher)
         watcher.fail(error)
 
     def reset_backoff(self) -> None:
         """Resets the backoff, because a watch was confirmed."""
+        self._overdue_count = 0
         self._backoff = Backoff(len(self._pool))
 
     def send_progress_request(self) -> None:
@@ -311,8 +369,8 @@ class WatchSession:
             self._progress_timer = None
         if not any(watcher.wants_progress for watcher in self._watchers):
             return
-        if self._stream is not None:
-            self._stream.send_progress_request()
+        for stream in self._streams:
+            stream.send_progress_request()
         self._progress_timer = asyncio.get_running_loop().call_later(PROGRESS_RETRY_S, self.send_progress_request)
 
     async def _run(self) -> None:
@@ -324,48 +382,77 @@ class WatchSession:
                 if self.log_in is not None and isinstance(error, TOKEN_ERRORS):
                     await self.log_in()
                 channel = await self._pool.acquire()
-                error = await self._serve(_Stream(self, channel))
+                error = await self._serve(_Stream(self, channel, self._choose_create_timeout_s()))
             except STORE_ERRORS as cause:
                 error = cause
             if self._can_resume(error):
                 self._last_error = error
                 if channel is not None:
-                    log.info("watch stream to %s ended: %s", channel.endpoint, error)
-                    self._pool.fail_over(channel.endpoint, is_unresponsive=isinstance(error, TimeoutError))
+                    log.info("watch stream to %s failed: %s", channel.endpoint, error)
+                    is_unresponsive = isinstance(error, TimeoutError) and not isinstance(error, _OverdueError)
+                    self._pool.fail_over(channel.endpoint, is_unresponsive=is_unresponsive)
                 await self._backoff.wait()
             else:
                 assert error is not None
                 self._fail_all(error)
 
     def _can_resume(self, error: Exception | None) -> bool:
+        if self._streams:  # an overdue stream may still serve the watches
+            return True
         if isinstance(error, TOKEN_ERRORS):
             return self.log_in is not None
         return _is_resumable(error) or is_rejected_by_learner(error, self._pool)
 
+    def _choose_create_timeout_s(self) -> float | None:
+        if len(self._pool) == 1:
+            return None
+        return backoff_s(1 + self._overdue_count // len(self._pool), CREATE_TIMEOUT_S, MAX_CREATE_TIMEOUT_S)
+
     async def _serve(self, stream: _Stream) -> Exception | None:
-        """Creates every waiting watcher on the stream. Returns the error that closed the stream, or None."""
+        """Creates every waiting watcher on the stream. Returns when it is closed or overdue, with the error or None."""
         self._stream = stream
+        self._streams.append(stream)
         probing = None
         if len(self._pool) > 1:
             probing = self._tasks.start(stream.end_when_unresponsive(), "probe of a watch stream")
+        is_overdue = False
         try:
             for watcher in self._watchers:
-                if not watcher.queue.is_full:
+                if watcher.watch_id is None and not watcher.queue.is_full:
                     stream.create(watcher)
-            return await stream.closed
+            await asyncio.wait([stream.closed, stream.overdue], return_when=asyncio.FIRST_COMPLETED)
+            is_overdue = not stream.closed.done()
         finally:
-            if probing is not None:
-                probing.cancel()
             self._stream = None
-            stream.close()
-            for watcher in stream.live.values():
-                watcher.watch_id = None
+            if not is_overdue:
+                self._discard(stream, probing)
+        if not is_overdue:
+            return stream.closed.result()
+        self._overdue_count += 1
+        self._tasks.start(self._keep_overdue(stream, probing), "overdue watch stream")
+        return stream.overdue.result()
+
+    async def _keep_overdue(self, stream: _Stream, probing: asyncio.Task[None] | None) -> None:
+        try:
+            await stream.wait_while_useful()
+        finally:
+            self._discard(stream, probing)
+        for watcher in stream.live.values():
+            self.register(watcher)
+
+    def _discard(self, stream: _Stream, probing: asyncio.Task[None] | None) -> None:
+        if probing is not None:
+            probing.cancel()
+        self._streams.remove(stream)
+        stream.close()
+        for watcher in stream.live.values():
+            watcher.watch_id = None
 
     def _on_task_failed(self, error: Exception) -> None:
         """The open watches raise the error. A later watch gets a new stream."""
         self._fail_all(error)
-        if self._stream is not None:
-            self._stream.on_end(error)
+        for stream in self._streams:
+            stream.on_end(error)
 
     def _fail_all(self, error: Exception) -> None:
         for watcher in list(self._watchers):

@@ -388,6 +388,8 @@ async def open_watch(
                 page_request = await request.lag.resolve(page_request, read)
                 if request.lag.serves(page_request):
                     source = request.lag.caches.get(resource, cache.store)
+            if not has_cache(resource):
+                page_request = source.as_uncached(page_request)
             page = await source.read_page(selection.key[0], selection.accepts, page_request, selection.terms)
         except StatusError as error:
             if error.code != HTTPStatus.GATEWAY_TIMEOUT:

@@ -12,6 +12,7 @@ from apiserver.errors import StatusError
 from apiserver.server.registry.registry import Registry
 from kvcluster.client import Client
 from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.tasks import run_all
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -20,6 +21,11 @@ CHECK_S = 30.0
 """The interval between checks.
 
 The limit can be exceeded by the Events of this long; a check of an idle cluster is wasted work.
+"""
+CONCURRENT_DELETIONS = 400
+"""The deletions that are in flight together. They cannot share a transaction, because each needs its own revision.
+
+It is twice the default of --max-mutating-requests-inflight, so the deletions outpace all clients together.
 """
 
 
@@ -31,9 +37,11 @@ async def delete_oldest(registry: Registry, kv: Client, limit: int) -> None:
     for resource, cache in registry.caches():
         if resource.lifetime_s and len(cache) > limit:
             items = sorted(cache.page().items, key=attrgetter("revision"))
-            for stored in items[: len(items) - limit * 9 // 10]:
+            surplus = items[: len(items) - limit * 9 // 10]
+            for start in range(0, len(surplus), CONCURRENT_DELETIONS):
+                batch = surplus[start : start + CONCURRENT_DELETIONS]
                 # The condition spares a newer version of the object, even if the store applies the deletion late.
-                await kv.delete_if(stored.key, mod_revision=stored.revision)
+                await run_all(*(kv.delete_if(stored.key, mod_revision=stored.revision) for stored in batch))
 
 
 async def enforce_limit_periodically(registry: Registry, kv: Client, limit: int) -> None:

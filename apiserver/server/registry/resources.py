@@ -267,8 +267,8 @@ class ServedResources:
         cache = await self.cache(resource)
         if lag is not None and lag.serves(request):
             cache = lag.caches.get(resource, cache.store)
-        if resource.lifetime_s and request.revision == 0 and request.limit:
-            request = request._replace(revision=None)  # Kubernetes does not cache Events, so it keeps to the limit
+        if resource.lifetime_s:
+            request = cache.as_uncached(request)
         page = await cache.read_page(namespace, accepts, request, terms)
         if resource.hub is None:
             return page

@@ -332,6 +332,16 @@ class WatchCache:
         stored = self.find(namespace, name) if self.is_listed else None
         return stored if stored is not None and self.store_watch.is_current(stored.key, stored.revision) else None
 
+    def as_uncached(self, request: PageRequest) -> PageRequest:
+        """Returns the request that gets what a read of the store would. Kubernetes reads Events that way.
+
+        The store serves "any" and "not older than" with its newest state, and keeps to the limit. The revision of an idle
+        cache would not do: it may be compacted, so that no watch could start from it.
+        """
+        if request.revision is None or request.exact_revision or request.revision > self.revision:
+            return request
+        return request._replace(revision=None)
+
     async def read_page(
         self, namespace: str, accepts: Accepts | None, request: PageRequest = NEWEST, terms: Sequence[Term] = ()
     ) -> Page:

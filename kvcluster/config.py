@@ -5,12 +5,15 @@ only if clients cannot notice it (cli/flags.py lists both groups).
 """
 
 import math
+import re
 from dataclasses import dataclass
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 from urllib.parse import urlsplit
 
 from kvcluster.errors import ConfigError
+from kvcluster.support.configuration.member_urls import CONTROL_CHARACTER, has_member_url_syntax
 from kvcluster.support.configuration.settings import DURATION, LIST, Flag
 from kvcluster.support.configuration.settings import parse_duration as parse_duration
 from kvcluster.support.configuration.tls_files import TlsFiles
@@ -32,7 +35,10 @@ class Address(NamedTuple):
 
 
 def parse_url(flag: str, url: str) -> Address:
-    """Parses a URL such as http://127.0.0.1:2379 into host and port. Raises ConfigError naming the flag."""
+    """Parses a URL such as http://127.0.0.1:2379 into host and port. Raises ConfigError naming the flag.
+
+    It accepts more than `check_url`, because a cluster's data may hold a URL that was never checked that way.
+    """
     try:
         parsed = urlsplit(url)
         port = parsed.port
@@ -40,7 +46,14 @@ def parse_url(flag: str, url: str) -> Address:
         parsed, port = urlsplit(""), None
     if parsed.scheme not in ("http", "https") or not parsed.hostname or port is None or parsed.path.strip("/"):
         raise ConfigError(f'--{flag}: "{url}" is not of the form http://HOST:PORT')
-    return Address(parsed.hostname, port)
+    return Address(parsed.hostname.replace("%25", "%"), port)  # a URL escapes the zone of an IPv6 address
+
+
+def check_url(flag: str, url: str) -> None:
+    """Checks that the URL is http(s)://HOST:PORT, by etcd's rules. Raises ConfigError naming the flag."""
+    parse_url(flag, url)
+    if not has_member_url_syntax(url):
+        raise ConfigError(f"--{flag}: {url!r} has an invalid character or a path; expected http://HOST:PORT")
 
 
 def is_https(url: str) -> bool:
@@ -56,9 +69,23 @@ def check_client_url(flag: str, url: str) -> None:
     """Checks that the URL is http(s)://HOST:PORT or unix://PATH, as in etcd. Raises ConfigError naming the flag."""
     path = find_socket_path(url)
     if path is None:
-        parse_url(flag, url)
+        check_url(flag, url)
+    elif re.search(CONTROL_CHARACTER, path):
+        raise ConfigError(f"--{flag}: {url!r} has a control character")
     elif not path:
         raise ConfigError(f'--{flag}: "{url}" has no socket path; expected unix:///PATH')
+
+
+def can_listen_on(url: str) -> bool:
+    """Returns whether etcd would bind a valid URL. It resolves no name except localhost (checkBindURLs)."""
+    if find_socket_path(url) is not None:
+        return True
+    host = urlsplit(url).hostname or ""
+    try:
+        ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    return "%" not in host
 
 
 def parse_initial_cluster(value: str) -> dict[str, tuple[str, ...]]:
@@ -68,7 +95,8 @@ def parse_initial_cluster(value: str) -> dict[str, tuple[str, ...]]:
         name, equals, url = item.strip().partition("=")
         if not equals or not name:
             raise ConfigError(f'--initial-cluster: "{item}" is not of the form NAME=URL')
-        parse_url("initial-cluster", url)
+        url = url.strip()  # as in etcd
+        check_url("initial-cluster", url)
         members[name] = (*members.get(name, ()), url)
     return members
 
@@ -260,8 +288,12 @@ class ServerConfig:
                 check_client_url(flag, url)
         for flag in ("listen-peer-urls", "initial-advertise-peer-urls"):
             for url in self._value(flag):
-                parse_url(flag, url)
+                check_url(flag, url)
         self._validate_tls()
+        for flag in ("listen-peer-urls", "listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"):
+            for url in self._value(flag):
+                if not can_listen_on(url):
+                    raise ConfigError(f"--{flag}: expected IP in URL for binding ({url})")
         if self.force_new_cluster and not self.data_dir:
             raise ConfigError("--force-new-cluster: needs --data-dir, with the data of the surviving member")
         if not self.has_data:
@@ -287,7 +319,7 @@ class ServerConfig:
             raise ConfigError("--transport: grpcio (for comparison only) does not support Unix sockets; use native")
         for flag in ("listen-metrics-urls", "listen-client-http-urls"):
             for url in self._value(flag):
-                parse_url(flag, url)
+                check_url(flag, url)
                 if is_https(url) and not self.client_tls.is_on:
                     raise ConfigError(f"--{flag}: {url} needs --cert-file and --key-file, or --auto-tls")
 

@@ -11,11 +11,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from string import whitespace
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from kvcluster.apply.applied import Applied
 from kvcluster.errors import InvalidMemberUrlsError, MembershipConflictError
+from kvcluster.support.configuration.member_urls import has_member_url_syntax
 
 
 class RaftAttributes(NamedTuple):
@@ -87,7 +89,16 @@ class MembershipChange(NamedTuple):
 
 
 def check_urls(urls: Sequence[str]) -> tuple[str, ...]:
-    """Validates peer URLs and returns them sorted. Raises InvalidMemberUrlsError."""
+    """Validates the peer URLs of a request. Returns them trimmed and sorted, as etcd does. Raises InvalidMemberUrlsError."""
+    trimmed = sorted(url.strip(whitespace) for url in urls)
+    if not all(map(has_member_url_syntax, trimmed)):
+        raise InvalidMemberUrlsError
+    _check_logged_urls(trimmed)
+    return tuple(trimmed)
+
+
+def _check_logged_urls(urls: Sequence[str]) -> None:
+    """Validates the peer URLs of a log entry. A stricter rule would reject, in a replay, an entry that was applied."""
     for url in urls:
         try:
             parsed = urlsplit(url)
@@ -98,7 +109,6 @@ def check_urls(urls: Sequence[str]) -> tuple[str, ...]:
             raise InvalidMemberUrlsError
     if not urls:
         raise InvalidMemberUrlsError
-    return tuple(sorted(urls))
 
 
 def encode_change(change: MembershipChange) -> bytes:
@@ -117,7 +127,7 @@ def decode_change(payload: bytes) -> MembershipChange:
         raise ValueError("a founding ID has 64 bits")
     change = MembershipChange(base, members_from_json(members), dict.fromkeys(map(int, removed)), founding_id)
     for member in change.members.values():
-        check_urls(member.peer_urls)
+        _check_logged_urls(member.peer_urls)
     if all(member.is_learner for member in change.members.values()) or not all(
         0 < id < 1 << 64 for id in change.members
     ):

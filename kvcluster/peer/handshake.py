@@ -33,10 +33,13 @@ async def dial(url: str, client_context: Any) -> tuple[asyncio.StreamReader, asy
 
     `client_context` is the ssl.SSLContext for https URLs. Without one, the system's CAs verify the peer.
     """
+    host, port = parse_url("peer URL", url)
+    if not host.isprintable():  # stored data may hold such a URL
+        raise OSError(f"invalid host name {host!r}")
     context = None
     if is_https(url):
         context = client_context or _load_system_context()
-    return await dial_streams(*parse_url("peer URL", url), ssl=context)
+    return await dial_streams(host, port, ssl=context)
 
 
 @cache

@@ -7,6 +7,7 @@ previous ports.
 from __future__ import annotations
 
 import shutil
+import socket
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
@@ -24,7 +25,7 @@ from kvcluster.cluster.processes.data_dir import (
 )
 from kvcluster.cluster.processes.layout import Layout
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
-from kvcluster.config import ServerConfig
+from kvcluster.config import ServerConfig, can_listen_on
 from kvcluster.support.configuration.go_flags import GO_BOOLEANS
 from kvcluster.support.process.daemon import POLL_S
 from kvcluster.support.process.listening import listen_tcp
@@ -176,9 +177,9 @@ class MemberPlanner:
             "name": spec.name,
             "initial-cluster": cluster,
             "initial-cluster-state": state,
-            "listen-client-urls": urls,
+            "listen-client-urls": ",".join(map(_resolve_listen_url, spec.client_urls)),
             "advertise-client-urls": urls,
-            "listen-peer-urls": listen_peer_url,
+            "listen-peer-urls": _resolve_listen_url(listen_peer_url),
             "initial-advertise-peer-urls": spec.peer_url,
             "peer-secret-file": str(self._directory.secret_file),
         }
@@ -205,7 +206,7 @@ class MemberPlanner:
             [
                 MemberSpec(
                     member.name,
-                    member.flags["listen-client-urls"].split(","),
+                    member.flags["advertise-client-urls"].split(","),
                     member.peer_url,
                     self.has_data(member.name),
                 )
@@ -290,3 +291,11 @@ def split_flags(arguments: Sequence[str]) -> dict[str, str]:
         name: str(Path(value).absolute()) if name.endswith("-file") and value else value
         for name, value in flags.items()
     }
+
+
+def _resolve_listen_url(url: str) -> str:
+    """Replaces a host name, which a member may advertise but not listen on, with its address. Raises OSError."""
+    if can_listen_on(url):
+        return url
+    parsed = urlsplit(url)
+    return f"{parsed.scheme}://{socket.gethostbyname(str(parsed.hostname))}:{parsed.port}"

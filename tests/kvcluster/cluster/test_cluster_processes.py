@@ -490,3 +490,12 @@ async def test_unrelated_files_stay_in_a_state_directory(tmp_path: Path):
         (tmp_path / name).touch()
     directory.clear()
     assert sorted(os.listdir(tmp_path)) == ["notes.log", "package.json.new", "uv.lock"]
+
+
+@pytest.mark.integration
+async def test_members_advertise_a_host_name_and_listen_on_its_address(tmp_path: Path):
+    # To etcd, this short form is a name. The system resolves it without DNS.
+    async with ProcessCluster(members=1, host="127.1", base_port=0, state_dir=tmp_path) as cluster:
+        flags = cluster.members[0].flags
+    assert urlsplit(flags["advertise-client-urls"]).hostname == "127.1"
+    assert urlsplit(flags["listen-client-urls"]).hostname == "127.0.0.1"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import fields
 from typing import Any
 
 import pytest
@@ -85,7 +86,24 @@ def test_errors_name_the_flag(fields: dict[str, Any], message: str):
     assert message in str(raised.value)
 
 
+@pytest.mark.parametrize("url", ["http://127.0.0.1:1/", "http://127.0.\t0.1:1", "http://a b:1", "unix://a\nb"])
+def test_every_flag_rejects_the_urls_that_etcd_rejects(url: str):
+    values: dict[str, Any] = {field.name: (url,) for field in fields(ServerConfig) if field.name.endswith("_urls")}
+    values["initial_cluster"] = f"default=http://127.0.0.1:2380,other={url}"
+    for name, value in values.items():
+        with pytest.raises(ConfigError, match=f"--{name.replace('_', '-')}: "):
+            ServerConfig(**{name: value}).validate()
+
+
+@pytest.mark.parametrize("kind", ["peer", "client", "client_http", "metrics"])
+def test_a_member_listens_on_no_name_except_localhost(kind: str):
+    ServerConfig(**{f"listen_{kind}_urls": ("http://localhost:1", "http://[::]:2")}).validate()
+    with pytest.raises(ConfigError, match="expected IP in URL for binding"):
+        ServerConfig(**{f"listen_{kind}_urls": ("http://etcd-0:1",)}).validate()
+
+
 def test_parse_url():
+    assert parse_url("x", "http://[fe80::1%25eth0]:1") == Address("fe80::1%eth0", 1)
     assert parse_url("x", "http://[::1]:2379") == Address("::1", 2379)
     assert parse_url("x", "http://localhost:0/") == Address("localhost", 0)
     urls = ("", "http://", "http://:1", "http://a:-1", "http://a:b", "ftp://a:1", "http://a:1/path", "unix://a:1")

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from kvcluster.support.process.tasks import MAX_FAILURES
 from tests.waiting import WAIT_S
 
 POLL_S = 0.01
@@ -90,6 +91,22 @@ def inject(task: Task) -> PlantedError:
     error = PlantedError("planted")
     task._fut_waiter.set_exception(error)
     return error
+
+
+def plant_lasting_bug(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> asyncio.Event:
+    """Makes an async function fail more often than `keep_running` allows. The event is set when it is called after that."""
+    original, has_outlasted = getattr(owner, name), asyncio.Event()
+    errors = [PlantedError("planted") for _ in range(MAX_FAILURES + 1)]
+
+    async def fail(*arguments: object, **options: object) -> object:
+        if errors:
+            raise errors.pop()
+        has_outlasted.set()
+        return await original(*arguments, **options)
+
+    monkeypatch.setattr(owner, name, fail)
+    monkeypatch.setattr("kvcluster.support.process.tasks.INITIAL_BACKOFF_S", 0.0)
+    return has_outlasted
 
 
 async def _await_outcome(system: System, kind: str, siblings: set[Task]) -> str:

@@ -21,12 +21,25 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import InformerFactory
 from apiserver.client.leader_election import LeaderElector
 from apiserver.dashboard.events import stream_events
+from apiserver.server.assembly import server as assembly
+from apiserver.server.assembly.repair import RepairLoop
+from apiserver.server.configuration.custom_resources import CrdController
 from kvcluster import AsyncCluster, Cluster, Lock, Server, ServerConfig, Session, connect
 from kvcluster.support.process import tasks
 from kvcluster.support.timing.timers import LoopClock
 from tests.ports import free_ports
 from tests.repetitions import integration_after
-from tests.task_failures import POLL_S, PlantedError, System, error_of, fail_each_kind, inject, list_targets, running
+from tests.task_failures import (
+    POLL_S,
+    PlantedError,
+    System,
+    error_of,
+    fail_each_kind,
+    inject,
+    list_targets,
+    plant_lasting_bug,
+    running,
+)
 from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.pure, pytest.mark.logs_errors("planted", "failed 1 times in a row")]
@@ -257,6 +270,20 @@ async def test_a_failed_member_can_be_started_again(max_failures):
                 await asyncio.sleep(POLL_S)
         await etcd.start_member(0)
         assert (await etcd.client().put(b"key", b"value")).revision == written.revision + 1
+
+
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [(CrdController, "_delete_remaining"), (RepairLoop, "run"), (assembly, "enforce_limit_periodically")],
+)
+async def test_a_task_that_one_object_can_break_never_fails_the_api_server(owner: object, name: str, monkeypatch):
+    has_outlasted = plant_lasting_bug(monkeypatch, owner, name)
+    async with stopping(AsyncLocalCluster()) as kube, aiohttp.ClientSession() as http, asyncio.timeout(WAIT_S):
+        await kube.apply(CRD)
+        await kube.delete("crd/widgets.example.com")
+        await has_outlasted.wait()
+        async with http.get(f"{kube.url}/livez", ssl=False) as response:
+            assert response.status == 200
 
 
 TESTS_WITH_FIXTURES = """

@@ -44,7 +44,7 @@ from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
 from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
+from kvcluster.support.process.failed_checks import callback_errors, report_bug, report_failed_check
 from kvcluster.support.process.tasks import FirstFailure, Nursery, Tasks, finish_all, run_in_task
 from kvcluster.support.timing import unpatched
 
@@ -350,11 +350,15 @@ class Scheduler:
         """Runs the binding cycle. `status` is the result of Permit, and `skip_pre_bind` names the plugins that skip PreBind."""
         info, node_name = queued.info, decision.node_name
         assert node_name is not None
-        if status.code is Code.WAIT:
-            status = await self._permits.wait(info.key, status)
-        if status.ok:
-            await self._reporter.flush(info.key)
-            status = await self._run_binding(profile, decision, info, node_name, skip_pre_bind)
+        try:
+            if status.code is Code.WAIT:
+                status = await self._permits.wait(info.key, status)
+            if status.ok:
+                await self._reporter.flush(info.key)
+                status = await self._run_binding(profile, decision, info, node_name, skip_pre_bind)
+        except Exception as cause:  # one pod must not stop the scheduler
+            report_bug("binding of a pod", cause)
+            status = error(repr(cause))
         if not status.ok:
             self._unreserve(queued, profile, decision, status)
             # Other pods may have been rejected while this pod was assumed to be on the node.
@@ -475,6 +479,8 @@ class Scheduler:
             else:
                 context = self._client, self._recorder, self._clock
                 evictions.append(evict(*context, victim, preemptor, nomination.node_name or ""))
-        are_all_evicted = all(await finish_all(*evictions, expected=ORDINARY_ERRORS))
+        are_all_evicted = False
+        with suppress(Exception):  # `finish_all` reports a bug, and one victim must not stop the scheduler
+            are_all_evicted = all(await finish_all(*evictions, expected=ORDINARY_ERRORS))
         self.queue.end_preemption(preemptor.key, has_failed=not are_all_evicted)
         self._wake.set()

@@ -138,7 +138,7 @@ class TcpPeerTransport:
         # Called with a member's id when messages to it cannot be sent, and when they can again.
         unreachable: Callable[[int], object],
         reachable: Callable[[int], object],
-        # Called with the unexpected error of a link that restarts have not cured.
+        # Called with the error that ends the task of a link. An error of its work does not: the link keeps trying.
         on_failure: Callable[[Exception], object],
         # Called when a chunk was added to the IncomingSnapshot of a delivered message.
         chunk_arrived: Callable[[], object] = lambda: None,
@@ -414,7 +414,7 @@ class _Link:
 
     def start(self) -> None:
         self._is_buffering = True
-        self._task = self._owner.tasks.keep_running(self._run, f"peer link to {self._peer:x}")
+        self._task = self._owner.tasks.keep_trying(self._run, f"peer link to {self._peer:x}")
 
     def write(self, chunks: list[bytes]) -> bool:
         """Writes or buffers the chunks. Returns False if they were dropped."""

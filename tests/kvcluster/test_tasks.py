@@ -137,3 +137,13 @@ async def test_finish_all_raises_an_error_after_the_other_work_has_ended():
     with pytest.raises(ConnectionRefusedError):
         await finish_all(refuse(), outlast())
     assert has_ended.is_set()
+
+
+async def test_work_that_keeps_trying_does_not_fail_its_owner_when_it_is_cancelled(caplog):
+    on_failure = Mock()
+    tasks = Tasks(on_failure)
+    tasks.keep_trying(fail_when_cancelled, "work")
+    await asyncio.sleep(0)
+    await tasks.stop()
+    assert "planted in the cleanup" in caplog.text
+    on_failure.assert_not_called()

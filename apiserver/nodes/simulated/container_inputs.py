@@ -330,7 +330,9 @@ class ContainerInputs:
         ]
         if containers:
             self._adopting.add(pod["metadata"]["uid"])
-            self._tasks.start(self._adopt(self._downward_of(pod), containers, starts), "adoption of a pod")
+            self._tasks.keep_trying(
+                partial(self._adopt, self._downward_of(pod), containers, starts), "adoption of a pod"
+            )
 
     def is_adopting(self, pod: Object) -> bool:
         """Returns whether the pod's simulation must wait, because a loop would end if its Service were unknown."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 
 from apiserver.client import (
     Client,
@@ -97,8 +98,8 @@ class DeviceStatus:
                 condition["type"] for condition in entry.get("conditions") or ()
             }:
                 reason = "Prepared" if is_healthy else "Unhealthy"
-                self._tasks.start(
-                    self._write(claim, device, dict.fromkeys(wanted, "True"), reason, ""), "status of a device"
+                self._tasks.keep_trying(
+                    partial(self._write, claim, device, dict.fromkeys(wanted, "True"), reason, ""), "status of a device"
                 )
 
     async def _write(
@@ -126,7 +127,9 @@ class DeviceStatus:
                     break
 
         def retry() -> None:
-            self._tasks.start(self._write(claim, device, conditions, reason, message), "status of a device")
+            self._tasks.keep_trying(
+                partial(self._write, claim, device, conditions, reason, message), "status of a device"
+            )
 
         self._delayed[key] = self._clock.call_later(RETRY_S, retry)
 

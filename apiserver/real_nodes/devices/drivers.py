@@ -101,9 +101,9 @@ class Drivers:
         driver = DraDriver(name, _SERVICES[chosen], DriverSocket(endpoint, self._clock, partial(self._sync_wipe, name)))
         drivers.append(driver)
         tasks = [
-            self._tasks.start(driver.socket.keep_connected(), f"connection to driver {name}"),
-            self._tasks.start(
-                self._health.watch_driver(name, driver.socket, versions), f"device health of driver {name}"
+            self._tasks.keep_trying(driver.socket.keep_connected, f"connection to driver {name}"),
+            self._tasks.keep_trying(
+                partial(self._health.watch_driver, name, driver.socket, versions), f"device health of driver {name}"
             ),
         ]
         self._sync_wipe(name)
@@ -143,7 +143,7 @@ class Drivers:
             if name in self._wipes:
                 self._wipes.pop(name).cancel()
         elif name not in self._wipes:
-            self._wipes[name] = self._tasks.start(self._wipe_later(name), f"cleanup after driver {name}")
+            self._wipes[name] = self._tasks.keep_trying(partial(self._wipe_later, name), f"cleanup after driver {name}")
 
     async def _wipe_later(self, name: str) -> None:
         await self._clock.routine.sleep(WIPE_S)

@@ -93,7 +93,6 @@ class DeviceManager:
             clock,
             root / "device-plugins",
             lambda resource: self.on_change(self.plugins.pods_using(resource)),
-            self._failure.set,
         )
         self.claims = Claims(client, self.drivers, root)
         handlers = {"DRAPlugin": self.drivers.register, "DevicePlugin": self.plugins.register}

@@ -96,7 +96,6 @@ class DevicePlugins:
         clock: TimerClock,
         directory: Path,
         on_change: Callable[[str], object],
-        on_failure: Callable[[Exception], object],
     ) -> None:
         self._clock = clock
         self._directory = directory
@@ -106,7 +105,8 @@ class DevicePlugins:
         self._on_change = on_change
         self._resources: dict[str, ExtendedResource] = {}
         self._pods: dict[str, Allocated] = {}
-        self._tasks = Tasks(on_failure)
+        # A failure ends only the stream of one plugin. Its devices are unhealthy until it registers again.
+        self._tasks = Tasks(on_failure=lambda error: None)
         self._read_state()
 
     # ------------------------------------------------------------------------------------------------ plugins

@@ -53,7 +53,7 @@ from apiserver.real_nodes.kubelet.secure_port import Check, SecurePort
 from apiserver.real_nodes.node_files import DIR_ANNOTATION, NodeFiles
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.own_dir import make_own_dir
-from kvcluster.support.process.tasks import FirstFailure, Nursery, race, run_all
+from kvcluster.support.process.tasks import Nursery, run_all
 
 log = logging.getLogger(__name__)
 
@@ -170,7 +170,6 @@ class Kubelet:
         services = informers.informer("services")
         view = RuntimeView(self.runtime, self._clock, self._runtime_changed)
         runtime_name, _ = await self.runtime.version()
-        failure = FirstFailure()
         async with (
             Sources(self._client, self._clock) as sources,
             informers,
@@ -178,7 +177,7 @@ class Kubelet:
         ):
             self._context = PodWorkerContext(
                 self._client, self.runtime, self._clock, recorder, sources, services, view, self._root, self._files,
-                HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity, failure.set,
+                HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity,
             )  # fmt: skip
             self._nursery = nursery
             nursery.start(view.run(), "container list")
@@ -193,7 +192,7 @@ class Kubelet:
                 self._pods.add_handler(on_change=self._pod_changed, on_delete=self._pod_deleted)
                 self._remove_orphans()
                 nursery.start(devices.cleanup_loop(), "device cleanup")
-                await race(failure.wait(), informers.wait_failed())
+                await informers.wait_failed()
             finally:
                 await run_all(*(worker.close() for worker in self.workers.values()))
                 await recorder.close()

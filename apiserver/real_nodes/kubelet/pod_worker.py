@@ -63,7 +63,8 @@ from apiserver.real_nodes.kubelet.volumes import Volumes
 from apiserver.real_nodes.node_files import NodeFiles
 from apiserver.real_nodes.runtimes.host import read_resolver
 from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.process.tasks import INITIAL_BACKOFF_S, Tasks
+from kvcluster.support.timing import unpatched
 
 _WITHOUT_CHANGE = ("hook", "probe", "resize")
 """The actions that do not change any sandbox or container in the runtime."""
@@ -88,8 +89,6 @@ class PodWorkerContext(NamedTuple):
     devices: DeviceManager
     # The node's resources: quantities by name.
     allocatable: Mapping[str, str]
-    # Ends the kubelet after a task of a worker failed. The next kubelet adopts the pods.
-    on_failure: Callable[[Exception], object]
 
 
 class PodWorker:
@@ -114,7 +113,8 @@ class PodWorker:
             lambda: self._background.start(self._refresh(), "volume update"), context.runtime, context.files,
         )  # fmt: skip
         self.tasks: dict[PodAction, asyncio.Task[None]] = {}
-        self._background = Tasks(context.on_failure)
+        self._background = Tasks(self._on_task_failed)
+        self._recovery: asyncio.Task[None] | None = None
         self._timer: TimerHandle | None = None
         self._status = StatusWriter(context.client, context.clock, pod)
         self._messages: dict[str, str] = {}
@@ -219,6 +219,22 @@ class PodWorker:
             self._on_end(self)
         else:
             self._finish(action, result)
+
+    def _on_task_failed(self, error: Exception) -> None:
+        """Keeps a bug from ending the kubelet, whose successor would fail on the same pod."""
+        if not self._is_closed and (self._recovery is None or self._recovery.done()):
+            self._recovery = self._background.keep_trying(partial(self._recover, error), "recovery of a pod")
+
+    async def _recover(self, error: Exception) -> None:
+        """Fails the actions whose tasks have died, so that they are retried, and repeats the other work of a task."""
+        await unpatched.sleep(INITIAL_BACKOFF_S)
+        try:
+            await self._refresh()
+        finally:  # the pod can be deleted even if its volumes are the cause
+            for action, task in list(self.tasks.items()):
+                if task.done() and not task.cancelled():
+                    self._finish(action, ActionFailure("", str(error)))
+            self.reconcile()
 
     def _check_cancelled(self, action: PodAction, task: asyncio.Task[None]) -> None:
         """Finishes an action whose task was cancelled before it started."""

@@ -143,7 +143,7 @@ class ApiAggregator:
             if name not in self._remotes:
                 tls = self._build_tls(name, service["spec"])
                 remote = self._remotes[name] = _Remote(service, tls, before.get(name))
-                remote.task = self._tasks.keep_running(
+                remote.task = self._tasks.keep_trying(
                     partial(self._check_periodically, name, remote), f"API service {name}"
                 )
         self.delegated.clear()

@@ -306,8 +306,8 @@ class ApiServer:
             )
             if isinstance(registry.clock, VirtualClock):
                 tasks.keep_running(partial(registry.expiry.run, registry.clock, interval_s), "expiring revisions")
-        tasks.keep_running(partial(enforce_limit_periodically, registry, self._kv, config.max_events), "old events")
-        tasks.keep_running(partial(self._repair.run, objects), "repair")
+        tasks.keep_trying(partial(enforce_limit_periodically, registry, self._kv, config.max_events), "old events")
+        tasks.keep_trying(partial(self._repair.run, objects), "repair")
         # A restart during an outage could miss its end, and leave the caches dropped.
         tasks.start(self._pipeline.dropped_caches.run(self._kv), "following the quorum")
 

@@ -147,7 +147,7 @@ class CrdController:
         """Starts the controller, after `load` and the start of the registry."""
         await self._watch_api_services()
         with using_features(self._registry.features):
-            self._tasks.keep_running(self._run, "custom resources")
+            self._tasks.keep_trying(self._run, "custom resources")
 
     async def stop(self) -> None:
         await self._watch.stop()
@@ -348,7 +348,7 @@ class CrdController:
     def _remove_objects(self, crd: Object) -> None:
         uid, name = crd["metadata"]["uid"], crd["metadata"]["name"]
         if uid not in self._removals:
-            task = self._tasks.keep_running(partial(self._finalize, uid, name), f"removing {name}")
+            task = self._tasks.keep_trying(partial(self._finalize, uid, name), f"removing {name}")
             task.add_done_callback(lambda _: self._removals.discard(uid))
             self._removals.add(uid)
 
@@ -361,7 +361,8 @@ class CrdController:
                 await is_due.wait()
             finally:
                 timer.cancel()
-        while True:
+        # Between two attempts, a user may remove the finalizer and create another CRD with this name.
+        while any(crd["metadata"]["uid"] == uid for crd in self._crds):
             try:
                 _, resources = self._declared.get(uid, (None, []))
                 if resources:
@@ -370,7 +371,8 @@ class CrdController:
                     if await self._delete_remaining(_storage_version(resources)):
                         break
                     await unpatched.sleep(RETRY_S)
-                return await self._update(name, as_change(self._remove_finalizer))
+                await self._update(name, as_change(self._remove_finalizer))
+                return
             except (StatusError, *STORE_ERRORS) as error:
                 log.warning("removing the objects of %s: %s", name, error)
                 await unpatched.sleep(RETRY_S)

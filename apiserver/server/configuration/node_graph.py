@@ -105,4 +105,4 @@ class CachedNodeGraph:
         task = self._indexing.get(cache)
         if cache.is_listed and (task is None or task.done()):
             build = partial(cache.build_indexes, [term])
-            self._indexing[cache] = self._tasks.keep_running(build, "indexing the objects of nodes")
+            self._indexing[cache] = self._tasks.keep_trying(build, "indexing the objects of nodes")

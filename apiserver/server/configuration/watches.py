@@ -153,7 +153,7 @@ class ConfigurationWatch:
         self._is_changed = True
         if not self._is_stopped and (self._task is None or self._task.done()):
             with using_features(self._registry.features):
-                self._task = self._tasks.keep_running(self._run, f"watching {self.resource.plural}")
+                self._task = self._tasks.keep_trying(self._run, f"watching {self.resource.plural}")
 
     async def _run(self) -> None:
         self._is_changed = True  # a restart handles the change again

@@ -259,9 +259,16 @@ class StoreWatch:
                     receiver.reset()  # its next list includes this change
             touched[id(receiver)] = receiver
         for receiver in touched.values():
-            receiver.flush()
+            try:
+                receiver.flush()
+            except Exception as error:
+                report_bug("delivery of changes", error)
+                receiver.reset()  # its watches may have missed a change
         for observer in self.on_events:
-            observer(events)
+            try:
+                observer(events)
+            except Exception as error:
+                report_bug("observer of changes", error)
 
     def _advance(self, revision: int) -> None:
         if revision <= self.revision:

@@ -48,6 +48,8 @@ BACKOFF_RESET_S = 60.0
 
 It is longer than all backoffs together, so only unrelated failures are forgiven.
 """
+MAX_BACKOFF_S = 10.0
+"""The longest delay before a restart. A user who removes the cause waits that long; a shorter one would flood the log."""
 
 
 class StrayCancellationError(RuntimeError):
@@ -104,7 +106,15 @@ class Tasks:
             clock: Times the backoff. The default is real time.
             fatal: The errors that no restart can cure. `on_failure` gets them, and the last of MAX_FAILURES in a row.
         """
-        return self.start(self._restart(run, name, clock or LoopClock(), fatal), name)
+        return self.start(self._restart(run, name, clock or LoopClock(), fatal, MAX_FAILURES), name)
+
+    def keep_trying(self, run: Callable[[], Awaitable[object]], name: str) -> asyncio.Task[None]:
+        """Like `keep_running`, but it never gives up. Use it for work that one peer or one stored object can break.
+
+        Such a cause outlasts a restart of the server, reaches all its replicas, and can be removed only while they run.
+        The backoff is in real time, because a virtual clock would repeat the failure throughout an advance.
+        """
+        return self.start(self._restart(run, name, LoopClock(), (), None), name)
 
     def cancel(self) -> None:
         """Cancels all tasks, without waiting for them."""
@@ -121,7 +131,12 @@ class Tasks:
         await cancel_tasks(self)
 
     async def _restart(
-        self, run: Callable[[], Awaitable[object]], name: str, clock: TimerClock, fatal: ErrorTypes
+        self,
+        run: Callable[[], Awaitable[object]],
+        name: str,
+        clock: TimerClock,
+        fatal: ErrorTypes,
+        max_failures: int | None,
     ) -> None:
         is_cancelled = track_cancellation()
         failures = 0
@@ -131,12 +146,15 @@ class Tasks:
                 await run()
                 return
             except callback_errors() as error:
+                if max_failures is None and is_cancelled():  # for example, the peer was removed
+                    report_bug(name, error)
+                    raise asyncio.CancelledError from error
                 failures = 1 if clock.monotonic_s() - started_s >= BACKOFF_RESET_S else failures + 1
-                if failures == MAX_FAILURES:
+                if failures == max_failures:
                     log.error("%s failed %d times in a row, and is not started again", name, failures)
-                if failures == MAX_FAILURES or is_cancelled() or isinstance(error, fatal):
+                if failures == max_failures or is_cancelled() or isinstance(error, fatal):
                     raise
-                delay_s = backoff_s(failures, INITIAL_BACKOFF_S, BACKOFF_RESET_S)
+                delay_s = backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S)
                 if isinstance(error, self._expected) or is_user_error(error):
                     report_failed_check(error)
                     log.error("%s failed, and is started again in %g s", name, delay_s, exc_info=error)

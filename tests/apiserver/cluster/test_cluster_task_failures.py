@@ -16,6 +16,7 @@ from apiserver.scheduler import Scheduler
 from kvcluster.support.process.failed_checks import FailedChecks, TaskFailedError
 from tests.apiserver.cluster.test_cluster_restarts import WEB
 from tests.repetitions import integration_after_rows
+from tests.task_failures import plant_lasting_bug
 
 pytestmark = pytest.mark.logs_errors("planted")
 
@@ -39,6 +40,18 @@ def test_a_component_recovers_from_a_bug_and_the_test_fails(monkeypatch, owner: 
     with pytest.raises(TaskFailedError, match="planted.*bug in kvcluster"), LocalCluster(time="auto") as kube:
         kube.apply(WEB)
         kube.wait("deployment/web", "Available")
+        has_recovered = True
+    assert has_recovered
+
+
+def test_a_pod_whose_binding_keeps_failing_does_not_stop_the_scheduler(monkeypatch):
+    plant_lasting_bug(monkeypatch, Scheduler, "_run_binding")
+    has_recovered = False
+    with pytest.raises(TaskFailedError, match="planted"), LocalCluster(time="auto") as kube:
+        kube.apply(
+            "{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: web, image: nginx}]}}"
+        )
+        kube.wait("pod/web", "Ready")
         has_recovered = True
     assert has_recovered
 

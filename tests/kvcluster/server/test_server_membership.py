@@ -15,10 +15,14 @@ import pytest
 from kvcluster.client import RemoteClient, connect
 from kvcluster.errors import ConfigError, MemberRemovedError, UnhealthyClusterError
 from kvcluster.member import membership
+from kvcluster.peer import tcp
+from kvcluster.peer.handshake import dial
 from kvcluster.server import MemberServer
 from tests.kvcluster.member.network import Network
 from tests.ports import free_ports
 from tests.repetitions import integration_after
+from tests.task_failures import plant_lasting_bug
+from tests.waiting import WAIT_S
 
 from .conftest import Stubs, build_member_config, grpc_channel
 
@@ -209,6 +213,36 @@ async def test_invalid_membership_changes_are_rejected(
     cluster: Cluster, rpc: str, fields: dict[str, Any], error: tuple[str, str]
 ):
     assert await cluster.error_of(rpc, **fields) == error
+
+
+async def test_urls_that_only_python_would_parse_are_rejected(cluster: Cluster):
+    for host in ("a\0", "a\tb", "a b", "a|b", "a%41", "a%", "us er@a", "[fe80::1%eth0]", "[::1]a"):
+        urls = ["http://good:1", f"https://{host}:1"]
+        assert await cluster.error_of("MemberAdd", peerURLs=urls, isLearner=True) == BAD_URLS
+        assert await cluster.error_of("MemberUpdate", ID=cluster.id_of("m0"), peerURLs=urls) == BAD_URLS
+
+
+async def test_a_member_with_a_stored_invalid_url_survives_a_restart_and_can_be_removed(durable_cluster, monkeypatch):
+    cluster = durable_cluster
+    url = cluster.urls["m0"].replace("http://127.0.0.1", "https://127.0.0.1\0")
+    with monkeypatch.context() as patch:
+        patch.setattr(membership, "check_urls", tuple)
+        added = await cluster.change("MemberAdd", peerURLs=[url], isLearner=True)
+    await cluster.stop()
+    await (await cluster.start("m0")).ready()
+    with pytest.raises(OSError, match="invalid host name"):
+        await dial(url, None)
+    await cluster.change("MemberRemove", ID=added.member.ID)
+    assert await cluster.names() == ["m0"]
+
+
+@pytest.mark.logs_errors("planted")
+async def test_a_link_that_keeps_failing_does_not_stop_its_member(cluster: Cluster, monkeypatch):
+    has_outlasted = plant_lasting_bug(monkeypatch, tcp, "dial")
+    await cluster.add("m1", learner=True)
+    await asyncio.wait_for(has_outlasted.wait(), WAIT_S)
+    await (await cluster.start("m1")).ready()
+    assert await cluster.names() == ["m0", "m1"]
 
 
 async def test_last_member_cannot_be_removed_or_promoted(cluster: Cluster):

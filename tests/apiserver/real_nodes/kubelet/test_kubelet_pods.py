@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from apiserver.client import MIRROR, Object
 from apiserver.errors import ServerUnreachableError, StatusError, service_unavailable
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.real_nodes.kubelet import pod_worker
 from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summarize
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, event_messages, state_of
 
@@ -463,3 +465,17 @@ async def test_the_kubelet_repairs_the_status_of_its_node(api, client, clock, st
     await client.patch_status("nodes", "n1", {"status": change})
     await eventually(lambda: summarize(api.one("nodes", "n1", "")) == before, step_s=1.0)
     assert clock.monotonic_s() - began_s < 20, "it waited for the periodic report"
+
+
+async def test_a_bug_in_the_tasks_of_a_pod_does_not_end_the_kubelet(
+    api, client, start_kubelet, eventually, monkeypatch
+):
+    monkeypatch.setattr(pod_worker, "INITIAL_BACKOFF_S", 0.0)
+    report = Mock()
+    monkeypatch.setattr("kvcluster.support.process.tasks.report_bug", report)
+    await start_kubelet()
+    with monkeypatch.context() as patch:
+        patch.setattr(pod_worker.PodWorker, "_run", AsyncMock(side_effect=KeyError("planted")))
+        await client.create("pods", bound_pod())
+        await eventually(lambda: report.call_count >= 2)
+    await eventually(lambda: "running" in state_of(api))

@@ -461,3 +461,13 @@ async def test_an_unreadable_value_is_no_bug_and_causes_no_relist(store, cache, 
     assert (await cache.read("ns", "a")).shared  # so the next version is decoded at once
     await store_watch.wait_for_revision((await store.replace(made, garbage)).revision)
     assert cache.has_history(made.revision)
+
+
+async def test_a_bug_in_the_delivery_of_a_change_does_not_end_the_shared_watch(store, cache, store_watch, monkeypatch):
+    report, generation = Mock(), store_watch.generation
+    monkeypatch.setattr("apiserver.server.storage.store_watch.report_bug", report)
+    monkeypatch.setattr(cache, "flush", Mock(side_effect=KeyError("planted")))
+    store_watch.on_events.append(Mock(side_effect=KeyError("planted")))
+    made = await store.create("ns", "a", value("a"))
+    await store_watch.wait_for_revision(made.revision)
+    assert (report.call_count, store_watch.generation) == (2, generation)

@@ -149,7 +149,7 @@ async def call_with_retry(
                 await backoff.wait()
     except TimeoutError:
         if last_error is not None and not isinstance(last_error, TimeoutError):
-            raise last_error from None
+            raise last_error from last_error.__cause__
         raise
 
 

@@ -8,10 +8,12 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
-from kvcluster import pb
+from kvcluster import connect, pb
+from kvcluster.cli.snapshots import connect_to_serving
 from kvcluster.client import Channel, parse_endpoints
 from kvcluster.errors import ConnectionLostError
 from kvcluster.server.connections import MAX_HELD_BYTES, SNIFF_S
+from kvcluster.support.errors import ClusterError
 from kvcluster.wire import PREFACE
 from tests.kvcluster.failover import virtual
 from tests.kvcluster.failover.player import StatusError, ask
@@ -95,3 +97,13 @@ async def test_a_held_connection_that_floods_is_not_read_and_then_closed() -> No
         with closing(writer), pytest.raises(ConnectionError):
             writer.write(PREFACE + bytes(32 * MAX_HELD_BYTES))
             await asyncio.wait_for(writer.wait_closed(), 2 * SNIFF_S)
+
+
+@in_virtual_time
+async def test_snapshot_save_explains_a_member_that_waits_but_not_one_that_is_down() -> None:
+    async with virtual.run_cluster(0) as cluster:
+        await restart_the_follower_alone(cluster)
+        with pytest.raises(ClusterError, match="until it has had a leader"):
+            await connect_to_serving(connect(cluster.etcd.urls[cluster.numbers[Role.FOLLOWER]]))
+        with pytest.raises(ConnectionLostError):
+            await connect_to_serving(connect(cluster.etcd.urls[cluster.numbers[Role.OTHER]]))

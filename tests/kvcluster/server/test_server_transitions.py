@@ -13,13 +13,11 @@ import aiohttp
 import grpc
 import pytest
 
-from kvcluster import connect, pb
-from kvcluster.cli.snapshots import connect_to_serving
+from kvcluster import pb
 from kvcluster.client import TlsConfig, open_channel, parse_endpoints
 from kvcluster.cluster.status import members
 from kvcluster.errors import ConnectionLostError
 from kvcluster.server import MemberServer, transitions
-from kvcluster.support.errors import ClusterError
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
@@ -60,12 +58,6 @@ async def test_the_gateway_holds_calls_but_probes_and_metrics_respond(session: a
         for path, status in {"/livez": 200, "/readyz": 503, "/health": 503, "/metrics": 200}.items():
             async with session.get(first.client_url + path) as response:
                 assert response.status == status
-
-
-async def test_snapshot_save_does_not_wait_silently_for_the_first_leader():
-    async with start_one_of_two() as (first, _):
-        with pytest.raises(ClusterError, match="until it has had a leader"):
-            await connect_to_serving(connect(first.client_url, timeout_s=0.05))
 
 
 async def test_the_status_describes_a_member_that_waits(monkeypatch: pytest.MonkeyPatch):

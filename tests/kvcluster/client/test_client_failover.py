@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -15,10 +16,9 @@ from kvcluster.client.concurrency import SessionExpired
 from kvcluster.client.interface import LeaseInfo
 from kvcluster.client.sync import connect as connect_sync
 from kvcluster.support.process.tasks import cancel_tasks
+from tests.kvcluster.failover.virtual import in_virtual_time
 from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
-
-from .proxy import Proxy
 
 T = TypeVar("T")
 
@@ -179,20 +179,24 @@ async def test_failover_does_not_return_to_a_paused_member(cluster: AsyncCluster
         await writing
 
 
-async def test_write_in_flight_does_not_raise_the_error_of_an_earlier_attempt(cluster: AsyncCluster):
-    """That error would say that the write was never sent."""
-    first, second = Proxy(cluster.urls[0]), Proxy(cluster.urls[1])
-    await first.start()
-    await second.start()
-    async with await connect([second.url, first.url], timeout_s=WAIT_S) as client:
-        client._pool.fail_over(client._pool.endpoint)  # the connection to `second` stays open
-        await first.stop()
-        second.drops_requests = True
-        client.timeout_s = SHORT_S
-        with pytest.raises(OSError) as raised:
-            await client.put(b"k", b"v")
-        assert isinstance(raised.value, TimeoutError) or not second.swallowed.is_set()
-    await second.stop()
+def test_write_in_flight_does_not_raise_the_error_of_an_earlier_attempt():
+    """That error would say that the write was never sent. In virtual time, the timeout cannot expire before the write."""
+
+    async def main(directory: str) -> None:
+        async with AsyncCluster(members=3, intercept_requests=True) as etcd:
+            for member in range(3):
+                await etcd.listen(member, path=f"{directory}/{member}")
+            follower, urls = await choose(etcd, "follower")
+            async with await connect(urls) as client:
+                await etcd.kill(follower)
+                await asyncio.sleep(SHORT_S)  # the client sees that its connection is closed
+                hanging = await etcd.hang(method="Put")
+                with pytest.raises(TimeoutError):
+                    await client.put(b"k", b"v")
+                assert hanging.hits == 1
+
+    with tempfile.TemporaryDirectory() as directory:
+        in_virtual_time(main(directory))
 
 
 async def test_learner_is_skipped(cluster: AsyncCluster):

@@ -14,11 +14,16 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvcluster.support.process.listening import raise_open_files_limit
-from tests.connections.plan import draw_plan
+from tests.connections.plan import draw_lasting_plan, draw_plan
 from tests.connections.processes import ProcessHost
 from tests.connections.run import run_round
-from tests.histories.processes import CHECKOUT
+from tests.histories.processes import CHECKOUT, Binaries
+from tests.processes import find_binary
 from tests.simulation import Violation
+
+
+def _absolute(path: str) -> Path:
+    return Path(path).resolve()
 
 
 def build_parser() -> argparse.ArgumentParser:
@@ -29,17 +34,24 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--rounds", type=int, default=20, metavar="N", help="number of rounds (default: 20)")
     parser.add_argument("--seed", type=int, metavar="S", help="seed of the first round (default: a random one)")
     parser.add_argument("--parallel", type=int, default=6, metavar="N", help="rounds at the same time (default: 6)")
-    parser.add_argument("--checkout", type=Path, default=CHECKOUT, help="start the processes from another checkout")
+    parser.add_argument(
+        "--checkout", type=_absolute, default=CHECKOUT, help="start the processes from another checkout"
+    )
+    parser.add_argument("--lasting", action="store_true", help="break one member until the end of each round")
+    parser.add_argument("--etcd", type=_absolute, help="with --lasting: an etcd binary, to run instead of our store")
+    parser.add_argument("--kubernetes", type=_absolute, help="with --lasting: a directory with kube-apiserver")
+    parser.add_argument("--etcdctl", default="etcdctl", help="with --lasting: another etcdctl binary")
     return parser
 
 
-async def run_seed(seed: int, checkout: Path, slots: asyncio.Semaphore) -> bool:
+async def run_seed(seed: int, arguments: argparse.Namespace, slots: asyncio.Semaphore) -> bool:
     """Returns whether the round passed. The files of a round that failed are kept."""
     async with slots:
-        plan = draw_plan(seed)
+        plan = draw_lasting_plan(seed) if arguments.lasting else draw_plan(seed)
+        binaries = Binaries(arguments.checkout, arguments.etcd, arguments.kubernetes)
         directory = Path(tempfile.mkdtemp(prefix=f"connections-{seed}-"))
         try:
-            round = await run_round(plan, ProcessHost(directory, checkout))
+            round = await run_round(plan, ProcessHost(directory, binaries, find_binary(arguments.etcdctl)))
         except Exception as error:
             problem = str(error) if isinstance(error, Violation) else traceback.format_exc()
             print(f"seed {seed}: {plan}\n    FAILED: {problem} (logs in {directory})", flush=True)
@@ -49,10 +61,10 @@ async def run_seed(seed: int, checkout: Path, slots: asyncio.Semaphore) -> bool:
         return True
 
 
-async def run_seeds(seeds: Sequence[int], checkout: Path, parallel: int) -> list[bool]:
-    slots = asyncio.Semaphore(parallel)
+async def run_seeds(seeds: Sequence[int], arguments: argparse.Namespace) -> list[bool]:
+    slots = asyncio.Semaphore(arguments.parallel)
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(run_seed(seed, checkout, slots)) for seed in seeds]
+        tasks = [group.create_task(run_seed(seed, arguments, slots)) for seed in seeds]
     return [task.result() for task in tasks]
 
 
@@ -63,12 +75,16 @@ def main(argv: Sequence[str] | None = None) -> int:
         parser.error("--rounds and --parallel must be at least 1")
     if not (arguments.checkout / "kvcluster").is_dir():  # the processes would import the installed packages instead
         parser.error(f"--checkout: {arguments.checkout} has no directory kvcluster")
+    if (arguments.etcd or arguments.kubernetes) and not arguments.lasting:
+        parser.error("--etcd and --kubernetes need --lasting")
+    if arguments.lasting and find_binary(arguments.etcdctl) is None:
+        parser.error(f"{arguments.etcdctl} was not found; `make test` installs etcdctl")
     first = random.randrange(1_000_000) if arguments.seed is None else arguments.seed
     seeds = range(first, first + arguments.rounds)
     logging.basicConfig(level=logging.ERROR)  # the clients warn of each fault
     raise_open_files_limit()  # each watch of a component takes two sockets of a relay
     try:
-        results = asyncio.run(run_seeds(seeds, arguments.checkout.resolve(), arguments.parallel))
+        results = asyncio.run(run_seeds(seeds, arguments))
     except KeyboardInterrupt:
         return 130
     print(f"{sum(results)} of {len(results)} rounds passed")

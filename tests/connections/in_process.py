@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import selectors
+import socket
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, TypeVar
 from unittest.mock import patch
@@ -21,6 +23,7 @@ from apiserver.scheduler import Scheduler, SchedulerConfig
 from apiserver.server import ApiServer, connect_to_store
 from kvcluster.cli.flags import parse_flags
 from kvcluster.cli.serving import build_config
+from kvcluster.client import TlsConfig
 from kvcluster.server.disk_writer import DiskWriter
 from kvcluster.server.member_server import MemberServer
 from kvcluster.support.process.tasks import cancel_tasks
@@ -34,6 +37,9 @@ DELIVERY_S = 0.001
 """The real time that replaces each wait. Unlike a Unix socket, TCP may deliver its data only after the write has returned."""
 MIN_STEP_S = 0.05
 """The clock's resolution, half a heartbeat. Timers that are closer together share one wait."""
+
+_dialed: ContextVar[list[socket.socket]] = ContextVar("dialed")
+"""Collects the sockets that a member connects. All tasks of that member inherit it."""
 
 
 class _ShorteningSelector(selectors.DefaultSelector):
@@ -55,6 +61,10 @@ class _FastLoop(asyncio.SelectorEventLoop):
 
     def time(self) -> float:
         return self._shortener.now_s
+
+    async def sock_connect(self, sock: socket.socket, address: Any) -> None:
+        _dialed.get([]).append(sock)
+        await super().sock_connect(sock, address)
 
     def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
         """Runs the function in the loop, because the clock would not wait for a thread."""
@@ -80,11 +90,22 @@ class LoopHost:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        self.etcdctl: str | None = None
+        self._sockets: dict[str, list[socket.socket]] = {}
+
+    def has_dialed(self, name: str, source_port: int) -> bool:
+        open_sockets = [dialed for dialed in self._sockets[name] if dialed.fileno() != -1]
+        return any(dialed.getsockname()[1] == source_port for dialed in open_sockets)
 
     async def start_member(self, name: str, flags: Sequence[str]) -> Kill:
         values, _ = parse_flags(flags, {})
         server = MemberServer(build_config(values))
-        await server.start()
+        self._sockets[name] = []
+        token = _dialed.set(self._sockets[name])
+        try:
+            await server.start()
+        finally:
+            _dialed.reset(token)
 
         async def kill() -> None:
             server.driver.stop()  # first, so that a leader hands nothing over
@@ -92,14 +113,15 @@ class LoopHost:
 
         return kill
 
-    async def start_api_server(self, port: int, store_url: str) -> Kill:
+    async def start_api_server(self, port: int, store_urls: Sequence[str], store_tls: TlsConfig) -> Kill:
         access = AccessConfig(
             tls_cert_file=f"{self.directory}/server.crt",
             tls_private_key_file=f"{self.directory}/server.key",
             client_ca_file=f"{self.directory}/ca.crt",
+            authorization_modes=("RBAC",),
         )
         async with AsyncExitStack() as stack:
-            store = await connect_to_store(store_url)
+            store = await connect_to_store(store_urls, store_tls)
             stack.push_async_callback(store.close)
             server = ApiServer(ApiServerConfig(port=port, access=access), store, LoopTimeClock())
             stack.push_async_callback(server.stop)

@@ -128,7 +128,9 @@ async def _start_control_plane(round: Round, component: Component) -> _User:
 
     async with round.within(Limit.START, "the API server did not start"):
         await member.call(lambda client: client.get(b"check"))
-        stack.push_async_callback(await host.start_api_server(front.target_port, member.client_url))
+        stack.push_async_callback(
+            await host.start_api_server(front.target_port, [member.client_url], member.client_tls)
+        )
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(write_kubeconfig(host.directory, front.target_port)))
         stack.push_async_callback(transport.close)
         user = _User(transport, _WORK[component])

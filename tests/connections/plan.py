@@ -97,6 +97,65 @@ class KubernetesPlan(NamedTuple):
         return "; ".join([f"apiserver {self.component}", *map(str, self.steps)])
 
 
+class Defect(StrEnum):
+    """A fault of one member that lasts until the end of the round."""
+
+    DOWN = "is down"
+    FROZEN = "is frozen"
+    """Its ports accept connections, but no byte passes in either direction."""
+    CUT_OFF = "is cut off"
+    """Clients reach it, but its connections to and from its peers are silent."""
+    WRONG_CERTIFICATE = "has a wrong peer certificate"
+    WRONG_PORT = "listens on a wrong peer port"
+    """It can still dial its peers."""
+
+
+class Restart(StrEnum):
+    BROKEN = "the broken member restarts"
+    HEALTHY = "the healthy members restart together"
+    ROLLING = "the healthy members restart in turn"
+    ALL = "all members restart"
+    """The broken member is back first, unless it is down."""
+
+
+class LastingPlan(NamedTuple):
+    """A round with three members, of which one breaks and stays broken.
+
+    Attributes:
+        breaks_leader: Whether the leader breaks, or a follower.
+        position: The index of the broken member among the endpoints of each client.
+    """
+
+    certificates: Certificates
+    defect: Defect
+    breaks_leader: bool
+    position: int
+    restarts: tuple[Restart, ...]
+
+    def __str__(self) -> str:
+        role = "the leader" if self.breaks_leader else "a follower"
+        return "; ".join([self.certificates, f"{role} at endpoint {self.position} {self.defect}", *self.restarts])
+
+
+Plan = StorePlan | KubernetesPlan | LastingPlan
+
+
+def draw_lasting_plan(seed: int) -> LastingPlan:
+    random = Random(seed)
+    defect = list(Defect)[seed % len(Defect)]  # so that even a short run has each defect
+    certificates = random.choice([Certificates.NONE, Certificates.MUTUAL])
+    if defect is Defect.WRONG_CERTIFICATE:
+        certificates = Certificates.MUTUAL
+    restarts = [random.choice([Restart.HEALTHY, Restart.ROLLING, Restart.ALL])]
+    # A misconfiguration begins with a restart anyway, and no client would notice the restart of a frozen member.
+    if defect is Defect.CUT_OFF:
+        restarts.append(Restart.BROKEN)
+        random.shuffle(restarts)
+    [position] = random.choices(MEMBERS, weights=[4, 1, 1])  # our client begins with the first endpoint
+    breaks_leader = random.choice([False, True])
+    return LastingPlan(certificates, defect, breaks_leader, position, tuple(restarts))
+
+
 def draw_plan(seed: int) -> StorePlan | KubernetesPlan:
     random = Random(seed)
     if random.random() < KUBERNETES_SHARE:

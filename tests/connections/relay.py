@@ -7,7 +7,7 @@ acknowledges all data, so TCP keepalive notices nothing. The only way to recover
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from enum import StrEnum
@@ -34,6 +34,8 @@ class Injection:
     """A fault of one relay. `hits` counts the chunks that it dropped or delayed, or the dials that it refused."""
 
     fault: Fault
+    selects: Callable[[int], bool] | None = None
+    """Limits a silence to some connections, by their source port."""
     hits: int = 0
 
 
@@ -48,8 +50,11 @@ class _Direction:
 class _Connection:
     requests: _Direction
     responses: _Direction
+    source_port: int
 
     def apply(self, injection: Injection) -> None:
+        if injection.selects is not None and not injection.selects(self.source_port):
+            return
         if injection.fault in (Fault.SILENCE, Fault.DROP_REQUESTS) and self.requests.silenced_by is None:
             self.requests.silenced_by = injection
         if injection.fault in (Fault.SILENCE, Fault.DROP_RESPONSES) and self.responses.silenced_by is None:
@@ -89,9 +94,10 @@ class Relay:
         [self.target_port] = free_ports(1)
 
     @contextmanager
-    def inject(self, fault: Fault) -> Iterator[Injection]:
+    def inject(self, fault: Fault, selects: Callable[[int], bool] | None = None) -> Iterator[Injection]:
         """Applies a fault to the open connections, and to those that are opened during the block."""
-        self._injection = Injection(fault)
+        assert selects is None or fault is Fault.SILENCE
+        self._injection = Injection(fault, selects)
         for connection in self._connections:
             connection.apply(self._injection)
         try:
@@ -120,11 +126,12 @@ class Relay:
         try:
             target_reader, target_writer = await asyncio.open_connection("127.0.0.1", self.target_port)
         except OSError:
-            if self._injection is not None and self._injection.fault is Fault.SILENCE:
+            if self._injection is not None and self._injection.fault is Fault.SILENCE and not self._injection.selects:
                 await self._copy(_Direction(reader, writer, self._injection))  # a host that is gone refuses nothing
             return
 
-        connection = _Connection(_Direction(reader, target_writer), _Direction(target_reader, writer))
+        _, source_port = writer.get_extra_info("peername")
+        connection = _Connection(_Direction(reader, target_writer), _Direction(target_reader, writer), source_port)
         if self._injection is not None:
             connection.apply(self._injection)
         self._connections.add(connection)

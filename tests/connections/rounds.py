@@ -9,6 +9,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Any, Protocol
 
+from kvcluster.client import TlsConfig
 from kvcluster.support.process.tasks import cancel_tasks
 from tests.connections.plan import Component, Disturb
 from tests.connections.relay import Injection, Relay
@@ -38,10 +39,15 @@ class Host(Protocol):
     """Runs servers, whose files are in `directory`. A start may return before the server listens."""
 
     directory: Path
+    etcdctl: str | None
+    """The path of etcdctl, or None if the servers do not run in real time."""
+
+    def has_dialed(self, name: str, source_port: int) -> bool:
+        """Returns whether the connection from this port belongs to the member with this name."""
 
     async def start_member(self, name: str, flags: Sequence[str]) -> Kill: ...
 
-    async def start_api_server(self, port: int, store_url: str) -> Kill: ...
+    async def start_api_server(self, port: int, store_urls: Sequence[str], store_tls: TlsConfig) -> Kill: ...
 
     async def start_component(self, component: Component, kubeconfig: Path) -> Kill: ...
 
@@ -53,6 +59,7 @@ class Round:
         stack: Releases the resources at the end of the round.
         hits: How often each injected fault acted.
         acknowledged: The number of acknowledged writes that were found again.
+        tolerated: The failures of clients that a real etcd causes too.
         longest_s: The longest time that was needed, by its limit.
     """
 
@@ -61,6 +68,7 @@ class Round:
         self.stack = stack
         self.hits: list[int] = []
         self.acknowledged = 0
+        self.tolerated: list[str] = []
         self.longest_s: dict[Limit, float] = {}
         self._relays: dict[str, Relay] = {}
         self._last_fault_s = 0.0
@@ -70,6 +78,7 @@ class Round:
         for limit in (Limit.QUORUM, Limit.STORE_CLIENT, Limit.COMPONENT):
             if limit in self.longest_s:
                 parts.append(f"{limit.name.lower()} {self.longest_s[limit]:.1f} s")
+        parts += [f"tolerated: {problem}" for problem in self.tolerated]
         return ", ".join(parts)
 
     async def add_relay(self, name: str) -> Relay:

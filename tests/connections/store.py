@@ -30,7 +30,7 @@ Write = tuple[int, bytes]
 """A revision and its key. Each key is written once."""
 
 
-class _Clients:
+class Clients:
     """A writer and a watcher with the same endpoints. Each has its own connections, and must recover by itself."""
 
     def __init__(self, members: Sequence[Member]) -> None:
@@ -40,13 +40,13 @@ class _Clients:
         self.watched: list[Write] = []
 
     async def start(self, round: Round) -> None:
-        writer = await self._connect(round)
-        watcher = await self._connect(round)
+        writer = await self.connect(round)
+        watcher = await self.connect(round)
         watch = await retry(lambda: watcher.watch(PREFIX, prefix_end(PREFIX), start_revision=1))
         round.start_task(self._write(writer))
         round.start_task(self._watch(watch))
 
-    async def _connect(self, round: Round) -> RemoteClient:
+    async def connect(self, round: Round) -> RemoteClient:
         urls = [member.client_url for member in self.members]
         client = await retry(lambda: connect(urls, timeout_s=WRITE_TIMEOUT_S, tls=self.members[0].client_tls))
         return await round.stack.enter_async_context(client)
@@ -83,17 +83,39 @@ def check_writes(stored: list[Write], acknowledged: list[Write], watched: list[W
         raise Violation(f"a watch saw {watched}, but the store has {stored}")
 
 
+async def check_quorum(round: Round, members: Sequence[Member], moment: str) -> int:
+    """Writes through each running member, and returns the last revision."""
+    for member in members:
+        if member.is_running:
+            async with round.within(Limit.QUORUM, f"{moment}, {member.name} did not serve"):
+                result = await member.call(lambda client: client.put(b"check", b""))
+    return result.revision
+
+
+async def check_members_kept_writes(round: Round, members: Sequence[Member], all_clients: Sequence[Clients]) -> None:
+    # Copies, because the clients go on while the members are read.
+    seen = [(list(clients.acknowledged), list(clients.watched)) for clients in all_clients]
+    round.restart_deadlines()
+    for member in members:
+        async with round.within(Limit.QUORUM, f"{member.name} did not list its keys"):
+            result = await member.call(lambda client: client.range(PREFIX, prefix_end(PREFIX)))
+        stored = sorted((kv.mod_revision, kv.key) for kv in result.kvs)
+        for acknowledged, watched in seen:
+            check_writes(stored, acknowledged, watched)
+    round.acknowledged = sum(len(acknowledged) for acknowledged, _ in seen)
+
+
 class StoreRound:
     def __init__(self, round: Round, plan: StorePlan) -> None:
         self._round = round
         self._plan = plan
         self._members: list[Member] = []
-        self._clients: list[_Clients] = []
+        self._clients: list[Clients] = []
 
     async def run(self) -> None:
         """Raises Violation."""
         await self._start_members()
-        await self._check_quorum("after the start")
+        await check_quorum(self._round, self._members, "after the start")
         await self._start_clients()
 
         for step in self._plan.steps:
@@ -111,7 +133,7 @@ class StoreRound:
             await self._check_recovery(f"after {victim.name} was killed")
             await victim.start(self._members)
         await self._check_recovery("after the last fault")
-        await self._check_writes()
+        await check_members_kept_writes(self._round, self._members, self._clients)
 
     async def _start_members(self) -> None:
         secret = self._round.host.directory / "secret"
@@ -128,8 +150,8 @@ class StoreRound:
             await member.start(self._members)
 
     async def _start_clients(self) -> None:
-        self._clients = [_Clients([member]) for member in self._members]
-        self._clients.append(_Clients(self._members))
+        self._clients = [Clients([member]) for member in self._members]
+        self._clients.append(Clients(self._members))
         async with self._round.within(Limit.START, "the clients did not start"):
             for clients in self._clients:
                 await clients.start(self._round)
@@ -154,7 +176,7 @@ class StoreRound:
         absent = None if step.absent is None else self._members[step.absent]
         if absent is not None:
             await absent.kill()
-        await self._check_quorum(f"before {member.name} moved")
+        await check_quorum(self._round, self._members, f"before {member.name} moved")
 
         [port] = free_ports(1)
         url = f"{step.scheme}://127.0.0.1:{port}"
@@ -172,37 +194,17 @@ class StoreRound:
         await member.peer.move(port)
         member.scheme = step.scheme
         await member.start(self._members)
-        await self._check_quorum(f"after {member.name} moved")
+        await check_quorum(self._round, self._members, f"after {member.name} moved")
 
         if absent is not None:
             [witness] = [other for other in self._members if other not in (member, absent)]
             await witness.kill()
             await absent.start(self._members)
-            await self._check_quorum(f"after {absent.name} missed the move of {member.name}")
+            await check_quorum(self._round, self._members, f"after {absent.name} missed the move of {member.name}")
             await witness.start(self._members)
 
-    async def _check_quorum(self, moment: str) -> int:
-        """Writes through each running member, and returns the last revision."""
-        for member in self._members:
-            if member.is_running:
-                async with self._round.within(Limit.QUORUM, f"{moment}, {member.name} did not serve"):
-                    result = await member.call(lambda client: client.put(b"check", b""))
-        return result.revision
-
     async def _check_recovery(self, moment: str) -> None:
-        revision = await self._check_quorum(moment)
+        revision = await check_quorum(self._round, self._members, moment)
         for clients in self._clients:
             if any(member.is_running for member in clients.members):
                 await clients.check_recovery(self._round, revision)
-
-    async def _check_writes(self) -> None:
-        # Copies, because the clients go on while the members are read.
-        seen = [(list(clients.acknowledged), list(clients.watched)) for clients in self._clients]
-        self._round.restart_deadlines()
-        for member in self._members:
-            async with self._round.within(Limit.QUORUM, f"{member.name} did not list its keys"):
-                result = await member.call(lambda client: client.range(PREFIX, prefix_end(PREFIX)))
-            stored = sorted((kv.mod_revision, kv.key) for kv in result.kvs)
-            for acknowledged, watched in seen:
-                check_writes(stored, acknowledged, watched)
-        self._round.acknowledged = sum(len(acknowledged) for acknowledged, _ in seen)

@@ -46,6 +46,9 @@ class Binaries(NamedTuple):
     def python(self, *arguments: str) -> list[str]:
         return ["env", f"PYTHONPATH={self.checkout}", sys.executable, "-P", "-m", *arguments]
 
+    def member(self) -> list[str]:
+        return self.python("kvcluster", "serve") if self.etcd is None else [str(self.etcd)]
+
 
 class Process:
     """A component that runs a command. If it has a `transport`, its start waits until that server is ready."""
@@ -55,6 +58,11 @@ class Process:
         self._log = log
         self._transport = transport
         self._process: subprocess.Popen[bytes] | None = None
+
+    @property
+    def pid(self) -> int:
+        assert self._process is not None
+        return self._process.pid
 
     def _spawn(self) -> subprocess.Popen[bytes]:
         with self._log.open("ab") as log:
@@ -82,9 +90,8 @@ class Process:
 
 
 def _member_command(binaries: Binaries, number: int, client_url: str, peer_urls: Sequence[str]) -> list[str]:
-    command = binaries.python("kvcluster", "serve") if binaries.etcd is None else [str(binaries.etcd)]
     return [
-        *command,
+        *binaries.member(),
         f"--name=m{number}",
         f"--data-dir=m{number}",
         f"--listen-client-urls={client_url}",

@@ -73,6 +73,30 @@ def test_a_server_that_closes_while_a_client_connects_leaves_no_protocol_behind(
     uvloop.run(connect_and_close())
 
 
+@pytest.mark.parametrize("new_loop", [asyncio.SelectorEventLoop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+def test_closing_a_server_ends_its_tls_handshakes(new_loop):
+    """A client that finished its handshake later would be served by a server that has stopped."""
+
+    async def close_during_handshake() -> None:
+        is_accepted = asyncio.Event()
+
+        def build() -> asyncio.Protocol:
+            is_accepted.set()
+            return asyncio.Protocol()
+
+        listening = listen_tcp("127.0.0.1", 0)
+        server = await serve_tcp(build, listening, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), handshake_s=2 * WAIT_S)
+        reader, writer = await asyncio.open_connection(*listening.getsockname())
+        with closing(writer):
+            async with asyncio.timeout(WAIT_S):
+                await is_accepted.wait()
+                await close_servers([server])
+                assert await reader.read() == b""
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(close_during_handshake())
+
+
 async def test_an_acceptor_survives_a_lack_of_files_and_closes_unfinished_connections(monkeypatch: pytest.MonkeyPatch):
     def fail_once(listening: socket.socket) -> None:
         monkeypatch.setattr(socket.socket, "accept", accept)

@@ -178,9 +178,13 @@ async def start_server(
 
     Those functions yield to the loop after they have begun to accept. If they are cancelled there, they leave a server
     that nobody can close. On uvloop, an `Acceptor` takes their place.
+
+    An `Acceptor` also serves TLS, because asyncio's servers go on with their handshakes after `close`. A client could then
+    watch a stopped member forever. Windows' default loop lacks the `add_reader` that an `Acceptor` needs.
     """
     loop = asyncio.get_running_loop()
-    if not isinstance(loop, asyncio.BaseEventLoop):
+    is_uvloop = not isinstance(loop, asyncio.BaseEventLoop)
+    if is_uvloop or (options.get("ssl") is not None and isinstance(loop, asyncio.SelectorEventLoop)):
         return Acceptor(listening, partial(loop.connect_accepted_socket, build, **options))
     server = await create(build, sock=listening, backlog=BACKLOG, start_serving=False, **options)
     try:

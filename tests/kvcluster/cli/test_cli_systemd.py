@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from kvcluster.client import connect
+from kvcluster.client import TlsConfig, connect
+from kvcluster.cluster.status.monitoring import read_published_status
 from kvcluster.server import MemberServer
 from kvcluster.support.process.systemd import notify_ready
 from tests.kvcluster.server.conftest import build_member_config
@@ -54,14 +55,13 @@ async def test_member_is_ready_only_with_a_quorum_and_exits_with_0_when_removed(
     ]  # fmt: skip
     try:
         with run_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as member:
-            async with await connect(member.stdout.readline().split()[-1]) as client:
-                status = await client.status()
+            status = await read_published_status(member.stdout.readline().split()[-1], TlsConfig())
             assert not status.leader and not is_notified(systemd)
 
             await other.start()
             assert await asyncio.wait_for(asyncio.get_running_loop().sock_recv(systemd, 100), WAIT_S) == b"READY=1"
             async with await connect(other.client_url) as client:
-                await client.member_remove(status.member_id)
+                await client.member_remove(status.id)
             await assert_removed(member)
 
         with run_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as restarted:

@@ -23,6 +23,7 @@ from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.protocols.forwarding import is_pod_address
 from apiserver.protocols.kubelet_socket import ConnectionServer
 from kvcluster.support.process.listening import listen_tcp, serve_tcp
+from kvcluster.support.security.tls import explain_rejections
 from kvcluster.support.security.trust import load_ca_bundle
 
 if TYPE_CHECKING:
@@ -152,6 +153,7 @@ def _build_context(directory: Path, names: Sequence[str], client_ca: str) -> ssl
     write_pair(directory, "kubelet", make_self_signed(names))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(directory / "kubelet.crt", directory / "kubelet.key")
+    explain_rejections(context)
     if client_ca:
         load_ca_bundle(context, client_ca.encode())
         context.verify_mode = ssl.CERT_OPTIONAL

@@ -12,6 +12,7 @@ import struct
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any
 
@@ -41,6 +42,9 @@ _UNSENT_LIMIT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platf
 """TCP_NOTSENT_LOWAT, which conda-forge's Python does not define."""
 _BYTES_ACKED = struct.Struct("=120xQ")
 """The field tcpi_bytes_acked in `struct tcp_info` of Linux 4.1 and later (linux/tcp.h)."""
+
+accepted_socket: ContextVar[socket.socket | None] = ContextVar("accepted_socket", default=None)
+"""In the callbacks of a connection that an `Acceptor` accepted, its socket. A TLS handshake has no other way to reach it."""
 
 
 def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.socket:
@@ -127,7 +131,9 @@ class Acceptor:
                 self._backoff = self._loop.call_later(ACCEPT_BACKOFF_S, self._resume)
                 return
             accepted.setblocking(False)
-            task = self._loop.create_task(self._connect(accepted))
+            context = copy_context()
+            context.run(accepted_socket.set, accepted)
+            task = self._loop.create_task(self._connect(accepted), context=context)
             self._connecting[task] = accepted
             task.add_done_callback(self._on_connect_done)
 

@@ -10,14 +10,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
+import socket
 import ssl
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.errors import ConfigError
+from kvcluster.support.process.listening import accepted_socket
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.timing import unpatched
 
@@ -97,31 +101,47 @@ class ReloadingTls:
 
 
 def explain_rejections(context: ssl.SSLContext) -> None:
-    """Makes a server's context tell the log and the client why it rejects a certificate, such as an expired one.
+    """Makes a server's context send the alert of each failed handshake, and log why it rejects a certificate.
 
     asyncio and uvloop would only close the connection, and the client would report "EOF".
     """
     logged_s: dict[str, float] = {}  # by OpenSSL's reason, of which there are less than 100
 
+    def log_rejection(reason: str) -> None:
+        now_s = unpatched.monotonic()
+        if reason not in logged_s or now_s - logged_s[reason] >= REPEAT_REJECTION_S:
+            logged_s[reason] = now_s
+            log.warning("rejected a client certificate in the TLS handshake: %s", reason)
+
     class ExplainingConnection(ssl.SSLObject):
-        _rejection: str | None = None
+        _failure: str | None = None
 
         def do_handshake(self) -> None:
-            if self._rejection is not None:
-                raise ssl.SSLCertVerificationError(self._rejection)
+            if self._failure is not None:
+                raise ssl.SSLError(self._failure)
             try:
                 super().do_handshake()
-            except ssl.SSLCertVerificationError as error:
-                reason = self._rejection = error.verify_message
-                now_s = unpatched.monotonic()
-                if reason not in logged_s or now_s - logged_s[reason] >= REPEAT_REJECTION_S:
-                    logged_s[reason] = now_s
-                    log.warning("rejected a client certificate in the TLS handshake: %s", reason)
+            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                raise
+            except ssl.SSLError as error:
+                self._failure = str(error)
+                accepted = accepted_socket.get()
+                if isinstance(error, ssl.SSLCertVerificationError):
+                    log_rejection(error.verify_message)
+                elif accepted is None:
+                    raise  # some failures have no alert, such as plain HTTP, and that client would wait in vain
+                if accepted is not None:
+                    asyncio.get_running_loop().call_soon(_half_close, accepted)
                 # The event loop sends OpenSSL's alert only if the handshake seems to go on. It ends with the client's next
                 # bytes, with its close, or with the timeout of the handshake.
                 raise ssl.SSLWantReadError from None
 
     context.sslobject_class = ExplainingConnection
+
+
+def _half_close(connection: socket.socket) -> None:
+    with suppress(OSError):  # the client has disconnected
+        connection.shutdown(socket.SHUT_WR)
 
 
 def build_server_context(files: TlsFiles) -> Any:
@@ -135,7 +155,7 @@ def build_server_context(files: TlsFiles) -> Any:
     if files.trusted_ca_file:
         load_ca_bundle(context, _read_ca(files.trusted_ca_file, f"--{files.prefix}trusted-ca-file"))
         context.verify_mode = ssl.CERT_REQUIRED  # also without --client-cert-auth, as in etcd
-        explain_rejections(context)
+    explain_rejections(context)
     if files.crl_file:
         _load_revocations(context, files)
         context.options |= ssl.OP_NO_TICKET  # a resumed session would not be checked again

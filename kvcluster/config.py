@@ -214,7 +214,7 @@ class ServerConfig:
         tuple[str, ...], Flag("Additional URLs that serve only health checks and metrics.", LIST)
     ] = ()
     listen_client_http_urls: Annotated[
-        tuple[str, ...], Flag("Additional client URLs that serve only HTTP/1.1.", LIST)
+        tuple[str, ...], Flag("Additional client URLs that serve HTTP, but no gRPC.", LIST)
     ] = ()
     socket_reuse_port: Annotated[
         bool, Flag("Set SO_REUSEPORT on listening sockets, so that other processes can bind the same ports.")

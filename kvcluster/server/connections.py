@@ -4,6 +4,8 @@
         │                                          └──LINGER_S──▶ aborted
         └──anything else──▶ passed to the HTTP/1.1 side, with the bytes read so far
 
+As in etcd, HTTP/2 with TLS also carries plain requests (http2_exchange.py). Without TLS, it carries only gRPC.
+
 Until the member is ready for the first time, the preface gets no response (start_gate.py).
 
 While the socket's buffer is full, nothing is written. Messages wait in the queues of their streams, so the watch
@@ -29,6 +31,7 @@ from typing import cast
 
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.http1 import Http1
+from kvcluster.server.http2_exchange import Http2Requests
 from kvcluster.server.keepalive import Keepalive, KeepaliveAction, KeepalivePolicy, RunningClock
 from kvcluster.support.process.free_memory import MemoryTrimmer
 from kvcluster.support.security.tls import extract_common_name
@@ -174,13 +177,21 @@ class ClientPort:
 class ClientProtocol(asyncio.Protocol):
     """One connection of a client.
 
+    Args:
+        only_http: The handlers of a URL that serves no gRPC.
+
     Attributes:
+        is_for_metrics: Whether it came to one of --listen-metrics-urls. Those respond while a member starts or drains.
         transport: The socket's transport, or None after the connection is lost.
         wire: The gRPC connection, or None until the client has sent the HTTP/2 preface and the start gate is open.
         is_paused: Whether the socket's buffer is full, because the client does not read.
     """
 
-    def __init__(self, port: ClientPort) -> None:
+    def __init__(self, port: ClientPort, only_http: Http1 | None = None) -> None:
+        self._http = only_http or port.http1
+        self._methods: Methods = port.methods if only_http is None else {}
+        self.is_for_metrics = self._http is not port.http1
+        self._requests: Http2Requests | None = None
         self._port = port
         self._driver = port.driver
         self.transport: asyncio.Transport | None = None
@@ -241,15 +252,17 @@ class ClientProtocol(asyncio.Protocol):
             if len(first) < len(PREFACE):
                 self._first = first
                 return
-            if not self._driver.gate.is_open:
+            if not self._driver.gate.is_open and not self.is_for_metrics:
                 self._hold(transport, first)
                 return
             self._first = b""
             self._stop_timer()
             address = transport.get_extra_info("peername")
             limits_pings = self._port.keepalive.limits_tls_pings or not self.is_tls
+            if self.is_tls:
+                self._requests = Http2Requests(self._http, transport)
             self.wire = ServerConnection(
-                self._port.methods,
+                self._methods,
                 peer=f"{address[0]}:{address[1]}" if isinstance(address, tuple) else f"unix:{id(self)}",
                 common_name=extract_common_name(transport.get_extra_info("peercert")),
                 limits=self._port.limits,
@@ -260,11 +273,12 @@ class ClientProtocol(asyncio.Protocol):
                 server_backlog=self._port.backlog,
                 server_intake=self._port.intake,
                 allow_ping=self._keepalive.allow_ping if limits_pings else None,
+                on_http=None if self._requests is None else self._requests.start,
             )
             self.data_received(first)
             return
         self._unregister()
-        protocol = self._port.http1()
+        protocol = self._http()
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
         protocol.data_received(first)
@@ -321,6 +335,8 @@ class ClientProtocol(asyncio.Protocol):
         if self.wire is None:
             return 0
         queued = self.wire.unread_bytes
+        if self._requests is not None:
+            queued += self._requests.unread_bytes
         return queued + self.transport.get_write_buffer_size() if self.is_paused and self.transport else queued
 
     @property
@@ -334,9 +350,9 @@ class ClientProtocol(asyncio.Protocol):
         """Resets the streams that the client does not read, although it reads others. Returns the bytes freed."""
         if self.wire is None or self.transport is None or self.transport.is_closing():
             return 0
-        before_bytes = self.wire.unread_bytes
+        before_bytes = self.unread_bytes
         self.wire.reset_stalled()
-        return before_bytes - self.wire.unread_bytes
+        return before_bytes - self.unread_bytes
 
     def expire(self, now_s: float) -> None:
         """Fails the calls whose deadline has passed, closes a drained connection, and pings or drops a silent client."""
@@ -378,6 +394,7 @@ class ClientProtocol(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._unregister()
         self.transport = None
+        self._requests = None
         wire, self.wire = self.wire, None
         if wire is not None:
             wire.connection_lost()

@@ -26,7 +26,8 @@ from google.protobuf.message import Message
 from kvcluster import pb
 from kvcluster.errors import StoppedError
 from kvcluster.server.driver import Driver
-from kvcluster.server.gateway_body import DocumentWriter, ResponseBody, WebSocketBody
+from kvcluster.server.exchange import DocumentWriter, Exchange
+from kvcluster.server.gateway_body import Http1Exchange, WebSocketBody
 from kvcluster.server.gateway_json import (
     MAX_STREAM_DOCUMENT_BYTES,
     BadRequest,
@@ -38,14 +39,14 @@ from kvcluster.server.gateway_json import (
     parse_request,
 )
 from kvcluster.server.gateway_pieces import encode_pieces
-from kvcluster.server.metering import JSON_FACTOR, RequestMeter
+from kvcluster.server.metering import JSON_FACTOR
+from kvcluster.server.plain_http import Request, Response
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
-from kvcluster.wire import Backlog, CallCounts, Metadata, Methods, ServerBacklog, ServerStreamHandler, parse_timeout
+from kvcluster.wire import CallCounts, Metadata, Methods, ServerStreamHandler, parse_timeout
 from kvcluster.wire import codes as grpc_codes
 
-PREFIXES = ("/v3/", "/v3beta/")
 LARGE_BYTES = 64 * 1024
 """Larger responses are converted to JSON in pieces, as fast as the client reads them. Smaller ones take milliseconds."""
 MAX_UNARY_CHUNK_BYTES = 16 * 1024 * 1024
@@ -136,10 +137,10 @@ def build_routes() -> dict[str, GatewayRoute]:
     return routes
 
 
-def _error(code: int, message: str) -> web.Response:
+def _error(code: int, message: str) -> Response:
     """Builds the response to a unary call that has failed, or to a request that starts no call."""
     headers = JSON_TYPE | ({"WWW-Authenticate": message} if code == grpc_codes.UNAUTHENTICATED else {})
-    return web.Response(status=_HTTP_STATUS.get(code, 500), body=encode_error(code, message).encode(), headers=headers)
+    return Response(_HTTP_STATUS.get(code, 500), headers, encode_error(code, message).encode())
 
 
 def _stream_error(code: int, message: str) -> str:
@@ -147,9 +148,9 @@ def _stream_error(code: int, message: str) -> str:
     return f'{{"error":{encode_error(code, message)}}}'
 
 
-def extract_metadata(request: web.BaseRequest) -> Metadata:
+def extract_metadata(request: Request) -> Metadata:
     """Returns the metadata of a call: Grpc-Metadata-… headers, the token, and the marker of the gateway."""
-    metadata: dict[str, str | bytes] = {"grpcgateway-accept": request.headers.get("Accept", "*/*")}
+    metadata: dict[str, str | bytes] = {"grpcgateway-accept": request.headers.get("accept", "*/*")}
     for name, value in request.headers.items():
         lowered = name.lower()
         if lowered.startswith("grpc-metadata-"):
@@ -160,11 +161,10 @@ def extract_metadata(request: web.BaseRequest) -> Metadata:
 
 
 class Gateway:
-    """Serves requests below PREFIXES.
+    """Serves requests below /v3/ and /v3beta/, over HTTP/1.1 and HTTP/2.
 
     Args:
         max_message_bytes: The maximum size of a request as protobuf.
-        backlog: The unsent responses of the server, to which those of the gateway are added.
         counts: The call counters of the server, to which the unary calls are added.
         body_s: The timeout for receiving the body of a unary request.
     """
@@ -174,7 +174,6 @@ class Gateway:
         driver: Driver,
         methods: Methods,
         max_message_bytes: int,
-        backlog: ServerBacklog,
         counts: CallCounts,
         *,
         body_s: float = 30.0,
@@ -184,43 +183,38 @@ class Gateway:
         self._methods = methods
         self._max_message_bytes = max_message_bytes
         self._routes = build_routes()
-        self._backlog = backlog
         self._counts = counts
         self._converting = asyncio.Lock()
         """Held for a turn by the response that converts a piece, so that the turn converts no other."""
-        self.calls: dict[asyncio.Transport | None, QueuedCall] = {}
-        """The current call of each connection."""
 
-    def handles(self, path: str) -> bool:
-        return path.startswith(PREFIXES)
-
-    async def handle(
-        self, request: web.BaseRequest, headers: Mapping[str, str], meter: RequestMeter
-    ) -> web.StreamResponse:
-        """Handles a gateway request. `headers` are added to every response. `meter` is that of the request's connection."""
+    async def handle(self, exchange: Exchange, headers: Mapping[str, str]) -> Response | None:
+        """Returns the response to a request, or None after it has streamed one, to which it adds `headers`."""
+        request = exchange.request
         route = self._routes.get(request.path.split("/", 2)[2])
         if route is None:
             return _error(grpc_codes.NOT_FOUND, "Not Found")
-        is_upgrade = request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket"
-        if is_upgrade and route.server_streams:
+        is_upgrade = request.method == "GET" and request.headers.get("upgrade", "").lower() == "websocket"
+        if is_upgrade and route.server_streams and isinstance(exchange, Http1Exchange):
             if not await self._driver.gate.wait():
                 return _error(grpc_codes.UNAVAILABLE, StoppedError.message)
-            with self._open_call(request) as call:
-                return await self._websocket(request, meter, route, call)
+            with self._open_call(exchange) as call:
+                await self._websocket(exchange, route, call)
+            return None
         if request.method != "POST":
             return _error(grpc_codes.UNIMPLEMENTED, "Method Not Allowed")
         try:
-            timeout = request.headers.get("Grpc-Timeout")
+            timeout = request.headers.get("grpc-timeout")
             timeout_s = None if timeout is None else parse_timeout(timeout.encode())
         except ValueError:
             return _error(grpc_codes.INVALID_ARGUMENT, f"invalid grpc-timeout: {timeout}")
         try:
             if not self._driver.gate.is_open:
                 timeout_s = await self._wait_for_start(timeout_s)
-            with self._open_call(request) as call:
+            with self._open_call(exchange) as call:
                 if route.server_streams:
-                    return await self._stream(request, meter, route, call, headers, timeout_s)
-                return await self._unary(request, meter, route, call, headers, timeout_s)
+                    await self._stream(exchange, route, call, headers, timeout_s)
+                    return None
+                return await self._unary(exchange, route, call, headers, timeout_s)
         except BadRequest as error:
             return _error(error.code, str(error))
         except TimeoutError:
@@ -235,13 +229,12 @@ class Gateway:
         return None if deadline_s is None else deadline_s - self._driver.loop.time()
 
     @contextmanager
-    def _open_call(self, request: web.BaseRequest) -> Iterator[QueuedCall]:
-        transport = request.transport
-        call = self.calls[transport] = QueuedCall(extract_metadata(request), request.remote or "", transport=transport)
+    def _open_call(self, exchange: Exchange) -> Iterator[QueuedCall]:
+        exchange.call = QueuedCall(extract_metadata(exchange.request), exchange.peer, abort=exchange.abort)
         try:
-            yield call
+            yield exchange.call
         finally:
-            self.calls.pop(transport, None)
+            exchange.call = None
 
     async def _convert(self, route: GatewayRoute, call: QueuedCall, chunks: tuple[bytes, ...]) -> AsyncIterator[str]:
         """Converts a large response to JSON, one piece in a turn."""
@@ -268,17 +261,15 @@ class Gateway:
 
     async def _unary(
         self,
-        request: web.BaseRequest,
-        meter: RequestMeter,
+        exchange: Exchange,
         route: GatewayRoute,
         call: QueuedCall,
         headers: Mapping[str, str],
         timeout_s: float | None,
-    ) -> web.StreamResponse:
-        # A connection has one call at a time, so only the limit of the server matters.
-        backlog = call.backlog = Backlog(self._backlog, self._backlog.limit_bytes)
+    ) -> Response | None:
+        backlog = call.backlog = exchange.backlog
         async with asyncio.timeout(timeout_s):
-            payload = await self._read_request(request, meter, route)
+            payload = await self._read_request(exchange, route)
             count = self._counts.find(route.path, "unknown")
             count.started += 1
             started_s = perf_counter()
@@ -294,34 +285,34 @@ class Gateway:
             return _error(*call.status)
         size_bytes = call.buffered_bytes
         if size_bytes <= LARGE_BYTES:
-            return web.Response(body=encode_response(route.response_class, chunks).encode(), headers=RESPONSE_HEADERS)
-        response = web.StreamResponse(headers={**headers, **RESPONSE_HEADERS})
+            return Response(200, RESPONSE_HEADERS, encode_response(route.response_class, chunks).encode())
+        exchange.set_head(200, {**headers, **RESPONSE_HEADERS})
         backlog.add(size_bytes)
         try:
             with suppress(ConnectionError):  # the client has disconnected
                 if size_bytes <= MAX_UNARY_CHUNK_BYTES:
-                    await ResponseBody(request, response).write_chunk(partial(self._convert, route, call, chunks))
+                    await exchange.write_chunk(partial(self._convert, route, call, chunks))
                 else:
-                    await response.prepare(request)
                     async for piece in self._convert(route, call, chunks):
-                        await response.write(piece.encode())
+                        await exchange.write(piece)
+                await exchange.end()
         finally:
             backlog.remove(size_bytes)
             self._driver.wake()  # reads may have waited for the room
-        return response
+        return None
 
-    async def _read_request(self, request: web.BaseRequest, meter: RequestMeter, route: GatewayRoute) -> bytes:
+    async def _read_request(self, exchange: Exchange, route: GatewayRoute) -> bytes:
         """Returns the only request of a call as protobuf bytes. Raises BadRequest or TimeoutError."""
-        async with meter.receiving_body(request.content_length, self._body_s):
-            body = await self._read_body(request)
+        async with exchange.receiving_body(self._body_s):
+            body = await self._read_body(exchange)
         payload = parse_request(route.request_class, first_document(body))
         self._check_size(payload)
         return payload
 
-    async def _read_body(self, request: web.BaseRequest) -> str:
+    async def _read_body(self, exchange: Exchange) -> str:
         body_chunks: list[bytes] = []
         size = 0
-        async for chunk in request.content.iter_any():
+        async for chunk in exchange.body_chunks():
             size += len(chunk)
             if size > JSON_FACTOR * self._max_message_bytes:
                 raise BadRequest(
@@ -342,19 +333,18 @@ class Gateway:
 
     async def _stream(
         self,
-        request: web.BaseRequest,
-        meter: RequestMeter,
+        exchange: Exchange,
         route: GatewayRoute,
         call: QueuedCall,
         headers: Mapping[str, str],
         timeout_s: float | None,
-    ) -> web.StreamResponse:
+    ) -> None:
         """Sends the headers with the first message; an error before it determines the HTTP status."""
-        payload = None if route.client_streams else await self._read_request(request, meter, route)
+        payload = None if route.client_streams else await self._read_request(exchange, route)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         pending: list[asyncio.Future[None] | asyncio.TimerHandle] = []
         if payload is None:
-            feeding = self._feed(request.content.iter_any(), meter.finish_request, route, handler, call)
+            feeding = self._feed(exchange.body_chunks(), exchange.finish_request, route, handler, call)
             pending.append(self._start_feeding(feeding, call, handler))
         elif call.is_active:
             handler.on_message(payload)
@@ -362,25 +352,20 @@ class Gateway:
         if timeout_s is not None:
             loop = asyncio.get_running_loop()
             pending.append(loop.call_later(timeout_s, self._fail, call, handler, *DEADLINE_EXCEEDED))
-        response = web.StreamResponse(headers={**headers, **RESPONSE_HEADERS})
+        exchange.set_head(200, {**headers, **RESPONSE_HEADERS})
         try:
-            await self._write(route, handler, call, ResponseBody(request, response))
+            await self._write(route, handler, call, exchange)
             if call.status[0] != grpc_codes.OK:
-                if not response.prepared:
-                    response = web.StreamResponse(
-                        status=_HTTP_STATUS.get(call.status[0], 500), headers={**headers, **JSON_TYPE}
-                    )
-                await ResponseBody(request, response).write_line(_stream_error(*call.status))
-            if not response.prepared:
-                await response.prepare(request)
-            await response.write_eof()
+                if not call.written_pieces:
+                    exchange.set_head(_HTTP_STATUS.get(call.status[0], 500), {**headers, **JSON_TYPE})
+                await exchange.write_line(_stream_error(*call.status))
+            await exchange.end()
         except ConnectionError:
             pass  # the connection was closed while responses were queued
         finally:
             for task in pending:
                 task.cancel()
             self._abandon(call, handler)
-        return response
 
     async def _write(
         self,
@@ -470,16 +455,15 @@ class Gateway:
 
     # ---- websockets ----
 
-    async def _websocket(
-        self, request: web.BaseRequest, meter: RequestMeter, route: GatewayRoute, call: QueuedCall
-    ) -> web.StreamResponse:
+    async def _websocket(self, exchange: Http1Exchange, route: GatewayRoute, call: QueuedCall) -> None:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
         # Without compression, an unfinished document takes no more memory than the meter has counted.
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES, compress=False)
         await self._driver.wait_resumed()
-        await socket.prepare(request)
+        exchange.response = socket
+        await socket.prepare(exchange.incoming)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
-        reading = self._start_feeding(self._feed_socket(socket, meter, route, handler, call), call, handler)
+        reading = self._start_feeding(self._feed_socket(socket, exchange, route, handler, call), call, handler)
         body = WebSocketBody(socket)
         try:
             await self._write(route, handler, call, body)
@@ -491,12 +475,11 @@ class Gateway:
             reading.cancel()
             self._abandon(call, handler)
             await socket.close()
-        return socket
 
     async def _feed_socket(
         self,
         socket: web.WebSocketResponse,
-        meter: RequestMeter,
+        exchange: Exchange,
         route: GatewayRoute,
         handler: ServerStreamHandler,
         call: QueuedCall,
@@ -506,7 +489,7 @@ class Gateway:
                 if message.type in (WSMsgType.TEXT, WSMsgType.BINARY):
                     yield message.data.encode() if isinstance(message.data, str) else message.data
 
-        await self._feed(body_chunks(), meter.finish_request, route, handler, call)
+        await self._feed(body_chunks(), exchange.finish_request, route, handler, call)
         if call.is_active:  # the client has disconnected
             call.finish()
             handler.on_cancel()

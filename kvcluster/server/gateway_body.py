@@ -1,55 +1,80 @@
-"""Writes the JSON documents of the gateway with etcd's framing: one HTTP chunk, or one websocket message, for each document.
+"""The gateway's bodies over HTTP/1.1, with etcd's framing: one HTTP chunk, or one websocket message, for each document.
 
 Upstream: ForwardResponseStream in grpc-gateway's runtime/handler.go, and the chunkWriter of Go's net/http.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
-from typing import Protocol
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager
+from typing import cast
 
 from aiohttp import hdrs, web
+
+from kvcluster.server.exchange import Exchange, Pieces
+from kvcluster.server.metering import RequestMeter
+from kvcluster.server.plain_http import Request
+from kvcluster.wire import Backlog, ServerBacklog
 
 GO_BUFFER_BYTES = 2048
 """Go's server buffers this much of a body. A document that fills the buffer is sent before its newline is written."""
 
-Pieces = Callable[[], AsyncIterator[str]]
-"""Returns the pieces of a large document, which are ASCII. Each call begins anew."""
 
+class Http1Exchange(Exchange):
+    """A request that aiohttp has received.
 
-class DocumentWriter(Protocol):
-    """Writes the documents of a stream, each followed by a newline. Raises ConnectionError if the client has disconnected."""
+    Attributes:
+        incoming: aiohttp's request.
+        response: What aiohttp's handler must return if the response was streamed.
+    """
 
-    async def write_line(self, document: str) -> None: ...
+    response: web.StreamResponse
 
-    async def write_large_line(self, pieces: Pieces) -> None: ...
+    def __init__(self, incoming: web.BaseRequest, meter: RequestMeter, backlog: ServerBacklog) -> None:
+        query = list(incoming.query.items())
+        head = Request(incoming.method, incoming.path, query, incoming.headers, incoming.transport, incoming.secure)
+        # A connection has one call at a time, so only the limit of the server matters.
+        super().__init__(head, incoming.remote or "", Backlog(backlog, backlog.limit_bytes))
+        self.incoming = incoming
+        self._meter = meter
 
+    def body_chunks(self) -> AsyncIterator[bytes]:
+        return self.incoming.content.iter_any()
 
-class ResponseBody:
-    """The body of an HTTP response. The first write sends the headers."""
+    def receiving_body(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
+        return self._meter.receiving_body(self.incoming.content_length, timeout_s)
 
-    def __init__(self, request: web.BaseRequest, response: web.StreamResponse) -> None:
-        self._request = request
-        self._response = response
+    def finish_request(self) -> None:
+        self._meter.finish_request()
+
+    def abort(self) -> None:
+        if self.request.transport is not None:
+            cast(asyncio.Transport, self.request.transport).abort()
+
+    def set_head(self, status: int, headers: Mapping[str, str]) -> None:
+        self.response = web.StreamResponse(status=status, headers=headers)
+
+    async def write(self, text: str) -> None:
+        await self.response.prepare(self.incoming)
+        await self.response.write(text.encode())
+
+    async def end(self) -> None:
+        await self.response.prepare(self.incoming)
+        await self.response.write_eof()
 
     async def write_line(self, document: str) -> None:
-        await self._response.prepare(self._request)
         if len(document) < GO_BUFFER_BYTES:
-            await self._response.write(f"{document}\n".encode())
+            await super().write_line(document)
         else:
-            await self._response.write(document.encode())
-            await self._response.write(b"\n")
-
-    async def write_large_line(self, pieces: Pieces) -> None:
-        await self.write_chunk(pieces)
-        await self._response.write(b"\n")
+            await self.write(document)
+            await self.write("\n")
 
     async def write_chunk(self, pieces: Pieces) -> None:
         """Writes the pieces as one HTTP chunk, as fast as the client reads them."""
-        await self._response.prepare(self._request)
-        if hdrs.TRANSFER_ENCODING not in self._response.headers:  # HTTP/1.0 has no chunks
-            async for piece in pieces():
-                await self._response.write(piece.encode())
+        await self.response.prepare(self.incoming)
+        if hdrs.TRANSFER_ENCODING not in self.response.headers:  # HTTP/1.0 has no chunks
+            await super().write_chunk(pieces)
             return
 
         # A chunk begins with its size. The document is converted twice, because keeping it would cost its size in memory for
@@ -64,11 +89,11 @@ class ResponseBody:
 
     async def _write_unframed(self, text: str) -> None:
         """Writes to the connection itself, because aiohttp makes a chunk of every write."""
-        transport = self._request.transport
+        transport = self.incoming.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the client disconnected")
         transport.write(text.encode())
-        await self._request.writer.drain()
+        await self.incoming.writer.drain()
 
 
 class WebSocketBody:

@@ -1,4 +1,4 @@
-"""HTTP/1.1 on the client port: routes requests to the JSON gateway, health checks and metrics.
+"""HTTP on the client port: routes requests to the JSON gateway, health checks and metrics.
 
     /v3/…                        gateway.py    the RPCs as JSON
     /health, /livez, /readyz     health.py
@@ -6,7 +6,7 @@
 
 aiohttp takes as long to import as the rest of a member, so a server that gets only gRPC calls and probes never loads it:
 probe_connection.py serves the connections until one has another request. The import then runs on a thread while that
-connection waits. Both ways get their responses from `Http1.respond`.
+connection waits. Both ways, and the streams of HTTP/2 (http2_exchange.py), get their responses from `Http1`.
 
 --listen-metrics-urls serves the same without the gateway: `Http1(…, serves_gateway=False)`.
 
@@ -28,15 +28,19 @@ from typing import Any
 
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
+from kvcluster.server.exchange import Exchange
 from kvcluster.server.health import HealthChecks
 from kvcluster.server.metering import RequestMeter
 from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.server.plain_http import Request, Response, error_response
 from kvcluster.server.probe_connection import ProbeConnection
 from kvcluster.support.process.listening import open_files_limit
-from kvcluster.support.process.tasks import finish_all
+from kvcluster.support.process.tasks import Tasks, finish_all
+from kvcluster.support.security.tls import extract_common_name
 from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake, codes
 
+GATEWAY_PREFIXES = ("/v3/", "/v3beta/")
+COMMON_NAME_IGNORED = "CommonName of client sending a request against gateway will be ignored and not used as expected"
 FIRST_REQUEST_S = 30.0
 """Timeout for the headers of a connection's first request.
 
@@ -51,16 +55,19 @@ It is nginx's default, and above a scrape interval of a minute. Then the connect
 """
 STOP_GRACE_S = 0.5
 """How long a stopping server waits for the responses that are under way. It equals SHUTDOWN_GRACE_S (listener.py)."""
+STREAM_GRACE_S = 0.1
+"""The same for HTTP/2. It is shorter, because a response only has to be queued, and the connection then has its own grace."""
 
 
 class Http1:
-    """The protocol factory for HTTP/1.1 connections.
+    """The handlers of HTTP/1.1 and HTTP/2 requests, and the protocol factory for HTTP/1.1 connections.
 
     Args:
         backlog: The unsent responses of the server.
         intake: The unfinished requests of the server.
         counts: The call counters of the server.
         serves_gateway: etcd's --enable-grpc-gateway.
+        client_cert_auth: etcd's --client-cert-auth.
         max_message_bytes: The maximum size of a gateway request as protobuf.
     """
 
@@ -75,6 +82,7 @@ class Http1:
         intake: ServerIntake,
         counts: CallCounts,
         serves_gateway: bool = True,
+        client_cert_auth: bool = False,
         max_message_bytes: int = 2 * 1024 * 1024,
     ) -> None:
         self._driver = driver
@@ -87,7 +95,7 @@ class Http1:
         self._counts = counts
         self._origin_policy = origin_policy
         self._serves_gateway = serves_gateway
-        self._max_message_bytes = max_message_bytes
+        self.max_message_bytes = max_message_bytes
         self.first_request_s = FIRST_REQUEST_S
         self.body_s = BODY_S
         self.idle_s = IDLE_S
@@ -101,6 +109,11 @@ class Http1:
         self._busy: dict[Any, None] = {}
         """aiohttp's protocols of the connections whose request is being served."""
         self._is_draining = False
+        self._client_cert_auth = client_cert_auth
+        self._exchanges: dict[Exchange, None] = {}
+        """The requests that the gateway is serving."""
+        self.stream_tasks = Tasks(on_failure=lambda error: None)
+        """A task for each HTTP/2 request. One that fails has reset its stream."""
 
     def __call__(self) -> asyncio.Protocol:
         return ProbeConnection(self) if self._server is None else self.build_protocol()
@@ -109,7 +122,7 @@ class Http1:
         """Returns the protocol for a connection, once aiohttp is loaded."""
         protocol: asyncio.Protocol = self._server()
         self.start_timer(protocol)
-        meter = self._meters[protocol] = RequestMeter(protocol, self._intake, self._max_message_bytes)
+        meter = self._meters[protocol] = RequestMeter(protocol, self._intake, self.max_message_bytes)
         return meter
 
     def start_timer(self, protocol: Any) -> None:
@@ -135,7 +148,7 @@ class Http1:
 
     def clients(self) -> Iterator[tuple[asyncio.Transport, int, int]]:
         """Yields (transport, unsent bytes, a count that changes while the client reads) for each connection."""
-        calls = {} if self._gateway is None else self._gateway.calls
+        calls = {exchange.request.transport: exchange.call for exchange in self._exchanges}
         for transport in self.transports():
             buffered_bytes = transport.get_write_buffer_size()
             call = calls.get(transport)
@@ -158,7 +171,7 @@ class Http1:
 
         if self._serves_gateway:
             self._gateway = Gateway(
-                self._driver, self._methods, self._max_message_bytes, self._backlog, self._counts, body_s=self.body_s
+                self._driver, self._methods, self.max_message_bytes, self._counts, body_s=self.body_s
             )
         stop_timer, meters = self.stop_timer, self._meters
 
@@ -179,7 +192,7 @@ class Http1:
     @property
     def has_requests(self) -> bool:
         """Whether a request is being served. Valid only after `start_draining`, which closes the idle connections."""
-        return bool(self._busy or self.probe_connections)
+        return bool(self._busy or self.stream_tasks or self.probe_connections)
 
     def start_draining(self) -> None:
         """Closes the idle connections. The others are closed after their current request."""
@@ -192,11 +205,17 @@ class Http1:
 
     def fail_calls(self, details: str) -> None:
         """Ends the gateway's open calls with UNAVAILABLE. The services do not learn of it, so this is only for a stop."""
-        if self._gateway is not None:
-            for call in list(self._gateway.calls.values()):
-                call.finish(codes.UNAVAILABLE, details)
+        for exchange in self._exchanges:
+            if exchange.call is not None:
+                exchange.call.finish(codes.UNAVAILABLE, details)
+
+    async def finish_streams(self) -> None:
+        """Gives the HTTP/2 requests a moment to send their responses, before their connections are closed."""
+        if self.stream_tasks:
+            await asyncio.wait(list(self.stream_tasks), timeout=STREAM_GRACE_S)
 
     async def stop(self) -> None:
+        await self.stream_tasks.stop()
         await finish_all(*(connection.stop(STOP_GRACE_S) for connection in self.probe_connections))
         for timer in self.first_request_timers.values():
             timer.cancel()
@@ -223,24 +242,47 @@ class Http1:
         """Returns aiohttp's response to a request that aiohttp has received."""
         from aiohttp import web
 
-        is_call = self._gateway is not None and self._gateway.handles(request.path) and request.method != "OPTIONS"
-        if not is_call or self._origin_policy.reject(request) is not None:
-            query = list(request.query.items())
-            head = Request(request.method, request.path, query, request.headers, request.transport, request.secure)
-            status, headers, body = await self.respond(head)
-            return web.Response(status=status, headers=headers, body=body)
+        from kvcluster.server.gateway_body import Http1Exchange
 
+        exchange = Http1Exchange(request, meter, self._backlog)
+        response = await self.serve(exchange)
+        if response is None:
+            return exchange.response
+        return web.Response(status=response.status, headers=response.headers, body=response.body)
+
+    async def serve(self, exchange: Exchange) -> Response | None:
+        """Returns the response to any request of either protocol, or None after it has streamed the response."""
+        request = exchange.request
+        if not self._is_for_gateway(request) or request.method == "OPTIONS" or self._reject(request) is not None:
+            return await self.respond(request)
+
+        await self.load()
         cors = self._origin_policy.cors_headers(request)
-        response = await self._gateway.handle(request, cors, meter)
-        if not response.prepared:
-            response.headers.update(cors)
+        self._exchanges[exchange] = None
+        try:
+            response: Response | None = await self._gateway.handle(exchange, cors)
+        finally:
+            del self._exchanges[exchange]
+        if response is not None:
+            response = response._replace(headers={**response.headers, **cors})
         # Only the response waits for a paused member, because etcd can apply a write whose client has given up meanwhile.
         await self._driver.wait_resumed()
         return response
 
+    def _is_for_gateway(self, request: Request) -> bool:
+        return self._serves_gateway and request.path.startswith(GATEWAY_PREFIXES)
+
+    def _reject(self, request: Request) -> tuple[int, str] | None:
+        """Returns the (status, message) to reject the request with, or None. Upstream: accessController in embed/serve.go."""
+        if self._client_cert_auth and self._driver.member.auth.is_enabled and self._is_for_gateway(request):
+            transport = request.transport
+            if transport is not None and extract_common_name(transport.get_extra_info("peercert")):
+                return 400, COMMON_NAME_IGNORED
+        return self._origin_policy.reject(request)
+
     async def respond(self, request: Request) -> Response:
         """Returns the response to any request that does not reach the gateway."""
-        rejection = self._origin_policy.reject(request)
+        rejection = self._reject(request)
         if rejection is None:
             status, headers, body = await self._serve(request)
             response = Response(status, {**headers, **self._origin_policy.cors_headers(request)}, body)

@@ -1,4 +1,4 @@
-"""The client port of a member: accepts gRPC and HTTP/1.1 on the same sockets, with or without TLS.
+"""The client port of a member: accepts gRPC and HTTP on the same sockets, with or without TLS.
 
     serving ──stop_accepting, drain──▶ only the open calls are served ──stop──▶ closed
        └────────────────────────────────────stop───────────────────────────────▶
@@ -20,7 +20,7 @@ from typing import Any
 from kvcluster.config import find_socket_path, is_https, parse_url
 from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
-from kvcluster.server.connections import SNIFF_S, ClientPort
+from kvcluster.server.connections import SNIFF_S, ClientPort, ClientProtocol
 from kvcluster.server.driver import Driver
 from kvcluster.server.http1 import Http1
 from kvcluster.server.keepalive import KeepalivePolicy
@@ -172,6 +172,7 @@ class ClientListener:
         methods: Methods | None = None,
         origin_policy: OriginPolicy = OriginPolicy(),  # noqa: B008 - an immutable value
         serves_gateway: bool = True,
+        client_cert_auth: bool = False,
         max_concurrent_streams: int = 0,
         keepalive: KeepalivePolicy = KeepalivePolicy(),  # noqa: B008 - an immutable value
     ) -> None:
@@ -201,7 +202,7 @@ class ClientListener:
             counts=calls,
             max_message_bytes=max_message_bytes(driver),
         )
-        self._http1 = build(serves_gateway=serves_gateway)
+        self._http1 = build(serves_gateway=serves_gateway, client_cert_auth=client_cert_auth)
         self._http1_without_gateway = build(serves_gateway=False)
         limits = WireLimits(
             max_message_bytes=max_message_bytes(driver),
@@ -230,10 +231,12 @@ class ClientListener:
         return await self._serve(self.port, listening, is_tls, self._servers)
 
     async def serve_http(self, listening: socket.socket, *, is_tls: bool = False, has_gateway: bool = True) -> str:
-        """Serves only HTTP/1.1: for --listen-client-http-urls, or without the gateway for --listen-metrics-urls."""
-        if has_gateway:
-            return await self._serve(self._http1, listening, is_tls, self._servers)
-        return await self._serve(self._http1_without_gateway, listening, is_tls, self._metrics_servers)
+        """Serves no gRPC: for --listen-client-http-urls, or without the gateway for --listen-metrics-urls."""
+        http = self._http1 if has_gateway else self._http1_without_gateway
+        servers = self._servers if has_gateway else self._metrics_servers
+        if is_tls:  # only TLS can negotiate HTTP/2
+            return await self._serve(partial(ClientProtocol, self.port, http), listening, is_tls, servers)
+        return await self._serve(http, listening, is_tls, servers)
 
     async def _serve(
         self,
@@ -282,12 +285,12 @@ class ClientListener:
 
         Call `stop_accepting` first, and stop the member afterward. It also returns if the member stops meanwhile.
         """
-        connections = self.port.connections
+        connections = [connection for connection in self.port.connections if not connection.is_for_metrics]
         try:
             async with asyncio.timeout(timeout_s):
                 # etcd first shuts down its HTTP server, which also serves gRPC over TLS.
                 self._http1.start_draining()
-                for connection in list(connections):
+                for connection in connections:
                     if connection.wire is None:  # it waits at the start gate, or could still turn out to be HTTP/1.1
                         connection.abort()
                     elif connection.is_tls:
@@ -295,12 +298,14 @@ class ClientListener:
                 await self._driver.until(lambda: not self._http1.has_requests)
 
                 # Until now, the gRPC connections without TLS have accepted new calls.
-                for connection in list(connections):
+                for connection in connections:
                     connection.start_draining()
                 await self._driver.until(lambda: not any(connection.has_calls for connection in connections))
         except TimeoutError:
             self._http1.fail_calls(GATEWAY_CONNECTION_LOST)
-            for connection in list(connections):
+            await self._http1.finish_streams()
+            for connection in connections:
+                connection.flush()
                 connection.abort()
         except StoppedError:
             pass
@@ -311,10 +316,11 @@ class ClientListener:
         await close_servers(self._metrics_servers)
         if self._tick in self._driver.on_tick:
             self._driver.on_tick.remove(self._tick)
-        for connection in list(self.port.connections):
-            connection.close()
         if not self._driver.is_running:
             self._http1.fail_calls(StoppedError.message)
+        await self._http1.finish_streams()
+        for connection in list(self.port.connections):
+            connection.close()
         await self._http1.stop()
         await self._http1_without_gateway.stop()
         if self.port.connections:

@@ -5,7 +5,7 @@ Origin    Cross-origin requests are rejected unless --cors allows them: they cou
 Host      On a loopback address only localhost names, advertised names and those in --host-whitelist are accepted.
           Otherwise a site could point its own domain at 127.0.0.1 (DNS rebinding). TLS prevents that by itself.
 
-A request is one of aiohttp, or one of plain_http.py.
+A request is one of plain_http.py.
 
 Upstream: the access controller of server/embed/serve.go.
 """

@@ -35,7 +35,7 @@ PLAIN_TEXT = {"Content-Type": "text/plain; charset=utf-8"}
 
 
 class Request(NamedTuple):
-    """The head of a request. What origin_check.py reads has the same names as in aiohttp's request.
+    """The head of a request.
 
     Attributes:
         query: The decoded parameters, in their order.
@@ -73,6 +73,12 @@ def error_response(status: int, text: str, headers: dict[str, str] | None = None
     return Response(status, fixed | (headers or {}), f"{text}\n".encode())
 
 
+def format_date(now: time.struct_time) -> str:
+    """Returns the value of the Date header. `now` is in UTC."""
+    weekday, month, day, clock, year = time.asctime(now).split()  # unlike strftime, it ignores the locale
+    return f"{weekday}, {day:0>2} {month} {year} {clock} GMT"
+
+
 class NotAProbeError(Exception):
     """The input is neither one probe nor the beginning of one."""
 
@@ -91,11 +97,10 @@ class Probe(NamedTuple):
 
     def encode_response(self, response: Response, now: time.struct_time) -> bytes:
         """Returns the bytes of the response to this probe. `now` is in UTC."""
-        weekday, month, day, clock, year = time.asctime(now).split()  # unlike strftime, it ignores the locale
         lines = [f"HTTP/{self.version} {response.status} {HTTPStatus(response.status).phrase}"]
         lines += [f"{name}: {value}" for name, value in response.headers.items()]
         lines.append(f"Content-Length: {len(response.body)}")
-        lines.append(f"Date: {weekday}, {day:0>2} {month} {year} {clock} GMT")
+        lines.append(f"Date: {format_date(now)}")
         if self.version == "1.0" and self.keeps_alive:
             lines.append("Connection: keep-alive")
         if self.version == "1.1" and not self.keeps_alive:

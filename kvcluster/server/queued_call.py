@@ -19,9 +19,9 @@ class QueuedCall:
     """
 
     def __init__(
-        self, metadata: Metadata, peer: str, common_name: str = "", *, transport: asyncio.Transport | None = None
+        self, metadata: Metadata, peer: str, common_name: str = "", *, abort: Callable[[], object] | None = None
     ) -> None:
-        self._transport = transport
+        self._abort = abort
         self.metadata = metadata
         self.peer = peer
         self.common_name = common_name
@@ -49,9 +49,9 @@ class QueuedCall:
         return self.buffered_bytes if self.backlog is None else self.backlog.server_bytes
 
     def disconnect(self) -> None:
-        """Closes the connection of a call that has one of its own."""
-        if self._transport is not None:
-            self._transport.abort()
+        """Closes the HTTP/1.1 connection of a gateway call, or resets its HTTP/2 stream."""
+        if self._abort is not None:
+            self._abort()
 
     def has_room(self, is_large: bool) -> bool:
         return self.backlog is None or not self.is_active or self.backlog.has_room(is_large)
@@ -61,7 +61,7 @@ class QueuedCall:
         self.backlog.wait_for_room(callback)
 
     def reserve_room(self, estimated_bytes: int) -> None:
-        """Does nothing: no other call shares the backlog of this one."""
+        """Does nothing: the gateway counts a response only when it exists."""
 
     def mark_read_only(self) -> None:
         self.is_read_only = True

@@ -6,6 +6,7 @@ client         ClientConnection: sends requests, receives responses
 pipeline       cheap unary calls, for a load generator
 http2          parses received frames, for clients and servers (RFC 9113)
 plain_requests the streams of an HTTP/2 server or client without gRPC
+http_head      the head of a plain HTTP request beside gRPC calls
 outbox         sends frames, with flow control
 backlog        backpressure for unary calls
 intake         the limits on unfinished requests, for all protocols

@@ -7,10 +7,17 @@ where this package is compiled (docs/fast.md), and an interpreted class cannot i
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from kvcluster.wire.http2 import Http2Handler
 from kvcluster.wire.stream import Http2Stream
+
+RESET_DELAY_S: Final = 0.1
+"""The time between an early response, such as 403 to a request that is still uploading, and the reset that stops the upload.
+
+curl 7.88 discards a response that it reads together with the reset. kube-apiserver sends them in separate writes, and curl
+nearly always shows its response. The delay gives a client on a busy host a turn of the CPU between the two.
+"""
 
 
 class RequestStream(Http2Stream):

@@ -14,6 +14,8 @@ Backpressure: a complete request is *deferred* while too many responses are unse
 `take_output` starts it when there is room. If the deferred requests grow large, the client gets no window for more.
 Requests that are not complete yet have limits of their own (unfinished.py).
 
+With `on_http`, a stream whose content type is not gRPC's becomes an HttpCall, which shares these limits with the gRPC calls.
+
 Upstream: grpc-go's internal/transport/http2_server.go and server.go.
 """
 
@@ -30,8 +32,9 @@ from kvcluster.wire.backlog import Backlog, ServerBacklog
 from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.call_counts import CallCount, CallCounts
 from kvcluster.wire.compression import decompress_message
-from kvcluster.wire.http2 import Http2, Http2ConnectionError, Http2Handler
-from kvcluster.wire.intake import ServerIntake
+from kvcluster.wire.http2 import THROTTLED_WINDOW_BYTES, Http2, Http2ConnectionError, Http2Handler
+from kvcluster.wire.http_head import HttpHead, is_grpc, parse_head
+from kvcluster.wire.intake import SMALL_BYTES, ServerIntake
 from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.messages import InvalidMessage, ResponseFrames, send_message, send_response
 from kvcluster.wire.metadata import Metadata, decode_metadata, parse_timeout
@@ -51,6 +54,11 @@ MAX_STATUS_MESSAGE_BYTES: Final = 8 * 1024
 
 It is the default soft limit on metadata in gRPC's C core.
 """
+BODY_OVERRUN_FACTOR: Final = 4
+"""At this multiple of WireLimits.max_unfinished_bytes, a stream that sends more of a plain HTTP body is reset.
+
+Flow control keeps a connection near twice that limit, but a body of unknown size may get a window that it uses only later.
+"""
 
 
 @dataclass(frozen=True)
@@ -62,6 +70,7 @@ class RequestHeaders:
             request, because a member serves more methods once it is no longer a learner.
         rejection: The (gRPC code, message) for an invalid request.
         http_status: The HTTP status for a request that is not gRPC, otherwise b"".
+        http_head: The head of a request for `on_http`, otherwise None.
     """
 
     path: bytes
@@ -72,6 +81,7 @@ class RequestHeaders:
     is_malformed: bool = False
     calls: CallCount | None = None
     is_gzip: bool = False
+    http_head: HttpHead | None = None
 
 
 class ServerCall(IncomingCall):
@@ -239,6 +249,111 @@ class ServerCall(IncomingCall):
             self._calls.add_completed(code, self._connection.clock() - self._started_s, self._is_read_only)
 
 
+class HttpCall(ServerCall):
+    """A request that is not gRPC. Its handler gets each piece of the body as a message, and reports it with `record_read`.
+
+    Attributes:
+        max_request_bytes: The size that is assumed for a request without a Content-Length. The handler sets it.
+        owes_reset: Whether the response ended before the request. The handler must then send RST_STREAM.
+    """
+
+    __slots__ = ("head", "max_request_bytes", "owes_reset", "_body_bytes", "_read_bytes", "_finished_bytes")
+
+    def __init__(self, id: int, connection: ServerConnection, headers: RequestHeaders, head: HttpHead) -> None:
+        http2 = connection.http2
+        super().__init__(id, http2.outbox.stream_window, http2.initial_receive_window, connection, headers, None)
+        self.head = head
+        self.max_request_bytes = 0
+        self.owes_reset = False
+        # Three positions in the body: what has arrived, what the handler has read, and the end of the last complete request.
+        self._body_bytes = 0
+        self._read_bytes = 0
+        self._finished_bytes = 0
+
+    @property
+    def is_receiving(self) -> bool:
+        awaits_body = not self._body_bytes and not self.remote_ended
+        return self.is_active and (awaits_body or self.received_bytes > 0)
+
+    @property
+    def received_bytes(self) -> int:
+        return self._body_bytes - self._finished_bytes
+
+    @property
+    def missing_bytes(self) -> int:
+        if self.received_bytes < THROTTLED_WINDOW_BYTES:  # a small request needs no grant
+            return 0
+        allowed_bytes = max(self.max_request_bytes - self.received_bytes, 1)
+        if self.head.content_length is None:
+            return allowed_bytes
+        return min(self.head.content_length - self._body_bytes, allowed_bytes)
+
+    @property
+    def granted_window_bytes(self) -> int:
+        # The request may end earlier than assumed, and a window cannot be taken back.
+        return min(self.missing_bytes, self.received_bytes)
+
+    def receive_body(self, connection: ServerConnection, data: bytes, end_stream: bool) -> None:
+        self._body_bytes += len(data)
+        length = self.head.content_length
+        if length is not None and (self._body_bytes > length or (end_stream and self._body_bytes < length)):
+            connection.http2.fail_stream(self, frames.PROTOCOL_ERROR)  # RFC 9113 §8.1.1
+            return
+        if self._body_bytes - self._read_bytes > SMALL_BYTES:
+            connection.http2.hold(self)
+        connection.count_body(self)
+        if self._handler is not None and data:
+            self._handler.on_message(data)
+        if self._handler is not None and end_stream:
+            self._handler.on_half_close()
+
+    def record_read(self) -> None:
+        """Records that the handler has read all of the body so far, which lets the client send more."""
+        self._read_bytes = self._body_bytes
+        if self._connection is not None and self.is_paused:
+            self._connection.http2.release(self)
+            self._connection.count_body(self)
+
+    def finish_request(self) -> None:
+        """Stops counting what the handler has read, because a request is complete. A body may hold several."""
+        self._finished_bytes = self._read_bytes
+        if self._connection is not None:
+            self._connection.on_unfinished_closed(self)  # the next request needs a grant of its own
+            self._connection.count_body(self)
+
+    def send_continue(self) -> None:
+        """Asks a client that expects status 100 for its body, unless the response has begun."""
+        if self._connection is not None and not self._has_responded:
+            self._connection.http2.outbox.headers(self, encode_block([(b":status", b"100")]))
+
+    def send_head(self, block: bytes) -> None:
+        """Sends an encoded header block."""
+        if self._connection is not None:
+            self._has_responded = True
+            self._connection.http2.outbox.headers(self, block)
+
+    def send_body(self, data: bytes, end_stream: bool = False) -> None:
+        """Sends or queues a part of the response. If `is_slow` is set afterward, wait for `on_drain`."""
+        connection = self._connection
+        if connection is None:
+            return
+        connection.http2.outbox.data(self, data, end_stream=end_stream)
+        if end_stream:
+            self._connection = None
+            self._handler = None
+            connection.on_unfinished_closed(self)
+            connection.add_to_backlog(self)
+
+    def finish(self, code: int = codes.OK, details: str = "") -> None:
+        """Resets the stream, because plain HTTP has no trailers for a status."""
+        connection = self._connection
+        if connection is not None:
+            self._connection = None
+            self._handler = None
+            reason = frames.ENHANCE_YOUR_CALM if code == codes.RESOURCE_EXHAUSTED else frames.INTERNAL_ERROR
+            connection.http2.reset(self, reason)
+
+
 class _UnaryCancelHandler:
     """The handler of a unary call whose service has registered a cancellation callback."""
 
@@ -285,7 +400,10 @@ class ServerConnection(Http2Handler):
         # Called for each ping with: whether anything was sent since the last one, and whether calls are open. If it returns
         # False, the connection is closed with "too_many_pings".
         allow_ping: Callable[[bool, bool], bool] | None = None,
+        # Returns the handler of a request that is not gRPC, or None to refuse it. Without `methods`, it gets all requests.
+        on_http: Callable[[ServerConnection, HttpCall], ServerStreamHandler | None] | None = None,
     ) -> None:
+        self._on_http = on_http
         self.peer = peer
         self.common_name = common_name
         self.clock = clock
@@ -375,6 +493,7 @@ class ServerConnection(Http2Handler):
         """Breaks the reference cycles of a lost connection, so that its memory is freed at once."""
         self.http2.break_cycles()
         self._unfinished.break_cycles()
+        self._on_http = None
         del self.receive, self._on_output, self._unfinished
 
     # ---- unfinished requests ----
@@ -387,6 +506,12 @@ class ServerConnection(Http2Handler):
 
     def on_received(self, streams: list[ServerCall]) -> None:
         self._unfinished.update(streams)
+
+    def count_body(self, call: HttpCall) -> None:
+        """Counts the body of a plain request as unfinished until its handler is done with it, even if it is complete."""
+        self._unfinished.update([call])
+        if self._unfinished.size_bytes > BODY_OVERRUN_FACTOR * self._limits.max_unfinished_bytes:
+            self._fail_unfinished(call, "too many unfinished requests")
 
     def on_unfinished_closed(self, stream: ServerCall) -> None:
         self._unfinished.remove(stream)
@@ -414,6 +539,10 @@ class ServerConnection(Http2Handler):
         outbox.headers(call, _OK.headers)
         send_message(outbox, call, chunks)
         outbox.end(call, _OK.trailers)
+        self.add_to_backlog(call)
+
+    def add_to_backlog(self, call: ServerCall) -> None:
+        """Counts what is still queued of a complete response."""
         if call.queued_bytes:
             self._response_bytes[call.id] = call.queued_bytes
             self.backlog.add(call.queued_bytes)
@@ -485,10 +614,17 @@ class ServerConnection(Http2Handler):
         verb = fields.get(b":method")
         if path is None or verb is None:
             return RequestHeaders(b"", is_malformed=True)
+        content_type = fields.get(b"content-type", b"")
+        if self._on_http is not None and (b"application/grpc" not in content_type or not self._methods):
+            head = parse_head(header_list)
+            if head is None:
+                return RequestHeaders(b"", is_malformed=True)
+            # The metadata tells unfinished.py how much memory the head takes.
+            return RequestHeaders(b"", {":path": head.target, **head.headers}, http_head=head)
+        if not is_grpc(content_type):
+            return RequestHeaders(b"", http_status=b"415")
         if verb != b"POST":
             return RequestHeaders(b"", http_status=b"405")
-        if not fields.get(b"content-type", b"").startswith(b"application/grpc"):
-            return RequestHeaders(b"", http_status=b"415")
         try:
             metadata = decode_metadata(header_list)
         except ValueError as error:
@@ -519,7 +655,10 @@ class ServerConnection(Http2Handler):
             call._connection = None
             http2.reset(call, frames.REFUSED_STREAM)
         elif method is None:
-            self._reject_headers(call, headers)
+            if headers.http_head is None:
+                self._reject_headers(call, headers)
+            else:
+                self._start_http(HttpCall(stream_id, self, headers, headers.http_head), end_stream)
         else:
             if headers.calls is not None:
                 headers.calls.started += 1
@@ -531,6 +670,22 @@ class ServerConnection(Http2Handler):
                     self._half_close(call)
             elif end_stream:
                 call.fail(codes.INTERNAL, "the request has no message")
+
+    def _start_http(self, call: HttpCall, end_stream: bool) -> None:
+        assert self._on_http is not None
+        call.remote_ended = end_stream
+        self.http2.streams[call.id] = call
+        call._handler = self._on_http(self, call)
+        if call._handler is None:
+            self.http2.reset(call, frames.REFUSED_STREAM)
+        elif end_stream:
+            call.receive_body(self, b"", True)
+
+    def defer_reset(self, stream: ServerCall) -> bool:
+        if isinstance(stream, HttpCall) and stream.is_active:
+            stream.owes_reset = True
+            return True
+        return False
 
     def _reject_headers(self, call: ServerCall, headers: RequestHeaders) -> None:
         if headers.rejection is not None:
@@ -562,7 +717,10 @@ class ServerConnection(Http2Handler):
         if stream._connection is None:
             return
         method = stream._method
-        assert method is not None
+        if method is None:
+            assert isinstance(stream, HttpCall)
+            stream.receive_body(self, data, end_stream)
+            return
         size = len(data) - 5
         if (  # the whole request of a unary call is in one frame, as in nearly all cases
             end_stream
@@ -700,7 +858,7 @@ class ServerConnection(Http2Handler):
             self._on_output()  # `take_output` starts them
 
     def on_drain(self, stream: ServerCall) -> None:
-        if stream.is_paused:
+        if stream.is_paused and not isinstance(stream, HttpCall):
             self.http2.release(stream)
             if self.http2.is_throttled:
                 self._unfinished.update([stream])

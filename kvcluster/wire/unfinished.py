@@ -61,6 +61,11 @@ class IncomingCall(MessageStream):
         """The size of the unfinished request so far."""
         raise NotImplementedError
 
+    @property
+    def granted_window_bytes(self) -> int:
+        """The window that the request needs while it has a grant."""
+        return self.missing_bytes
+
 
 class UnfinishedCalls:
     """The calls of one connection whose request has not arrived completely.
@@ -151,7 +156,7 @@ class UnfinishedCalls:
 
     def _open_window(self, call: IncomingCall) -> None:
         # The window stays above zero after the request, so that no client hesitates to end its stream.
-        self._http2.ensure_window(call, call.missing_bytes + THROTTLED_WINDOW_BYTES)
+        self._http2.ensure_window(call, call.granted_window_bytes + THROTTLED_WINDOW_BYTES)
 
     def _fail_stalled(self, call: IncomingCall) -> None:
         self._fail(call, "the request was sent too slowly while others waited")

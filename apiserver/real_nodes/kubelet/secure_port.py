@@ -22,7 +22,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.protocols.forwarding import is_pod_address
 from apiserver.protocols.kubelet_socket import ConnectionServer
-from kvcluster.support.process.listening import listen_tcp, serve_tcp
+from kvcluster.support.process.listening import close_servers, listen_tcp, serve_tcp
 from kvcluster.support.security.tls import explain_rejections
 from kvcluster.support.security.trust import load_ca_bundle
 
@@ -78,7 +78,7 @@ class SecurePort:
         try:
             await asyncio.Event().wait()
         finally:
-            listener.close()
+            await close_servers([listener])
             await server.stop()
 
     def close(self) -> None:

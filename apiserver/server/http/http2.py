@@ -39,7 +39,7 @@ from kvcluster.wire import frames
 from kvcluster.wire.blocks import encode_block, encode_field
 from kvcluster.wire.http2 import Http2
 from kvcluster.wire.limits import WireLimits
-from kvcluster.wire.plain_requests import RequestHandler, RequestStream
+from kvcluster.wire.plain_requests import RESET_DELAY_S, RequestHandler, RequestStream
 
 DEFAULT_MAX_STREAMS = 100
 """kube-apiserver's limit of streams on one connection. Go's clients open another connection for further ones."""
@@ -75,12 +75,6 @@ OVERHEAD_FRAMES_PER_SWEEP = 50
 """The frames without data that a client may send each second for ever (WireLimits.max_overhead_frames), as in the store."""
 GOAWAY_LINGER_S = 1.0
 """How long a connection stays open after its GOAWAY and its last stream, so that the client can read them. It is Go's."""
-RESET_DELAY_S = 0.1
-"""The time between an early response, such as 403 to a request that is still uploading, and the reset that stops the upload.
-
-curl 7.88 discards a response that it reads together with the reset. kube-apiserver sends them in separate writes, and curl
-nearly always shows its response. The delay gives a client on a busy host a turn of the CPU between the two.
-"""
 MAX_COUNTED_WINDOW_BYTES = WATCH_BUFFER_BYTES - 512 * 1024
 """How much of a stream's window counts as unread, once the client has let it run out.
 

@@ -48,7 +48,7 @@ def find_status_of(error: EtcdError) -> tuple[int, str]:
 def break_call(call: ServiceCall) -> None:
     """Ends a call as a lost connection does.
 
-    The gateway has a connection for each call, which is closed. A gRPC call gets the status that client libraries report
+    A call of the gateway loses its connection or its stream. A gRPC call gets the status that client libraries report
     for a lost connection, so the other calls on its connection are not affected.
     """
     if isinstance(call, QueuedCall) and call.is_active:

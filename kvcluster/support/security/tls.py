@@ -27,11 +27,8 @@ from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
-ALPN = ["http/1.1", "h2"]
-"""The ALPN protocols, in order of preference.
-
-gRPC clients offer only h2. curl and browsers offer both and get HTTP/1.1, which serves /health and JSON.
-"""
+ALPN = ["h2", "http/1.1"]
+"""The ALPN protocols, in etcd's order of preference. A proxy that offers both needs h2 to pass gRPC on."""
 RELOAD_TICKS = 10
 """The number of ticks between checks for changed files of the peer port.
 

@@ -93,7 +93,7 @@ async def test_requests_of_a_stream_wait_if_its_client_sends_on_without_reading(
         for _ in range(2000):
             yield b'{"ID":"1"}'
 
-    gateway = Gateway(server.driver, {}, 1000, server.client_port.backlog, server.client_port.calls)
+    gateway = Gateway(server.driver, {}, 1000, server.client_port.calls)
     feed = gateway._feed(requests(), lambda: None, build_routes()["lease/keepalive"], handler, call)  # type: ignore[arg-type]
     feeding = asyncio.ensure_future(feed)
     await asyncio.sleep(0)

@@ -138,10 +138,9 @@ async def test_grpc_and_http_share_a_port(start: StartServer, authority: Authori
         assert (await response.json(content_type=None))["health"] == "true"
 
 
-async def test_http2_is_only_for_clients_that_offer_nothing_else(start: StartServer, authority: Authority):
-    """gRPC clients offer only h2. curl offers both, and gets the JSON gateway over HTTP/1.1."""
+async def test_http2_is_preferred(start: StartServer, authority: Authority):
     server = await start(listen_client_urls=URLS, client_tls=server_files(authority))
-    for offered, chosen in ((["h2", "http/1.1"], "http/1.1"), (["h2"], "h2")):
+    for offered, chosen in ((["http/1.1", "h2"], "h2"), (["http/1.1"], "http/1.1"), (["h2"], "h2")):
         context = ssl.create_default_context(cafile=authority.ca_file)
         context.set_alpn_protocols(offered)
         _, writer = await asyncio.open_connection(*address_of(server), ssl=context)

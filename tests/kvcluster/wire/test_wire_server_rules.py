@@ -129,7 +129,9 @@ def test_unknown_method_or_malformed_metadata_fails_the_call(
 
 def test_requests_that_are_not_grpc_are_rejected(new_client: NewClient):
     client = new_client().start()
-    get = Encoder().encode([(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "toy")])
+    get = Encoder().encode(
+        [(":method", "GET"), (":scheme", "http"), (":path", "/"), ("content-type", "application/grpc")]
+    )
     assert headers_of(client.send(frame(HEADERS, END_HEADERS | END_STREAM, 1, get))[0])[b":status"] == b"405"
     post = Encoder().encode([(":method", "POST"), (":path", "/toy/Echo"), ("content-type", "text/html")])
     client = new_client().start()

@@ -18,10 +18,7 @@ import h2.connection
 import h2.events
 import h2.exceptions
 import h2.settings
-import h11
-import pytest
 
-from apiserver.server import ApiServer
 from tests.waiting import WAIT_S
 
 READ_BYTES = 1 << 16
@@ -201,9 +198,13 @@ class Http2Client:
 
 @asynccontextmanager
 async def connect_http2(
-    url: str, *, window_bytes: int = 4 << 20, waits_for_settings: bool = True, certificate: tuple[str, str] | None = None
+    url: str,
+    *,
+    window_bytes: int = 4 << 20,
+    waits_for_settings: bool = True,
+    certificate: tuple[str, str] | None = None,
 ) -> AsyncIterator[Http2Client]:
-    """Connects to an HTTPS URL. `certificate` is (certificate file, key file). The default window of a stream is that of client-go."""
+    """Connects to an HTTPS URL. `certificate` has the paths of a pair. The default window of a stream is that of client-go."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols(["h2", "http/1.1"])
@@ -220,5 +221,3 @@ async def connect_http2(
     finally:
         writer.transport.abort()
         await client.receiving  # raises if the server has broken the protocol
-
-

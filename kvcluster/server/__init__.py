@@ -10,7 +10,8 @@ data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a 
 compactor                           auto-compaction
 listener, connections               the client port, and its gRPC connections
 keepalive                           drops dead clients, and those that ping too often
-http1, gateway, health, metrics     HTTP on the client port
+http_server, gateway, health        HTTP on the client port
+metrics                             the response of /metrics
 exchange, http2_exchange            a request of either version of HTTP; those of HTTP/2
 plain_http, probe_connection        health checks and metrics without aiohttp, which is slow to load
 origin_check                        protection against CSRF and DNS rebinding

@@ -30,8 +30,8 @@ from time import perf_counter
 from typing import cast
 
 from kvcluster.server.driver import Driver, log_bug
-from kvcluster.server.http1 import Http1
 from kvcluster.server.http2_exchange import Http2Requests
+from kvcluster.server.http_server import HttpServer
 from kvcluster.server.keepalive import Keepalive, KeepaliveAction, KeepalivePolicy, RunningClock
 from kvcluster.support.process.free_memory import MemoryTrimmer
 from kvcluster.support.security.tls import extract_common_name
@@ -77,7 +77,7 @@ class ClientPort:
         self,
         driver: Driver,
         methods: Methods,
-        http1: Http1,
+        http: HttpServer,
         limits: WireLimits,
         keepalive: KeepalivePolicy,
         backlog: ServerBacklog,
@@ -86,7 +86,7 @@ class ClientPort:
     ) -> None:
         self.driver = driver
         self.methods = methods
-        self.http1 = http1
+        self.http = http
         self.limits = limits
         self.keepalive = keepalive
         self.clock = RunningClock(driver.loop.time, driver.tick_s)
@@ -148,7 +148,7 @@ class ClientPort:
         """Yields (connection, buffered bytes, a count that changes while the client reads), including HTTP/1.1."""
         for connection in self.connections:
             yield connection, connection.unread_bytes, connection.read_bytes
-        yield from self.http1.clients()
+        yield from self.http.clients()
 
     def _close_stalled(self, excess_bytes: int) -> None:
         """Drops connections, then single streams, that were not read since `_read_at_s`, until excess_bytes are free."""
@@ -187,10 +187,10 @@ class ClientProtocol(asyncio.Protocol):
         is_paused: Whether the socket's buffer is full, because the client does not read.
     """
 
-    def __init__(self, port: ClientPort, only_http: Http1 | None = None) -> None:
-        self._http = only_http or port.http1
+    def __init__(self, port: ClientPort, only_http: HttpServer | None = None) -> None:
+        self._http = only_http or port.http
         self._methods: Methods = port.methods if only_http is None else {}
-        self.is_for_metrics = self._http is not port.http1
+        self.is_for_metrics = self._http is not port.http
         self._requests: Http2Requests | None = None
         self._port = port
         self._driver = port.driver

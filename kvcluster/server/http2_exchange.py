@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 from urllib.parse import parse_qsl, unquote
 
 from kvcluster.server.exchange import Exchange
-from kvcluster.server.http1 import Http1
+from kvcluster.server.http_server import HttpServer
 from kvcluster.server.metering import JSON_FACTOR
 from kvcluster.server.plain_http import Request, Response, format_date
 from kvcluster.support.timing import unpatched
@@ -33,7 +33,7 @@ With its tasks, a request takes far more memory than a gRPC call. The limit leav
 class Http2Requests:
     """The plain HTTP requests of one connection."""
 
-    def __init__(self, handlers: Http1, transport: asyncio.Transport) -> None:
+    def __init__(self, handlers: HttpServer, transport: asyncio.Transport) -> None:
         self._handlers = handlers
         self._transport = transport
         self._exchanges: dict[asyncio.Task[None], Http2Exchange] = {}
@@ -131,6 +131,7 @@ class Http2Exchange(Exchange):
     @asynccontextmanager
     async def receiving_body(self, timeout_s: float) -> AsyncIterator[None]:
         loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
 
         def expire() -> None:
             nonlocal timer

@@ -22,7 +22,7 @@ from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
 from kvcluster.server.connections import SNIFF_S, ClientPort, ClientProtocol
 from kvcluster.server.driver import Driver
-from kvcluster.server.http1 import Http1
+from kvcluster.server.http_server import HttpServer
 from kvcluster.server.keepalive import KeepalivePolicy
 from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.support.process.listening import (
@@ -192,7 +192,7 @@ class ClientListener:
         intake = ServerIntake()
         calls = CallCounts()
         build = partial(
-            Http1,
+            HttpServer,
             driver,
             methods,
             self._metrics,
@@ -202,8 +202,8 @@ class ClientListener:
             counts=calls,
             max_message_bytes=max_message_bytes(driver),
         )
-        self._http1 = build(serves_gateway=serves_gateway, client_cert_auth=client_cert_auth)
-        self._http1_without_gateway = build(serves_gateway=False)
+        self._http = build(serves_gateway=serves_gateway, client_cert_auth=client_cert_auth)
+        self._http_without_gateway = build(serves_gateway=False)
         limits = WireLimits(
             max_message_bytes=max_message_bytes(driver),
             connection_window_bytes=CONNECTION_WINDOW_BYTES,
@@ -212,7 +212,7 @@ class ClientListener:
         if max_concurrent_streams:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls
-        self.port = ClientPort(driver, methods, self._http1, limits, keepalive, backlog, intake, calls)
+        self.port = ClientPort(driver, methods, self._http, limits, keepalive, backlog, intake, calls)
         self._servers: list[SocketServer] = []
         self._metrics_servers: list[SocketServer] = []
         self._socket_paths: list[str] = []
@@ -232,7 +232,7 @@ class ClientListener:
 
     async def serve_http(self, listening: socket.socket, *, is_tls: bool = False, has_gateway: bool = True) -> str:
         """Serves no gRPC: for --listen-client-http-urls, or without the gateway for --listen-metrics-urls."""
-        http = self._http1 if has_gateway else self._http1_without_gateway
+        http = self._http if has_gateway else self._http_without_gateway
         servers = self._servers if has_gateway else self._metrics_servers
         if is_tls:  # only TLS can negotiate HTTP/2
             return await self._serve(partial(ClientProtocol, self.port, http), listening, is_tls, servers)
@@ -289,21 +289,21 @@ class ClientListener:
         try:
             async with asyncio.timeout(timeout_s):
                 # etcd first shuts down its HTTP server, which also serves gRPC over TLS.
-                self._http1.start_draining()
+                self._http.start_draining()
                 for connection in connections:
                     if connection.wire is None:  # it waits at the start gate, or could still turn out to be HTTP/1.1
                         connection.abort()
                     elif connection.is_tls:
                         connection.start_draining()
-                await self._driver.until(lambda: not self._http1.has_requests)
+                await self._driver.until(lambda: not self._http.has_requests)
 
                 # Until now, the gRPC connections without TLS have accepted new calls.
                 for connection in connections:
                     connection.start_draining()
                 await self._driver.until(lambda: not any(connection.has_calls for connection in connections))
         except TimeoutError:
-            self._http1.fail_calls(GATEWAY_CONNECTION_LOST)
-            await self._http1.finish_streams()
+            self._http.fail_calls(GATEWAY_CONNECTION_LOST)
+            await self._http.finish_streams()
             for connection in connections:
                 connection.flush()
                 connection.abort()
@@ -317,12 +317,12 @@ class ClientListener:
         if self._tick in self._driver.on_tick:
             self._driver.on_tick.remove(self._tick)
         if not self._driver.is_running:
-            self._http1.fail_calls(StoppedError.message)
-        await self._http1.finish_streams()
+            self._http.fail_calls(StoppedError.message)
+        await self._http.finish_streams()
         for connection in list(self.port.connections):
             connection.close()
-        await self._http1.stop()
-        await self._http1_without_gateway.stop()
+        await self._http.stop()
+        await self._http_without_gateway.stop()
         if self.port.connections:
             try:
                 await asyncio.wait_for(self.port.is_empty.wait(), SHUTDOWN_GRACE_S)

@@ -24,7 +24,7 @@ from kvcluster.support.process.tasks import Tasks
 
 
 class ProbeServer(Protocol):
-    """What a connection needs of `Http1`, which documents these names."""
+    """What a connection needs of `HttpServer`, which documents these names."""
 
     idle_s: float
     probe_connections: dict[ProbeConnection, None]

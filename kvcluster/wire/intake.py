@@ -35,7 +35,7 @@ pause. With more, the large requests of other clients would wait for longer.
 SILENT_CHECKS: Final = 30
 """A connection loses its grants if it has sent nothing for them in this many checks, and any request waits for the room.
 
-With a check each second, it equals the gateway's timeout for a body (server/http1.py).
+With a check each second, it equals the gateway's timeout for a body (server/http_server.py).
 """
 
 

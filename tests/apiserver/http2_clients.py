@@ -3,24 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import ssl
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any
-from urllib.parse import urlsplit
 
-import h2.config
-import h2.connection
-import h2.events
-import h2.exceptions
-import h2.settings
 import h11
 import pytest
 
 from apiserver.server import ApiServer
-from tests.http2_client import READ_BYTES, Headers, Http2Client, Stream, StreamResetError, connect_http2
-from tests.waiting import WAIT_S
+from tests.http2_client import READ_BYTES, Http2Client, connect_http2
 
 HTTP1, HTTP2 = "HTTP/1.1", "HTTP/2"
 

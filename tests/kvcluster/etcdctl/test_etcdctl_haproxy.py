@@ -37,12 +37,12 @@ frontend clients
     default_backend members
 backend members
     balance roundrobin
-    option httpchk GET /health
-    default-server ssl verify none alpn h2,http/1.1 check check-alpn h2 inter 200ms rise 1 fall 1
-{servers}
-backend http1
     option httpchk GET /livez
-    default-server ssl verify none check inter 200ms rise 1 fall 1
+    default-server ssl verify none alpn h2,http/1.1 check check-alpn http/1.1 inter 200ms rise 1 fall 1
+{servers}
+backend health
+    option httpchk GET /health
+    default-server ssl verify none alpn h2 check check-alpn h2 inter 200ms rise 1 fall 1
 {servers}
 backend hello
     mode tcp
@@ -65,6 +65,11 @@ async def wait_for_healthy(session: aiohttp.ClientSession, members: int) -> None
             await asyncio.sleep(POLL_S)
 
 
+def wait_for_leader(member: Etcdctl) -> None:
+    """Waits with a linearizable read, which etcdctl retries. A write could be lost during the election."""
+    member("get", "a", "--insecure-transport=false", "--insecure-skip-tls-verify")
+
+
 async def check_clients(etcdctl: Etcdctl, session: aiohttp.ClientSession, value: str) -> None:
     revision = etcdctl.json("put", "a", value)["header"]["revision"]
     with etcdctl.running("watch", "a", "--rev", str(revision)) as lines:
@@ -84,7 +89,9 @@ async def test_clients_work_through_haproxy_before_and_after_the_leader_is_kille
         async with cluster, aiohttp.ClientSession(url) as session:
             servers = [f"    server {each.name} {each.client_url.removeprefix('https://')}" for each in cluster.members]
             config = tmp_path / "haproxy.cfg"
-            config.write_text(CONFIG.format(wait_s=int(WAIT_S), descriptor=listening.fileno(), servers="\n".join(servers)))
+            config.write_text(
+                CONFIG.format(wait_s=int(WAIT_S), descriptor=listening.fileno(), servers="\n".join(servers))
+            )
             with run_process([HAPROXY, "-db", "-n", "100", "-f", str(config)], pass_fds=[listening.fileno()]):
                 await wait_for_healthy(session, 3)
                 await check_clients(etcdctl, session, "before")
@@ -92,11 +99,8 @@ async def test_clients_work_through_haproxy_before_and_after_the_leader_is_kille
                 (leader,) = [row.name for row in await cluster.status() if row.is_leader]
                 (pid,) = [member.pid for member in cluster.members if member.name == leader]
                 kill_and_wait(pid)
-                # A write may be lost during the election, so a linearizable read of each survivor waits for its end.
-                async with asyncio.timeout(WAIT_S):
-                    for member in cluster.members:
-                        survivor = Etcdctl(ETCDCTL, [member.client_url], tmp_path)
-                        while member.name != leader and survivor.try_("get", "a", "--insecure-skip-tls-verify").code:
-                            await asyncio.sleep(POLL_S)
+                for member in cluster.members:
+                    if member.name != leader:
+                        wait_for_leader(Etcdctl(ETCDCTL, [member.client_url], tmp_path))
                 await wait_for_healthy(session, 2)
                 await check_clients(etcdctl, session, "after")

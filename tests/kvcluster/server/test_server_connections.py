@@ -193,7 +193,7 @@ async def test_unread_responses_of_the_gateway_count_toward_the_same_limit(serve
     idle.write(b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
     await server.driver.until(lambda: sum(unread for _, unread, _ in port.clients()) > 500_000)
     now_s = asyncio.get_running_loop().time()
-    while port.http1.transports():
+    while port.http.transports():
         port.expire(now_s)
         now_s += connections.STALLED_S
         await asyncio.sleep(0)

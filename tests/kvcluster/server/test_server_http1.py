@@ -220,9 +220,9 @@ async def test_garbage_is_rejected_and_the_server_continues(
 async def test_incomplete_request_times_out(
     server: MemberServer, limit: str, sent: bytes, received: bytes, has_aiohttp: bool
 ):
-    setattr(server.client_port.http1, limit, 0.05)
+    setattr(server.client_port.http, limit, 0.05)
     if has_aiohttp:
-        await server.client_port.http1.load()
+        await server.client_port.http.load()
     reader, writer = await dial(server)
     writer.write(sent)
     assert await reader.readline() == received
@@ -231,15 +231,15 @@ async def test_incomplete_request_times_out(
 
 @pytest.mark.parametrize("has_aiohttp", [False, True])
 async def test_connection_that_closes_before_its_first_request_is_released(server: MemberServer, has_aiohttp: bool):
-    http1 = server.client_port.http1
+    http = server.client_port.http
     if has_aiohttp:
-        await http1.load()
+        await http.load()
     _, writer = await dial(server)
     writer.write(b"GET /hea")
-    await server.driver.until(lambda: bool(http1.first_request_timers))
-    (timer,) = http1.first_request_timers.values()
+    await server.driver.until(lambda: bool(http.first_request_timers))
+    (timer,) = http.first_request_timers.values()
     writer.close()
-    await server.driver.until(lambda: not http1.first_request_timers)
+    await server.driver.until(lambda: not http.first_request_timers)
     assert timer.cancelled(), "the connection was released only when its time was up"
 
 

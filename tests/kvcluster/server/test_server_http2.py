@@ -78,7 +78,9 @@ async def test_gateway_gives_the_responses_that_were_recorded_from_etcd(start: S
     server = await start(**TLS, cors=("*",), bcrypt_cost=4)
     async with connect_http2(server.client_url) as client:
         for (method, path, body, *token), line in zip(REQUESTS, RECORDING.read_text().splitlines(), strict=True):
-            stream = await send(client, method, path, body.encode(), [("authorization", token[0])] if any(token) else [])
+            stream = await send(
+                client, method, path, body.encode(), [("authorization", token[0])] if any(token) else []
+            )
             text = normalize((await stream.read()).decode())
             received = {name.decode(): value.decode() for name, value in stream.headers}
             headers = {name: received[name.lower()] for name in HEADERS if name.lower() in received}
@@ -120,7 +122,7 @@ async def test_bodies_take_turns_on_a_full_server(server: MemberServer, client: 
 
 
 async def test_body_has_a_deadline(server: MemberServer, client: Http2Client):
-    server.client_port.http1.body_s = 0
+    server.client_port.http.body_s = 0
     stream = client.open("POST", "/v3/kv/put", has_body=True)
     assert await stream.status() == 504
     await client.wait(lambda: stream.reset_code == ErrorCodes.NO_ERROR)

@@ -71,7 +71,7 @@ async def test_generated_probes_get_the_responses_of_aiohttp(start: StartServer,
     assert len(probes) > 100
 
     responses = [await exchange(server, probe) for probe in probes]
-    await server.client_port.http1.load()
+    await server.client_port.http.load()
     for probe, response in zip(probes, responses, strict=True):
         assert await exchange(server, probe) == response, probe
 
@@ -94,7 +94,7 @@ async def test_a_request_waits_for_the_response_to_the_one_before(
     reader, writer = await dial(server)
     writer.write(HEALTH)
     await server.driver.until(lambda: server.driver.health_successes == 1)
-    (transport,) = server.client_port.http1.transports()
+    (transport,) = server.client_port.http.transports()
     writer.write(b"GET /version")
     await server.driver.until(lambda: not transport.is_reading())
     writer.write(b" HTTP/1.0\r\n\r\n")
@@ -104,12 +104,12 @@ async def test_a_request_waits_for_the_response_to_the_one_before(
 
 
 async def test_an_idle_connection_is_closed_and_released(server: MemberServer):
-    http1 = server.client_port.http1
-    http1.idle_s = 0.0
+    http = server.client_port.http
+    http.idle_s = 0.0
     reader, writer = await dial(server)
     writer.write(HEALTH)
     assert (await reader.read()).startswith(b"HTTP/1.1 200")
-    await server.driver.until(lambda: not http1.transports())
+    await server.driver.until(lambda: not http.transports())
     writer.close()
 
 
@@ -125,7 +125,7 @@ async def test_an_unexpected_error_is_logged(
     def import_without_descriptors(name: str) -> None:
         raise OSError("too many open files")
 
-    monkeypatch.setattr("kvcluster.server.http1.import_module", import_without_descriptors)
+    monkeypatch.setattr("kvcluster.server.http_server.import_module", import_without_descriptors)
     reader, writer = await dial(server)
     writer.write(sent)
     received = await reader.read()

@@ -25,10 +25,10 @@ from kvcluster.wire import frames
 from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.http2 import Http2, Http2Handler
 from kvcluster.wire.limits import WireLimits
-from tests.http2_client import READ_BYTES, Headers, Http2Client, Stream, StreamResetError, connect_http2
 from tests.apiserver.http2_clients import open_tls
 from tests.apiserver.server.http.conftest import CONFIGMAPS, Http, serve, until
 from tests.clocks import ManualTimerClock
+from tests.http2_client import Http2Client, Stream, StreamResetError, connect_http2
 from tests.repetitions import integration_after, integration_after_rows
 
 WATCH = f"{CONFIGMAPS}?watch=1"

@@ -17,9 +17,9 @@ from apiserver.server.http import http2, uploads
 from apiserver.server.http.uploads import BodyReader
 from kvcluster.wire import frames
 from kvcluster.wire.intake import SLOW_CHECKS
-from tests.http2_client import READ_BYTES, Headers, Http2Client, Stream, StreamResetError, connect_http2
 from tests.apiserver.http2_clients import open_tls
 from tests.apiserver.server.http.conftest import CONFIGMAPS, Http, serve, until
+from tests.http2_client import Http2Client, Stream, connect_http2
 from tests.waiting import WAIT_S
 
 STREAM_WINDOW_BYTES = 16 * 1024

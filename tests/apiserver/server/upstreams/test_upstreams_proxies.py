@@ -12,8 +12,8 @@ from aiohttp import web
 
 from apiserver.errors import StatusError
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION
-from tests.http2_client import READ_BYTES, Headers, Http2Client, Stream, StreamResetError, connect_http2
 from tests.apiserver.http2_clients import open_tls
+from tests.http2_client import connect_http2
 from tests.waiting import WAIT_S
 
 Send = Callable[..., Awaitable[tuple[int, dict[str, str], bytes]]]

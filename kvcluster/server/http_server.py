@@ -6,9 +6,9 @@
 
 aiohttp takes as long to import as the rest of a member, so a server that gets only gRPC calls and probes never loads it:
 probe_connection.py serves the connections until one has another request. The import then runs on a thread while that
-connection waits. Both ways, and the streams of HTTP/2 (http2_exchange.py), get their responses from `Http1`.
+connection waits. Both ways, and the streams of HTTP/2 (http2_exchange.py), get their responses from `HttpServer`.
 
---listen-metrics-urls serves the same without the gateway: `Http1(…, serves_gateway=False)`.
+--listen-metrics-urls serves the same without the gateway: `HttpServer(…, serves_gateway=False)`.
 
 origin_check.py rejects cross-origin browser requests. metering.py limits the requests that are still being received.
 
@@ -59,7 +59,7 @@ STREAM_GRACE_S = 0.1
 """The same for HTTP/2. It is shorter, because a response only has to be queued, and the connection then has its own grace."""
 
 
-class Http1:
+class HttpServer:
     """The handlers of HTTP/1.1 and HTTP/2 requests, and the protocol factory for HTTP/1.1 connections.
 
     Args:

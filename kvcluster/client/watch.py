@@ -263,15 +263,16 @@ class _Stream:
 
         Responses to the client's cancel requests match no watcher.
         """
-        watcher = self.live.pop(response.watch_id, None)
+        watcher = self.live.get(response.watch_id)
         if watcher is None:
             return
-        watcher.watch_id = None
         error = error_from_cancel_reason(response.cancel_reason, response.compact_revision)
         if is_endpoint_failure(error):  # this member cannot serve now: all watches move to another one
             self.close()
             self.on_end(error)
             return
+        del self.live[response.watch_id]
+        watcher.watch_id = None
         if response.compact_revision:
             self._cancel_id(response.watch_id)  # etcd reserves the id until the client cancels it too
         self._session.fail(watcher, error)

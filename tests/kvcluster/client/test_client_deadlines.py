@@ -13,10 +13,10 @@ from unittest import mock
 
 import pytest
 
-from kvcluster import AsyncCluster, connect
+from kvcluster import AsyncCluster, connect, pb
 from kvcluster.client import Channel, Endpoint, Watcher, open_channel
 from kvcluster.client.keepalive import keep_alive
-from kvcluster.errors import ConnectionLostError
+from kvcluster.errors import ConnectionLostError, NoLeaderError
 from tests.kvcluster.failover.virtual import in_virtual_time, run_cluster
 
 FAST, SLOW, STUCK = 0.0, 4.0, math.inf
@@ -121,6 +121,27 @@ def test_the_deadline_of_a_new_watch_moves_an_old_one_only_if_its_stream_is_stuc
             await asyncio.sleep(20)
             await new.close()
             await check_next_event(etcd, b"2", old)
+
+    in_virtual_time(main())
+
+
+def test_a_watch_is_resumed_if_an_overdue_stream_cancels_it(monkeypatch: pytest.MonkeyPatch):
+    on_message = DelayedReceiver.on_message
+
+    def cancel_instead_of_event(receiver: DelayedReceiver, payload: bytes) -> None:
+        watch_id = pb.WatchResponse.FromString(payload).watch_id
+        response = pb.WatchResponse(watch_id=watch_id, canceled=True, cancel_reason=NoLeaderError.message)
+        on_message(receiver, response.SerializeToString())
+        monkeypatch.setattr(DelayedReceiver, "on_message", on_message)
+
+    async def main() -> None:
+        delays_s = [FAST, FAST]
+        async with serve(delays_s) as (etcd, urls), await connect(urls) as client:
+            old = await client.watch(b"k")
+            delays_s[0] = SLOW
+            await client.watch(b"other")
+            monkeypatch.setattr(DelayedReceiver, "on_message", cancel_instead_of_event)
+            await check_next_event(etcd, b"1", old)
 
     in_virtual_time(main())
 

@@ -366,16 +366,26 @@ class CrdController:
             try:
                 _, resources = self._declared.get(uid, (None, []))
                 if resources:
-                    await self._update(name, as_change(lambda crd: self._set_condition(crd, DELETION_IN_PROGRESS)))
+                    await self._edit(uid, name, lambda crd: self._set_condition(crd, DELETION_IN_PROGRESS))
                 while resources:
                     if await self._delete_remaining(_storage_version(resources)):
                         break
                     await unpatched.sleep(RETRY_S)
-                await self._update(name, as_change(self._remove_finalizer))
+                    _, resources = self._declared.get(uid, (None, []))  # a change of the spec replaces them
+                await self._edit(uid, name, self._remove_finalizer)
                 return
             except (StatusError, *STORE_ERRORS) as error:
                 log.warning("removing the objects of %s: %s", name, error)
                 await unpatched.sleep(RETRY_S)
+
+    async def _edit(self, uid: str, name: str, edit: Callable[[Object], None]) -> None:
+        """Edits a CRD, unless another one has taken its name."""
+
+        def edit_if_same(crd: Object) -> None:
+            if crd["metadata"]["uid"] == uid:
+                edit(crd)
+
+        await self._update(name, as_change(edit_if_same))
 
     async def _delete_remaining(self, resource: Resource) -> bool:
         if resource.stored not in {served.stored for served in self._registry.catalog.resources(resource.group)}:

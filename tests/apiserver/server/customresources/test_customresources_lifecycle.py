@@ -58,6 +58,59 @@ async def test_deleting_a_crd_deletes_its_objects_first(api: Api):
     assert (await api.get(WIDGETS))["items"] == []
 
 
+@pytest.mark.parametrize("outcome", [False, True, OSError("the store is down")], ids=["waits", "ends", "fails"])
+async def test_the_removal_of_a_crd_spares_its_successor(api: Api, monkeypatch: pytest.MonkeyPatch, outcome: object):
+    """Users remove the finalizer of a CRD whose deletion is stuck, and install the CRD again."""
+    removal: asyncio.Future[asyncio.Task[None]] = asyncio.Future()
+    is_replaced = asyncio.Event()
+
+    async def attempt_slowly(*_: object) -> object:
+        removal.set_result(asyncio.current_task())
+        await is_replaced.wait()
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    monkeypatch.setattr(custom_resources, "RETRY_S", 0.0)
+    await api.declare(make_crd())
+    with monkeypatch.context() as patch:
+        patch.setattr(custom_resources.CrdController, "_delete_remaining", attempt_slowly)
+        await api.call("DELETE", f"{CRDS}/widgets.ex.io")
+        removing = await asyncio.wait_for(removal, WAIT_S)
+
+    await api.patch(f"{CRDS}/widgets.ex.io", {"metadata": {"finalizers": None}})
+    successor = await api.declare(make_crd())
+    await api.create(WIDGETS, widget("new"))
+    is_replaced.set()
+    await asyncio.wait_for(removing, WAIT_S)
+
+    assert [each["metadata"]["name"] for each in (await api.get(WIDGETS))["items"]] == ["new"]
+    assert (await api.get(f"{CRDS}/widgets.ex.io"))["status"] == successor["status"]
+
+
+async def test_a_deleted_crd_waits_for_its_objects_after_a_change_of_its_spec(api: Api, monkeypatch):
+    delete_remaining = custom_resources.CrdController._delete_remaining
+    results: asyncio.Queue[bool] = asyncio.Queue()
+
+    async def attempt_in_step(*arguments: object) -> bool:
+        is_done = await delete_remaining(*arguments)
+        results.put_nowait(is_done)
+        await results.join()
+        return is_done
+
+    monkeypatch.setattr(custom_resources, "RETRY_S", 0.0)
+    monkeypatch.setattr(custom_resources.CrdController, "_delete_remaining", attempt_in_step)
+    await api.declare(make_crd())
+    await api.create(WIDGETS, {**widget("held"), "metadata": {"name": "held", "finalizers": ["ex.io/hold"]}})
+    await api.call("DELETE", f"{CRDS}/widgets.ex.io")
+    assert not await asyncio.wait_for(results.get(), WAIT_S)
+
+    await api.patch(f"{CRDS}/widgets.ex.io", {"spec": {"names": {"shortNames": ["new"]}}})
+    await api.until("widgets.ex.io", lambda crd: crd["status"]["acceptedNames"].get("shortNames") == ["new"])
+    results.task_done()
+    assert not await asyncio.wait_for(results.get(), WAIT_S)
+
+
 async def test_the_objects_of_a_deleted_crd_are_removed_without_admission(api: Api):
     await api.declare(make_crd())
     await api.create(WIDGETS, widget())

@@ -21,9 +21,11 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import InformerFactory
 from apiserver.client.leader_election import LeaderElector
 from apiserver.dashboard.events import stream_events
+from apiserver.server.aggregation.aggregator import ApiAggregator
 from apiserver.server.assembly import server as assembly
 from apiserver.server.assembly.repair import RepairLoop
 from apiserver.server.configuration.custom_resources import CrdController
+from apiserver.server.configuration.watches import ConfigurationWatch
 from kvcluster import AsyncCluster, Cluster, Lock, Server, ServerConfig, Session, connect
 from kvcluster.support.process import tasks
 from kvcluster.support.timing.timers import LoopClock
@@ -53,6 +55,12 @@ spec:
   scope: Namespaced
   names: {plural: widgets, kind: Widget}
   versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
+"""
+API_SERVICE = """
+apiVersion: apiregistration.k8s.io/v1
+kind: APIService
+metadata: {name: v1.example.com}
+spec: {group: example.com, version: v1, groupPriorityMinimum: 1, versionPriority: 1, service: {namespace: a, name: b}}
 """
 REPLICA_SET = """
 apiVersion: apps/v1
@@ -283,6 +291,20 @@ async def test_a_task_that_one_object_can_break_never_fails_the_api_server(owner
         await kube.delete("crd/widgets.example.com")
         await has_outlasted.wait()
         async with http.get(f"{kube.url}/livez", ssl=False) as response:
+            assert response.status == 200
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "manifest"),
+    [(ConfigurationWatch, "_run", CRD), (ApiAggregator, "_check_periodically", API_SERVICE)],
+    ids=["configuration", "api-service"],
+)
+async def test_the_task_for_a_new_object_keeps_trying(owner: type, name: str, manifest: str, monkeypatch):
+    async with stopping(AsyncLocalCluster()) as kube, asyncio.timeout(WAIT_S):
+        has_outlasted = plant_lasting_bug(monkeypatch, owner, name)
+        await kube.apply(manifest)
+        await has_outlasted.wait()
+        async with aiohttp.ClientSession() as http, http.get(f"{kube.url}/livez", ssl=False) as response:
             assert response.status == 200
 
 

@@ -12,9 +12,10 @@ from apiserver import LocalCluster
 from apiserver.client import Informer, InformerFactory, key_of
 from apiserver.controllers.deployment.controller import DeploymentController
 from apiserver.nodes.pods import StatusWriter
-from apiserver.scheduler import Scheduler
+from apiserver.scheduler import Scheduler, scheduler
 from kvcluster.support.process.failed_checks import FailedChecks, TaskFailedError
 from tests.apiserver.cluster.test_cluster_restarts import WEB
+from tests.builders import container, pod
 from tests.repetitions import integration_after_rows
 from tests.task_failures import plant_lasting_bug
 
@@ -52,6 +53,18 @@ def test_a_pod_whose_binding_keeps_failing_does_not_stop_the_scheduler(monkeypat
             "{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: web, image: nginx}]}}"
         )
         kube.wait("pod/web", "Ready")
+        has_recovered = True
+    assert has_recovered
+
+
+def test_a_victim_whose_eviction_keeps_failing_does_not_stop_the_scheduler(monkeypatch):
+    plant_lasting_bug(monkeypatch, scheduler, "evict")
+    containers = [container(ports=[{"containerPort": 80, "hostPort": 80}])]
+    has_recovered = False
+    with pytest.raises(TaskFailedError, match="planted"), LocalCluster(nodes=1, time="auto") as kube:
+        for name, priority_class in ("victim", ""), ("preemptor", "system-node-critical"):
+            kube.apply(pod(name, containers=containers, priorityClassName=priority_class))
+            kube.wait(f"pod/{name}", "Ready")
         has_recovered = True
     assert has_recovered
 

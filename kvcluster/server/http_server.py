@@ -315,9 +315,9 @@ class HttpServer:
         return await self._health.handle(request)
 
     def _debug_vars(self) -> dict[str, Any]:
-        """Returns the fields of etcd's /debug/vars that exist here too."""
+        """Returns the fields of etcd's /debug/vars that exist here too, and the members while MemberList is not served."""
         member = self._driver.member
-        return {
+        variables: dict[str, Any] = {
             "cmdline": sys.argv,
             "file_descriptor_limit": open_files_limit(),
             "raft.status": {
@@ -329,3 +329,15 @@ class HttpServer:
                 "applied": member.applied_index,
             },
         }
+        if not self._driver.gate.is_open and not member.auth.is_enabled:  # with authentication, the list needs a user
+            variables["kvcluster.members"] = [
+                {
+                    "id": f"{record.id:x}",
+                    "name": record.name,
+                    "peerURLs": record.peer_urls,
+                    "clientURLs": record.client_urls,
+                    "isLearner": record.is_learner,
+                }
+                for record in member.members()
+            ]
+        return variables

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from kvcluster.client import RemoteClient, connect
+from kvcluster.client import MemberInfo, RemoteClient, connect
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess
-from kvcluster.cluster.status.members import AUTH_ERRORS, client_tls, query_members
+from kvcluster.cluster.status.members import AUTH_ERRORS, client_tls, list_members_if_starting, query_members
 from kvcluster.errors import AuthFailedError, ConfigError
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.daemon import POLL_S, is_running
 from kvcluster.support.process.inspection import is_paused
+from kvcluster.support.process.tasks import race, run_all
 from kvcluster.support.timing import unpatched
 
 CONNECT_S = 20.0
@@ -56,15 +57,30 @@ async def connect_as_admin(members: Sequence[MemberProcess], credentials: tuple[
 async def find_learners(members: Sequence[MemberProcess]) -> set[str]:
     """Returns the names of the learners, according to the running members. Empty if none responds.
 
-    If authentication is enabled, or no member is ready yet, there is no member list, so only learners that respond are found.
+    If authentication is enabled, there is no member list, so only learners that respond are found.
     """
     names = {member.peer_url: member.name for member in members}
     try:
-        async with await _connect(members) as client:
-            learners = [info for info in await client.members() if info.is_learner]
+        infos = await race(_list_members(members), _list_members_if_all_start(members), expected=STORE_ERRORS)
     except STORE_ERRORS:
         return {row.name for row in await query_members(members) if row.state == "learner"}
-    return {names.get(info.peer_urls[0], info.name or f"{info.id:x}") for info in learners}
+    return {names.get(info.peer_urls[0], info.name or f"{info.id:x}") for info in infos if info.is_learner}
+
+
+async def _list_members(members: Sequence[MemberProcess]) -> Sequence[MemberInfo]:
+    async with await _connect(members) as client:
+        return await client.members()
+
+
+async def _list_members_if_all_start(members: Sequence[MemberProcess]) -> Sequence[MemberInfo]:
+    """Returns the list of a starting member. It never returns if a member is ready, whose list may be newer."""
+    candidates = [member for member in members if is_responsive(member)]
+    member_lists = await run_all(
+        *(list_members_if_starting(member.client_url, client_tls(member.flags)) for member in candidates)
+    )
+    if not member_lists or not all(member_lists):
+        await asyncio.Event().wait()
+    return member_lists[0]
 
 
 async def _connect(members: Sequence[MemberProcess], user: str = "", password: str = "") -> RemoteClient:

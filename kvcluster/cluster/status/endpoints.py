@@ -3,6 +3,8 @@
     each endpoint ─► member list ─► linearizable read      a read that succeeds proves a quorum
                          └─► each member: status           the first list is used
 
+A starting member serves no gRPC, so it is asked over HTTP/1.1.
+
 All requests run concurrently on new connections, so a frozen member delays no other. The query ends after
 QUORUM_TIMEOUT_S if no quorum has responded. Otherwise a slow member gets the usual QUERY_TIMEOUT_S.
 """
@@ -24,6 +26,7 @@ from kvcluster.cluster.status.members import (
     MemberStatus,
     describe_lost_quorum,
     fill_in_lags,
+    list_members_if_starting,
     query_if_starting,
     query_published,
     query_status,
@@ -60,6 +63,8 @@ class _Survey:
         self.tasks = [self._start(self._query_endpoint(index)) for index in range(len(self._endpoints))]
 
     async def run(self) -> list[MemberStatus]:
+        for index in range(len(self._endpoints)):
+            self._start(self._query_starting_endpoint(index))
         with suppress(TimeoutError):
             async with response_timeout(QUORUM_TIMEOUT_S):
                 while not self._has_quorum and (pending := [task for task in self.tasks if not task.done()]):
@@ -84,6 +89,15 @@ class _Survey:
             self._endpoints[index] = self._endpoints[index]._replace(state="unknown", error=str(error))
         except STORE_ERRORS as error:
             self._endpoints[index] = _describe_failure(self._endpoints[index], error)
+
+    async def _query_starting_endpoint(self, index: int) -> None:
+        endpoint = self._endpoints[index]
+        members = await list_members_if_starting(endpoint.url, self._tls)
+        if not members:
+            return
+        self._endpoints[index] = endpoint._replace(state="no leader")
+        if all(member.client_urls for member in members):  # in a new cluster, they have not been published yet
+            self._query_members(members)
 
     def _query_members(self, members: Sequence[MemberInfo]) -> None:
         """Starts a query of each member, unless another endpoint has sent its list first."""

@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from kvcluster.client import TlsConfig, UnaryCalls
+from kvcluster.client import MemberInfo, TlsConfig, UnaryCalls
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.child import read_log
@@ -174,6 +174,17 @@ async def query_if_starting(url: str, tls: TlsConfig, base: MemberStatus) -> tup
     if not row.id:
         await asyncio.Event().wait()
     return row, applied_index
+
+
+async def list_members_if_starting(url: str, tls: TlsConfig) -> list[MemberInfo]:
+    """Returns the member list of a member that serves no gRPC yet. It is empty for any other member."""
+    await unpatched.sleep(GRPC_HEAD_START_S)
+    from kvcluster.cluster.status.monitoring import read_published_members  # noqa: PLC0415 - aiohttp is slow to load
+
+    try:
+        return await read_published_members(url, tls)
+    except KvClusterError:
+        return []
 
 
 async def query_published(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import aiohttp
 from prometheus_client.parser import text_string_to_metric_families
 
-from kvcluster.client import TlsConfig
+from kvcluster.client import MemberInfo, TlsConfig
 from kvcluster.config import find_socket_path
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.process.dialing import new_tcp_socket
@@ -59,6 +59,15 @@ async def read_published_status(url: str, tls: TlsConfig) -> PublishedStatus:
         alarms=alarms,
         disk_problem=disk_problem,
     )
+
+
+async def read_published_members(url: str, tls: TlsConfig) -> list[MemberInfo]:
+    """Reads the member list of a starting member. Raises ClusterError, also if it is ready or requires a user."""
+    async with _open_session(url, tls) as session, session.get("/debug/vars", raise_for_status=True) as response:
+        return [
+            MemberInfo(int(info["id"], 16), info["name"], info["peerURLs"], info["clientURLs"], info["isLearner"])
+            for info in (await response.json())["kvcluster.members"]
+        ]
 
 
 async def check_linearizable_read(url: str, tls: TlsConfig) -> None:

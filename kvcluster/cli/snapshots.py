@@ -30,7 +30,7 @@ from kvcluster.cli.running import fail, run_command
 from kvcluster.client import RemoteClient, connect
 from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError, ConnectionLostError, EtcdError, KvClusterError, PermissionDeniedError
-from kvcluster.support.errors import ClusterError
+from kvcluster.support.errors import ClusterError, is_timeout
 from kvcluster.support.process.private_dir import open_private_file
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.terminal import echo
@@ -56,7 +56,7 @@ async def connect_to_serving(connecting: Awaitable[RemoteClient]) -> RemoteClien
     try:
         return await connecting
     except (TimeoutError, ConnectionLostError) as error:
-        if not isinstance(error, TimeoutError) and not isinstance(error.__cause__, TimeoutError):
+        if not is_timeout(error):
             raise
         raise ClusterError(
             "the member does not respond. After its start, it serves no snapshot until it has had a leader. Start a quorum; "

@@ -25,7 +25,7 @@ from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.errors import ConnectionLostError, WrongLoopError
-from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.errors import STORE_ERRORS, is_timeout
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import build_grpc_client_context
 from kvcluster.support.timing.timeouts import response_timeout
@@ -67,7 +67,7 @@ class ChannelPool:
         self._connecting: dict[int, asyncio.Task[Channel]] = {}
         self._probes: dict[Channel, asyncio.Task[bool]] = {}
         self._unresponsive: set[int] = set()
-        self._connect_errors: dict[int, str] = {}
+        self._connect_errors: dict[int, BaseException] = {}
         """Why the last connection attempt failed, for each endpoint that has not connected since."""
         self._current = 0
         self._closed = False
@@ -115,7 +115,12 @@ class ChannelPool:
             if not connecting.done():
                 endpoint = self._endpoints[index]
                 self.fail_over(endpoint, is_unresponsive=True)
-                raise ConnectionLostError(self._connect_errors.get(index, f"{endpoint} did not respond")) from error
+                reason = self._connect_errors.get(index, f"{endpoint} did not respond")
+                raise ConnectionLostError(str(reason)) from error
+
+    def find_timeout(self) -> BaseException | None:
+        """Returns the error of an endpoint whose last connection attempt timed out, if there is one."""
+        return next(filter(is_timeout, self._connect_errors.values()), None)
 
     def _connect(self, index: int) -> asyncio.Task[Channel]:
         """Returns the task that connects to an endpoint. Callers share it, and it continues if they are cancelled."""
@@ -131,8 +136,8 @@ class ChannelPool:
         self._connecting.pop(index, None)
         if task.cancelled():
             return
-        if task.exception() is not None:
-            self._connect_errors[index] = str(task.exception())
+        if (error := task.exception()) is not None:
+            self._connect_errors[index] = error
             if len(self._unresponsive) < len(self._endpoints):
                 self.fail_over(self._endpoints[index], is_unresponsive=True)
             elif index == self._current:

@@ -29,7 +29,7 @@ from kvcluster.client.leader import needs_leader
 from kvcluster.client.pool import ChannelPool, build_pool
 from kvcluster.client.retry import call_hedged, call_with_retry
 from kvcluster.client.watch import WatchSession
-from kvcluster.errors import AuthNotEnabledError
+from kvcluster.errors import AuthNotEnabledError, ConnectionLostError
 from kvcluster.support.configuration.argument_types import checked
 
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
@@ -147,7 +147,14 @@ class RemoteClient(UnaryCalls):
         async def attempt(channel: Channel) -> Channel:
             return channel
 
-        return await call_with_retry(self._pool, attempt, is_read=True, timeout_s=self.timeout_s)
+        try:
+            return await call_with_retry(self._pool, attempt, is_read=True, timeout_s=self.timeout_s)
+        except ConnectionLostError as error:
+            # Any endpoint may have been the last. One that is silent may be starting, which says more than one that is down.
+            is_down = isinstance(error.__cause__, ConnectionRefusedError | FileNotFoundError)
+            if is_down and (timeout := self._pool.find_timeout()) is not None:
+                raise timeout from timeout.__cause__
+            raise
 
     async def _log_in(self) -> None:
         """Fetches a new auth token, unless authentication is disabled."""

@@ -55,3 +55,8 @@ class SimulationError(AssertionError):
 
 STORE_ERRORS = (KvClusterError, OSError)
 """What a call to the store raises if the store is unavailable, or rejects the call. OSError includes TimeoutError."""
+
+
+def is_timeout(error: BaseException) -> bool:
+    """Returns whether an error is a timeout, or was directly caused by one."""
+    return isinstance(error, TimeoutError) or isinstance(error.__cause__, TimeoutError)

@@ -80,7 +80,7 @@ from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client, TlsConfig
-from kvcluster.support.errors import STORE_ERRORS, ConfigError
+from kvcluster.support.errors import STORE_ERRORS, ConfigError, is_timeout
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 from kvcluster.support.timing.virtual_clock import VirtualClock
@@ -90,6 +90,9 @@ if TYPE_CHECKING:
     from apiserver.server.http.connections import HttpServer
 
 log = logging.getLogger(__name__)
+
+STORE_CONNECT_ATTEMPTS = 3
+"""How often a starting server tries a silent store. Each attempt takes 7 s, and kube-apiserver waits for 20 s."""
 
 STORE_CHECK_S = 2.0
 """The default of kube-apiserver's --etcd-healthcheck-timeout. A slower store fails the health checks."""
@@ -487,7 +490,15 @@ async def connect_to_store(endpoints: str | Sequence[str], tls: TlsConfig | None
     """
     from kvcluster.client import connect  # an embedded store needs no network client
 
-    return await connect(endpoints, tls=tls, write_timeout_s=WRITE_TIMEOUT_S)
+    attempts_left = STORE_CONNECT_ATTEMPTS
+    while True:
+        try:
+            return await connect(endpoints, tls=tls, write_timeout_s=WRITE_TIMEOUT_S)
+        except STORE_ERRORS as error:
+            attempts_left -= 1
+            if not attempts_left or not is_timeout(error):
+                raise
+            log.warning("the store does not respond; its members may be waiting for their first leader")
 
 
 async def _find_no_components() -> Mapping[str, str]:

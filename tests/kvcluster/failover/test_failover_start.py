@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
+from itertools import permutations
 
 import pytest
 
@@ -107,3 +108,12 @@ async def test_snapshot_save_explains_a_member_that_waits_but_not_one_that_is_do
             await connect_to_serving(connect(cluster.etcd.urls[cluster.numbers[Role.FOLLOWER]]))
         with pytest.raises(ConnectionLostError):
             await connect_to_serving(connect(cluster.etcd.urls[cluster.numbers[Role.OTHER]]))
+
+
+@in_virtual_time
+async def test_snapshot_save_explains_a_member_that_waits_among_others_that_are_down() -> None:
+    async with virtual.run_cluster(0) as cluster:
+        await restart_the_follower_alone(cluster)
+        for urls in permutations(cluster.etcd.urls):
+            with pytest.raises(ClusterError, match="until it has had a leader"):
+                await connect_to_serving(connect(urls))

@@ -98,6 +98,10 @@ class _Survey:
         self._endpoints[index] = endpoint._replace(state="no leader")
         if all(member.client_urls for member in members):  # in a new cluster, they have not been published yet
             self._query_members(members)
+        # The member has just responded, even if its full status comes too late.
+        for position, (row, _) in enumerate(self._members):
+            if row.state == "no response" and endpoint.url in row.url.split(","):
+                self._members[position] = row._replace(state="no leader"), 0
 
     def _query_members(self, members: Sequence[MemberInfo]) -> None:
         """Starts a query of each member, unless another endpoint has sent its list first."""

@@ -28,7 +28,8 @@ async def restart_m0_alone(store: AsyncCluster) -> None:
 
 
 @pytest.mark.integration
-async def test_one_starting_endpoint_is_enough_to_describe_all_members():
+async def test_one_starting_endpoint_describes_all_members_even_if_its_status_is_late(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(members, "query_published", lambda *_: asyncio.Event().wait())
     async with AsyncCluster(members=3) as store, asyncio.timeout(WAIT_S):
         urls = [await store.listen(member) for member in range(3)]
         await restart_m0_alone(store)

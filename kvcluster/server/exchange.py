@@ -11,7 +11,7 @@ from kvcluster.server.plain_http import Request
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.wire import Backlog
 
-Pieces = Callable[[], AsyncIterator[str]]
+Pieces = Callable[[], AsyncIterator[bytes]]
 """Returns the pieces of a large document, which are ASCII. Each call begins anew."""
 
 
@@ -62,7 +62,7 @@ class Exchange(ABC):
         """Sets the head of a streamed response. The first write sends it; until then it can be replaced."""
 
     @abstractmethod
-    async def write(self, text: str) -> None:
+    async def write(self, data: bytes) -> None:
         """Writes a part of the response, and waits while the client is behind."""
 
     @abstractmethod
@@ -75,8 +75,8 @@ class Exchange(ABC):
             await self.write(piece)
 
     async def write_line(self, document: str) -> None:
-        await self.write(f"{document}\n")
+        await self.write(f"{document}\n".encode())
 
     async def write_large_line(self, pieces: Pieces) -> None:
         await self.write_chunk(pieces)
-        await self.write("\n")
+        await self.write(b"\n")

@@ -236,7 +236,7 @@ class Gateway:
         finally:
             exchange.call = None
 
-    async def _convert(self, route: GatewayRoute, call: QueuedCall, chunks: tuple[bytes, ...]) -> AsyncIterator[str]:
+    async def _convert(self, route: GatewayRoute, call: QueuedCall, chunks: tuple[bytes, ...]) -> AsyncIterator[bytes]:
         """Converts a large response to JSON, one piece in a turn."""
         pieces = encode_pieces(route.response_class.DESCRIPTOR, chunks)
         while True:
@@ -250,12 +250,12 @@ class Gateway:
 
     async def _convert_result(
         self, route: GatewayRoute, call: QueuedCall, chunks: tuple[bytes, ...]
-    ) -> AsyncIterator[str]:
+    ) -> AsyncIterator[bytes]:
         """Converts a large response of a stream to its document."""
-        yield '{"result":'
+        yield b'{"result":'
         async for piece in self._convert(route, call, chunks):
             yield piece
-        yield "}"
+        yield b"}"
 
     # ---- unary ----
 

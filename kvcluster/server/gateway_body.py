@@ -55,9 +55,9 @@ class Http1Exchange(Exchange):
     def set_head(self, status: int, headers: Mapping[str, str]) -> None:
         self.response = web.StreamResponse(status=status, headers=headers)
 
-    async def write(self, text: str) -> None:
+    async def write(self, data: bytes) -> None:
         await self.response.prepare(self.incoming)
-        await self.response.write(text.encode())
+        await self.response.write(data)
 
     async def end(self) -> None:
         await self.response.prepare(self.incoming)
@@ -67,8 +67,8 @@ class Http1Exchange(Exchange):
         if len(document) < GO_BUFFER_BYTES:
             await super().write_line(document)
         else:
-            await self.write(document)
-            await self.write("\n")
+            await self.write(document.encode())
+            await self.write(b"\n")
 
     async def write_chunk(self, pieces: Pieces) -> None:
         """Writes the pieces as one HTTP chunk, as fast as the client reads them."""
@@ -82,17 +82,17 @@ class Http1Exchange(Exchange):
         size_bytes = 0
         async for piece in pieces():
             size_bytes += len(piece)
-        await self._write_unframed(f"{size_bytes:x}\r\n")
+        await self._write_unframed(f"{size_bytes:x}\r\n".encode())
         async for piece in pieces():
             await self._write_unframed(piece)
-        await self._write_unframed("\r\n")
+        await self._write_unframed(b"\r\n")
 
-    async def _write_unframed(self, text: str) -> None:
+    async def _write_unframed(self, data: bytes) -> None:
         """Writes to the connection itself, because aiohttp makes a chunk of every write."""
         transport = self.incoming.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the client disconnected")
-        transport.write(text.encode())
+        transport.write(data)
         await self.incoming.writer.drain()
 
 
@@ -107,4 +107,4 @@ class WebSocketBody:
 
     async def write_large_line(self, pieces: Pieces) -> None:
         """Collects the pieces, because aiohttp sends only whole messages."""
-        await self.write_line("".join([piece async for piece in pieces()]))
+        await self.write_line(b"".join([piece async for piece in pieces()]).decode())

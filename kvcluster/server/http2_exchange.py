@@ -175,8 +175,8 @@ class Http2Exchange(Exchange):
         self.set_head(response.status, {**response.headers, "content-length": str(len(response.body))})
         self._send(b"" if self.request.method == "HEAD" else response.body, end_stream=True)
 
-    async def write(self, text: str) -> None:
-        self._send(text.encode(), end_stream=False)
+    async def write(self, data: bytes) -> None:
+        self._send(data, end_stream=False)
         if self.stream.is_slow:
             self._is_drained.clear()
             await self._is_drained.wait()

@@ -343,6 +343,9 @@ class HttpCall(ServerCall):
             self._handler = None
             connection.on_unfinished_closed(self)
             connection.add_to_backlog(self)
+        elif self.queued_bytes:
+            # Not only at HIGH_WATER_BYTES: unlike gRPC messages, these bytes are not shared with other streams.
+            self.is_slow = True
 
     def finish(self, code: int = codes.OK, details: str = "") -> None:
         """Resets the stream, because plain HTTP has no trailers for a status."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 from typing import Any
 
 import aiohttp
@@ -12,7 +13,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.server import MemberServer
 from kvcluster.server.gateway_json import encode_response
-from kvcluster.server.gateway_pieces import BATCH_ELEMENTS, encode_pieces
+from kvcluster.server.gateway_pieces import BATCH_BYTES, BATCH_ELEMENTS, encode_pieces
 from tests.repetitions import integration_after
 
 KVS = [{"key": b"k%d" % number, "value": bytes(number % 200), "lease": -number} for number in range(600)]
@@ -36,8 +37,27 @@ def test_pieces_are_small_and_add_up_to_the_whole(name: str, chunk_bytes: int):
     data = message.SerializeToString()
     chunks = [data[at : at + chunk_bytes] for at in range(0, len(data), chunk_bytes)]
     pieces = list(encode_pieces(message.DESCRIPTOR, chunks))
-    assert "".join(pieces) == encode_response(type(message), chunks)
-    assert max(piece.count('"key"') for piece in pieces) <= BATCH_ELEMENTS
+    assert b"".join(pieces).decode() == encode_response(type(message), chunks)
+    assert max(piece.count(b'"key"') for piece in pieces) <= BATCH_ELEMENTS
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_large_keys_and_values_are_split(seed: int):
+    generator = random.Random(seed)
+
+    def draw() -> bytes:
+        return generator.randbytes(generator.choice([2, BATCH_BYTES, 3 * BATCH_BYTES]) + generator.randint(-2, 2))
+
+    kvs = [{"key": draw(), "version": 1, "value": draw(), "lease": number} for number in range(4)]
+    for message in (
+        pb.TxnResponse(responses=[{"response_range": {"kvs": kvs}}, {"response_put": {"prev_kv": kvs[0]}}]),
+        pb.WatchResponse(events=[{"type": "DELETE", "kv": kv, "prev_kv": kvs[0]} for kv in kvs]),
+        pb.LeaseTimeToLiveResponse(keys=[draw() for _ in range(6)]),
+    ):
+        chunks = [message.SerializeToString()]
+        pieces = list(encode_pieces(message.DESCRIPTOR, chunks))
+        assert b"".join(pieces).decode() == encode_response(type(message), chunks)
+        assert max(map(len, pieces)) < 3 * BATCH_BYTES
 
 
 @pytest.mark.integration

@@ -6,7 +6,9 @@ import asyncio
 import base64
 import json
 import ssl
+import tracemalloc
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -101,6 +103,24 @@ async def test_watch_that_is_not_read_delays_no_other_stream(server: MemberServe
     await server.driver.until(lambda: not len(server.member.hub))
 
 
+@pytest.mark.parametrize("path", ["/v3/kv/range", "/v3/watch"])
+async def test_unread_calls_hold_no_copy_of_a_large_value(server: MemberServer, path: str):
+    body = b'{"create_request": {"key": "YQ==", "start_revision": 1}}' if path == "/v3/watch" else KEY
+    window_bytes = 1000
+    async with connect_http2(server.client_url, window_bytes=window_bytes) as client:
+        assert await status_of(client, "POST", "/v3/kv/put", LARGE_PUT) == 200
+        tracemalloc.start()
+        try:
+            streams = [await send(client, "POST", path, body) for _ in range(10)]
+            await client.wait(lambda: all(len(stream.unread) == window_bytes for stream in streams))
+            for _ in range(30):  # turns in which the server could convert more
+                await client.ping()
+            held_bytes, _ = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+    assert held_bytes / len(streams) < len(LARGE_VALUE) / 2
+
+
 @pytest.mark.parametrize("headers", [[], [("content-length", str(len(LARGE_PUT)))]], ids=["unknown size", "known size"])
 async def test_bodies_take_turns_on_a_full_server(server: MemberServer, client: Http2Client, headers: Headers):
     port = server.client_port
@@ -162,6 +182,23 @@ async def test_metrics_url_serves_no_calls_and_does_not_wait_for_a_leader():
             assert await status_of(client, "POST", "/v3/kv/range", KEY) == 404
     finally:
         await server.stop()
+
+
+async def test_member_that_waits_for_a_leader_responds_only_over_http1(session: aiohttp.ClientSession):
+    peers = {name: f"http://127.0.0.1:{port}" for name, port in zip("ab", free_ports(2), strict=True)}
+    first, second = (MemberServer(build_member_config(name, peers, **TLS)) for name in peers)
+    async with AsyncExitStack() as stack:
+        await first.start()
+        stack.push_async_callback(first.stop)
+        client = await stack.enter_async_context(connect_http2(first.client_url, waits_for_settings=False))
+        held = client.open("GET", "/version")
+        async with session.get(f"{first.client_url}/livez", ssl=False) as response:
+            assert response.status == 200
+        assert not client.has_settings
+
+        await second.start()
+        stack.push_async_callback(second.stop)
+        assert await held.status() == 200
 
 
 async def test_gateway_rejects_a_common_name_once_authentication_is_enabled(

@@ -14,6 +14,7 @@ from kvcluster.support.process import free_memory
 from kvcluster.wire import PREFACE, ClientConnection, Outcome, WireLimits, frames
 from tests.call_counter import CountedCalls
 from tests.ports import free_ports
+from tests.waiting import WAIT_S
 
 from .conftest import build_member_config, dial
 
@@ -187,17 +188,20 @@ async def test_unread_responses_of_the_gateway_count_toward_the_same_limit(serve
     port.backlog.limit_bytes = 500_000
     writer = await open_caller(server)
     assert (await writer.call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"big", value=bytes(1_500_000)))).ok
-    reader, idle = await dial(server)
-    idle.transport.pause_reading()
     body = b'{"key":"Ymln"}'
-    idle.write(b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
-    await server.driver.until(lambda: sum(unread for _, unread, _ in port.clients()) > 500_000)
-    now_s = asyncio.get_running_loop().time()
-    while port.http.transports():
-        port.expire(now_s)
-        now_s += connections.STALLED_S
-        await asyncio.sleep(0)
-    idle.transport.abort()
+    clients = [await dial(server) for _ in range(4)]  # one response counts for at most a quarter of the limit
+    for _, idle in clients:
+        idle.transport.pause_reading()
+        idle.write(b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+    async with asyncio.timeout(WAIT_S):
+        await server.driver.until(lambda: port.backlog.size_bytes == 500_000)
+        now_s = asyncio.get_running_loop().time()
+        while len(port.http.transports()) == len(clients):
+            port.expire(now_s)
+            now_s += connections.STALLED_S
+            await asyncio.sleep(0)
+    for _, idle in clients:
+        idle.transport.abort()
     writer.writer.close()
 
 

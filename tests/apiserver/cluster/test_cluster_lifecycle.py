@@ -300,20 +300,22 @@ async def test_a_reset_has_the_deadline_too_and_restores_the_cluster(gate: Gate)
 async def test_a_call_does_not_wait_forever_for_a_blocked_loop(
     gate: Gate, is_blocking: bool, monkeypatch: pytest.MonkeyPatch
 ):
-    kube = LocalCluster(nodes=0, controllers=[gate.build_controller(Gate.block_the_loop)], stop_timeout_s=DEADLINE_S)
+    kube = LocalCluster(nodes=0, controllers=[gate.build_controller(Gate.block_the_loop)], stop_timeout_s=WAIT_S)
     await kube.aio.start()
     try:
         await reach_the_gate(kube.aio, gate)
-        monkeypatch.setattr(loop_thread, "PROBE_S", 0.01)
-        with pytest.raises(TimeoutError, match="the callback .*Gated.reconcile.* blocked the cluster"):
-            if is_blocking:
-                kube.reset()
-            else:
-                await kube.aio.reset()
+        # The deadline is short only while the loop is blocked. The start, the late reset and the stop may take any time.
+        with monkeypatch.context() as patch:
+            patch.setattr(loop_thread, "PROBE_S", 0.01)
+            patch.setattr(thread_of(kube), "stop_timeout_s", 0.01)
+            with pytest.raises(TimeoutError, match="the callback .*Gated.reconcile.* blocked the cluster"):
+                if is_blocking:
+                    kube.reset()
+                else:
+                    await kube.aio.reset()
     finally:
         gate.opened.set()
-        with suppress(TimeoutError):  # on a busy host, even an ordinary stop may miss the short deadline
-            await kube.aio.stop()
+        await kube.aio.stop()
 
 
 async def test_a_long_garbage_collection_is_not_blamed_on_a_hook_of_the_collector(

@@ -127,6 +127,17 @@ class ServerUnreachableError(Exception):
     """
 
 
+class InvalidNameError(StatusError, ValueError):
+    """The client has not sent a request, because a name or a namespace is not one path segment, such as "a/b" or "..".
+
+    To a caller that chose the name, it is a ValueError. To a controller that found the name in a stored reference, it is a
+    request that failed with BadRequest, as in client-go. It never says that the object is absent.
+    """
+
+    def __init__(self, message: str) -> None:
+        super().__init__(400, "BadRequest", message)
+
+
 @contextmanager
 def ignoring(*reasons: str) -> Iterator[None]:
     """Suppresses a StatusError with one of these reasons: `with ignoring("NotFound"): await client.delete(…)`."""

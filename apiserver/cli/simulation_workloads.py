@@ -168,7 +168,7 @@ def _decode(given: Object) -> tuple[Object, list[str]]:
     metadata = workload["metadata"]
     if not metadata.setdefault("name", metadata.get("generateName", "").rstrip("-")):
         raise UsageError(f"a {kind} has no name")
-    metadata.setdefault("namespace", "default")
+    metadata["namespace"] = metadata.get("namespace") or "default"
     metadata.setdefault("uid", f"{kind}-{metadata['namespace']}-{metadata['name']}")
     resource.defaults(workload)
     spec = workload["spec"]["jobTemplate"]["spec"] if kind == "CronJob" else workload["spec"]

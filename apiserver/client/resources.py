@@ -16,9 +16,10 @@ from functools import lru_cache
 from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
-from apiserver.errors import not_found
+from apiserver.errors import InvalidNameError
+from apiserver.objects.kinds.metadata import check_path_segment
+from apiserver.objects.meta.codec import go_quote
 
-_RELATIVE = (".", "..")
 _PATH = re.compile(
     r"/(?:api|apis/(?P<group>[^/]+))/(?P<version>[^/]+)(?P<namespace>/namespaces/[^/]+)?/(?P<plural>[^/]+)(?P<name>/[^/]+)?"
 )
@@ -73,7 +74,7 @@ def resource_name(resource: ResourceLike | str) -> ResourceName:
 def _parse(resource: str) -> ResourceName:
     segments = resource.split("/")
     if not all(segments) or len(segments) > 3:
-        raise ValueError(f'{resource!r} is not a resource: write "pods" or "apps/v1/deployments"')
+        raise InvalidNameError(f'{resource!r} is not a resource: write "pods" or "apps/v1/deployments"')
     if len(segments) == 3:
         return ResourceName(segments[0], segments[1], segments[2])
     if len(segments) == 2:
@@ -82,8 +83,12 @@ def _parse(resource: str) -> ResourceName:
 
 
 @lru_cache(maxsize=4096)  # each object is requested several times
-def _escape(name: str) -> str:
-    return quote(name, safe="")
+def _escape(role: str, segment: str) -> str:
+    """Percent-encodes one segment of a path. The message of its InvalidNameError is that of client-go."""
+    problems = check_path_segment(segment) if segment else ["may not be empty"]
+    if problems:
+        raise InvalidNameError(f"invalid {role} {go_quote(segment)}: [{' '.join(problems)}]")
+    return quote(segment, safe="")
 
 
 def path_of(
@@ -91,22 +96,30 @@ def path_of(
 ) -> str:
     """Returns the URL path of a collection, an object or a subresource, percent-encoded.
 
-    Raises ValueError for an empty name, which would address the whole collection; and StatusError NotFound for "." and "..":
-    no object has these names, and HTTP clients would resolve them to another path.
+    Raises:
+        InvalidNameError: An argument is not one path segment, so that the path could address something else.
     """
     names = resource_name(resource)
-    if namespace in _RELATIVE or name in _RELATIVE:
-        raise not_found(names.group, names.plural, name or "")
-    path = f"/apis/{names.group}/{names.version}" if names.group else f"/api/{names.version}"
+    path = f"/apis/{_escape('group', names.group)}" if names.group else "/api"
+    path += f"/{_escape('version', names.version)}"
     if namespace:
-        path += f"/namespaces/{_escape(namespace)}"
-    path += f"/{names.plural}"
+        path += f"/namespaces/{_escape('namespace', namespace)}"
+    path += f"/{_escape('resource', names.plural)}"
     if name is None:
         return path
     if not name:
-        raise ValueError(f"{names}: a name is required; an empty name would mean the whole collection")
-    path += f"/{_escape(name)}"
-    return f"{path}/{subresource}" if subresource else path
+        raise InvalidNameError(f"{names}: a name is required; an empty name would mean the whole collection")
+    path += f"/{_escape('resource name', name)}"
+    if subresource:
+        for segment in subresource.split("/"):  # such as "proxy/healthz"
+            path += f"/{_escape('subresource', segment)}"
+    return path
+
+
+def name_selector(name: str, field: str = "metadata.name") -> str:
+    """Returns the field selector for one name. A name may contain the selector's own syntax, as the Role "a,b" does."""
+    escaped = re.sub(r"[\\,=]", r"\\\g<0>", name)
+    return f"{field}={escaped}"
 
 
 def suggest_remedy(method: str, path: str, code: int) -> str:

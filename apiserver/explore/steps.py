@@ -27,6 +27,7 @@ from apiserver.explore.cluster_copy import RESTART
 from apiserver.explore.list_files import read_list
 from apiserver.nodes.simulated import EXIT_CODE, SIMULATE
 from apiserver.objects.meta import parse_label_selector
+from apiserver.objects.meta.selectors import check_write_selector
 
 
 class _Type(NamedTuple):
@@ -146,7 +147,10 @@ def _check_selection(method: str, step: Object) -> None:
         parse_label_selector(step["label_selector"])
     except StatusError as error:
         raise ValueError(f"label_selector: {error}") from None
-    if method != "wait" and step.get("count") == 0:
+    if method == "wait":
+        return
+    check_write_selector(step["label_selector"])
+    if step.get("count") == 0:
         raise ValueError(f"count: expected at least 1, or {method} would apply to no object")
 
 

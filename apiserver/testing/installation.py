@@ -66,12 +66,12 @@ class InstallingCommands(ObjectCommands):
         objects = load_manifests(await self._render_packages(manifests, namespace), allow_empty=False)
         await self._check_namespace_is_used(objects, namespace)
         intended = _find_intended_namespace(objects)
-        if namespace is None and intended:
+        if not namespace and intended:
             namespace = intended
             self._on_note(
                 f"Objects without a namespace were put into {namespace}, where their role bindings expect them."
             )
-        return await self._install_objects(objects, "default" if namespace is None else namespace)
+        return await self._install_objects(objects, namespace or "default")
 
     async def _install_objects(self, objects: Sequence[Object], namespace: str) -> list[Object]:
         stored: dict[int, Object] = {}

@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from apiserver.client import Client, Object, ServedResource, is_deleting, wait_for
 from apiserver.client.conditions import describe_state
+from apiserver.client.resources import name_selector
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
 from apiserver.testing.states import Until, format_wait_target, is_in_state, names_status
@@ -57,7 +58,7 @@ class ObjectWait:
 
         async def wait(resource: ServedResource) -> Object:
             nonlocal first
-            scope, selector = self._scope_of(resource), f"metadata.name={name}"
+            scope, selector = self._scope_of(resource), name_selector(name)
             last = None
             with ignoring_absence():
                 last = await self.client.get(resource.name, name, scope)
@@ -184,7 +185,7 @@ class ObjectWait:
 
         if outage := await find_outage(self.client):
             return outage
-        if obj is None and (elsewhere := await self._find_elsewhere(resource, field_selector=f"metadata.name={name}")):
+        if obj is None and (elsewhere := await self._find_elsewhere(resource, field_selector=name_selector(name))):
             return f"it is not in the namespace {self.namespace}, but in {elsewhere}"
         until = self.until
         if obj is None or (until == "deleted" and not is_deleting(obj)) or names_status(until):

@@ -23,8 +23,10 @@ from apiserver.client import (
     load_manifests,
     split_reference,
 )
+from apiserver.client.resources import name_selector
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
+from apiserver.objects.meta.selectors import check_write_selector
 from apiserver.testing.object_waits import ObjectWait, outage_timeout
 from apiserver.testing.packages import has_chart, reject_bundles, render_charts
 from apiserver.testing.pod_logs import check_log_gap, find_default_container, find_newest_pod, read_log
@@ -126,7 +128,7 @@ class ObjectCommands:
 
         Args:
             text: The object as kubectl names it, such as "deployment/blog".
-            namespace: The object's namespace. It is ignored for cluster-scoped resources.
+            namespace: The object's namespace; "" is the default one, as in kubectl. It is ignored for cluster-scoped resources.
 
         Returns:
             The resource, name and namespace.
@@ -139,7 +141,9 @@ class ObjectCommands:
         _reject_wildcard("namespace", namespace)
         if served.name.group != "rbac.authorization.k8s.io":  # the names of roles and bindings may contain "*"
             _reject_wildcard("name", name)
-        return Reference(served, name, namespace if served.namespaced else None)
+        if not served.namespaced:
+            return Reference(served, name, None)
+        return Reference(served, name, namespace or "default")
 
     async def _run_on(
         self, reference: str, namespace: str, command: Callable[[Reference], Awaitable[Result]]
@@ -163,7 +167,7 @@ class ObjectCommands:
         """Applies the manifests of an operator, and provides what they expect of a cluster. See `KubeCluster.install`."""
         objects = load_manifests(await self._render_packages(manifests, namespace), allow_empty=False)
         await self._check_namespace_is_used(objects, namespace)
-        return await self._write_objects(objects, "default" if namespace is None else namespace, may_update=True)
+        return await self._write_objects(objects, namespace or "default", may_update=True)
 
     async def _render_packages(self, manifests: Manifests, namespace: str | None) -> Manifests:
         reject_bundles(manifests)
@@ -178,7 +182,7 @@ class ObjectCommands:
 
     async def _write_all(self, manifests: Manifests, namespace: str | None, *, may_update: bool) -> list[Object]:
         objects = load_manifests(manifests, allow_empty=False)
-        if namespace is None:
+        if not namespace:
             return await self._write_objects(objects, "default", may_update=may_update)
         for obj in await self._find_namespaced(objects):
             if not self._is_in_namespace(obj, namespace):
@@ -190,7 +194,7 @@ class ObjectCommands:
 
         As with Helm, some of them may. An operator often has a RoleBinding in kube-system.
         """
-        if namespace is None:
+        if not namespace:
             return
         namespaced = await self._find_namespaced(objects)
         if namespaced and not any(self._is_in_namespace(obj, namespace) for obj in namespaced):
@@ -229,7 +233,8 @@ class ObjectCommands:
         served = await self._resources.resolve_kind(obj)
         metadata = dict(obj.get("metadata") or {})
         if served.namespaced:
-            metadata.setdefault("namespace", namespace)
+            if metadata.get("namespace") in (None, ""):  # a template with an unset value renders `namespace:`
+                metadata["namespace"] = namespace
         else:
             metadata.pop("namespace", None)
         resource = ResourceName(group, version, served.name.plural)
@@ -273,6 +278,7 @@ class ObjectCommands:
         if label_selector is None:
             return [reference]
         _reject_name(reference)
+        check_write_selector(label_selector)
         objects = await self.list(reference, namespace=namespace or "default", label_selector=label_selector)
         return [f"{reference}/{obj['metadata']['name']}" for obj in objects]
 
@@ -360,7 +366,7 @@ class ObjectCommands:
         """
         if reference:
             resource, name, scope = await self.reference(reference, namespace or "default")
-            selector = f"involvedObject.kind={resource.kind},involvedObject.name={name}"
+            selector = f"involvedObject.kind={resource.kind},{name_selector(name, 'involvedObject.name')}"
             events, _ = await self._client.list_all("events", scope, field_selector=selector)
         else:
             events = await self.list("events", namespace=namespace)
@@ -386,7 +392,9 @@ class ObjectCommands:
             if wait and is_deleting(result):  # otherwise it is already deleted
                 resource, name = split_reference(selected)
                 with ignoring_absence():
-                    await self._begin_wait(resource, namespace, "deleted", timeout_s).for_name(name, result)
+                    await self._begin_wait(resource, namespace or "default", "deleted", timeout_s).for_name(
+                        name, result
+                    )
 
     @overload
     async def wait(
@@ -423,7 +431,7 @@ class ObjectCommands:
                 resource, name = split_reference(reference)
                 if "*" in name:
                     await self.reference(reference, namespace)  # it knows which resources allow such a name
-                return await self._begin_wait(resource, namespace, until, timeout_s).for_name(name)
+                return await self._begin_wait(resource, namespace or "default", until, timeout_s).for_name(name)
             _reject_name(reference)
             return await self._begin_wait(reference, namespace, until, timeout_s).for_labels(label_selector, count)
 

@@ -14,6 +14,7 @@ from apiserver.explore.comparing.predicates import TOPOLOGY_LABELS
 from apiserver.explore.differences import SECRET, ObjectName
 from apiserver.explore.paths import Path, Role, Segment, fields, format_path
 from apiserver.explore.properties.samples import name_in_step
+from apiserver.objects.meta.selectors import ALL_OBJECTS
 
 SPARED_KINDS = ("Namespace", "CustomResourceDefinition", "PersistentVolumeClaim", "PersistentVolume")
 """Nobody expects an operator to undo the deletion of these, which destroys data, or waits for their users."""
@@ -90,7 +91,7 @@ def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectN
             for other, content in first.objects.items()
             if other._replace(name="") == name._replace(name="") and labels.items() <= _read_labels(content).items()
         }
-        selector = ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
+        selector = ",".join(f"{key}={value}" for key, value in sorted(labels.items())) or ALL_OBJECTS
         step = name_in_step("delete", resource, name.namespace) | {"label_selector": selector, "wait": False}
         yield Drift(stable, (), step if matching == {stable} and stable.namespace == name.namespace else None)
 

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from base64 import b64decode
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
 from apiserver.client import Client, Informer, InformerFactory, Object, TimerClock
-from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.client.resources import name_selector
+from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusError, ignoring
 from apiserver.nodes.pods.environment import Find
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.reports.pod_conditions import format_os_error
@@ -43,7 +45,8 @@ class Sources:
 
     async def find(self, resource: str, namespace: str, name: str) -> Object | None:
         """Reads the object from the server. Returns None if it does not exist."""
-        with ignoring("NotFound"):
+        # The kubelet finds objects with a watch, so a name such as "a/b" is only absent.
+        with ignoring("NotFound"), suppress(InvalidNameError):
             return await self._client.get(resource, name, namespace or None)
         return None
 
@@ -54,7 +57,7 @@ class Sources:
 
         Calls `on_change` after each later change, until `unregister_pod` is called with the pod's `uid`.
         """
-        informer = self._informers.informer(resource, namespace=namespace, field_selector=f"metadata.name={name}")
+        informer = self._informers.informer(resource, namespace=namespace, field_selector=name_selector(name))
         users = self._users.get(informer)
         if users is None:
             users = self._users[informer] = {}

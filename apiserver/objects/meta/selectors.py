@@ -367,3 +367,15 @@ def _unescape(value: str) -> str:
         else:
             plain.append(char)
     return "".join(plain)
+
+
+ALL_OBJECTS = "!no-such-label"
+"""A label selector that is not blank, and yet matches all objects."""
+
+
+def check_write_selector(label_selector: str) -> None:
+    """Raises ValueError for a blank selector, which often comes from an unset variable. `kubectl delete` rejects "" too."""
+    if not label_selector.strip():
+        raise ValueError(
+            f'label_selector {label_selector!r} is blank, and would select all objects; to mean that, pass "{ALL_OBJECTS}"'
+        )

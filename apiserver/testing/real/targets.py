@@ -24,7 +24,9 @@ class Target(NamedTuple):
 
     @property
     def path(self) -> str:
-        return path_of(self.resource, self.namespace, self.name, quote(self.subresource))
+        if self.subresource:
+            return f"{self.object_path}/{quote(self.subresource)}"
+        return self.object_path
 
     @property
     def object_path(self) -> str:

@@ -35,7 +35,7 @@ POD = {
         ("pods", None, None, "", "/api/v1/pods"),
         ("v1/pods", "ns", "p", "status", "/api/v1/namespaces/ns/pods/p/status"),
         ("apps/v1/deployments", "ns", None, "", "/apis/apps/v1/namespaces/ns/deployments"),
-        ("example.com/v1/widgets", None, "a/b", "", "/apis/example.com/v1/widgets/a%2Fb"),
+        ("example.com/v1/widgets", None, "a:b#c", "", "/apis/example.com/v1/widgets/a%3Ab%23c"),
     ],
 )
 def test_each_resource_has_its_path(resource, namespace, name, subresource, path):
@@ -45,8 +45,16 @@ def test_each_resource_has_its_path(resource, namespace, name, subresource, path
 def test_invalid_names_raise():
     with pytest.raises(ValueError, match="an empty name would mean the whole collection"):
         path_of("pods", "ns", "")
-    for names in (("ns", "."), ("ns", ".."), ("..", "p")):
-        with pytest.raises(StatusError, match="not found"):
+    for names in (
+        ("ns", "."),
+        ("ns", ".."),
+        ("..", "p"),
+        ("ns", "a/b"),
+        ("a/b",),
+        ("ns", "a%2Fb"),
+        ("ns", "p", "../q"),
+    ):
+        with pytest.raises(ValueError, match=r"invalid .*: \[may not"):
             path_of("pods", *names)
     for text in ("", "a/b/c/d", "apps//deployments"):
         with pytest.raises(ValueError, match="is not a resource"):

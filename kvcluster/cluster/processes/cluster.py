@@ -127,6 +127,8 @@ class ProcessCluster(ClusterMethods[str]):
         ready_s: float = READY_S,
         credentials: tuple[str, str] = ("", ""),
     ) -> None:
+        if state_dir == "":  # `stop` would otherwise end the cluster of `kvcluster up`, and lose its data
+            raise ConfigError("state_dir must not be empty; None selects the default directory")
         layout = Layout(members, base_port, host, client_urls)
         self._directory = StateDir(Path(state_dir or default_state_dir()))
         self._snapshot = None if snapshot is None else Path(snapshot)

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from kvcluster.cluster import ClusterError, ProcessCluster
+from kvcluster.errors import ConfigError
 from kvcluster.support.process.own_dir import UnsafePathError, check_own_dir, find_data_dir_warning, make_own_dir
 from kvcluster.wal.files import DirFiles
 from tests.waiting import WAIT_S
@@ -195,3 +196,8 @@ def test_each_command_rejects_a_directory_that_other_users_can_write_to(public_d
     assert re.search(r", or .* with --(state-dir|cert-dir|bin-dir|kubeconfig)", result.stderr), result.stderr
     assert "Traceback" not in result.stderr
     assert os.listdir(directory) == []
+
+
+def test_an_empty_state_dir_does_not_select_the_default_cluster():
+    with pytest.raises(ConfigError, match="state_dir must not be empty"):
+        ProcessCluster(state_dir="")

@@ -120,14 +120,19 @@ def _message(data: bytes, is_text: bool) -> Message[Any]:
     return TextMessage(data.decode()) if is_text else BytesMessage(data)
 
 
+def check_handshake(request: web.BaseRequest) -> None:
+    """Raises HTTPBadRequest unless the request has the key and the version that RFC 6455 requires."""
+    if not request.headers.get("Sec-WebSocket-Key") or request.headers.get("Sec-WebSocket-Version") != "13":
+        raise web.HTTPBadRequest(text="a WebSocket needs a key and version 13", headers={"Sec-WebSocket-Version": "13"})
+
+
 async def upgrade_to_websocket(request: web.BaseRequest, protocol: str) -> WebSocket:
     """Upgrades to a WebSocket with the subprotocol from `choose_protocol`.
 
     Raises HTTPBadRequest if the request is not a valid handshake.
     """
-    key = request.headers.get("Sec-WebSocket-Key", "")
-    if not key or request.headers.get("Sec-WebSocket-Version") != "13":
-        raise web.HTTPBadRequest(text="a WebSocket needs a key and version 13", headers={"Sec-WebSocket-Version": "13"})
+    check_handshake(request)
+    key = request.headers["Sec-WebSocket-Key"]
     accept = b64encode(hashlib.sha1(key.encode() + ACCEPT_GUID, usedforsecurity=False).digest()).decode()
     headers = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Accept": accept}
     if protocol:

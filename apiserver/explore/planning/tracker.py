@@ -191,6 +191,7 @@ def in_any_group(plural: str) -> str:
 
 def _copy(request: Request, query: dict[str, str]) -> Request:
     copy = Request(request.method, request.path, query, request.headers, request.body, request.user)
+    copy.dropped_parameter = request.dropped_parameter
     copy.auth = request.auth
     return copy
 

@@ -71,22 +71,27 @@ def decode_options(body: bytes, kind: str = "DeleteOptions", *, yaml: bool = Fal
 
     Raises BadRequest for invalid syntax, and as upstream a 500 for a value of the wrong type.
     """
-    obj = (decode_yaml if yaml else decode_json)(body, kind).obj
-    for (
-        name,
-        value,
-    ) in obj.items():  # Go finds the type with a decoder that ignores case; the status codes are upstream's
-        if name.lower() in ("kind", "apiversion") and not isinstance(value, str | None):
+    decoded = (decode_yaml if yaml else decode_json)(body, kind, allows_null=True)
+    if any(path.partition(".")[0] == "preconditions" for path in decoded.duplicates):
+        raise bad_request("duplicate field in preconditions")  # Go merges them; keeping only the last would lose one
+    obj = decoded.obj
+    type_meta = {}
+    for name, value in obj.items():
+        # Go finds the type with a decoder that ignores case.
+        if name.lower() not in ("kind", "apiversion") or value is None:
+            continue
+        if not isinstance(value, str):
             why = f"json: cannot unmarshal into Go struct field .{name} of type string"
             raise StatusError(500, "", f"couldn't get version/kind; json parse error: {why}")
-    api_version = obj.get("apiVersion") or "v1"
+        type_meta[name.lower()] = value
+    api_version = type_meta.get("apiversion") or "v1"
     if api_version.count("/") > 1:
         raise StatusError(500, "", f"unexpected GroupVersion string: {api_version}")
     version = split_api_version(api_version)[1]
     if not version and api_version != "/":
         raise StatusError(500, "", f"Object 'apiVersion' is missing in '{body.decode(errors='replace')}'")
-    if obj.get("kind") not in (None, "", kind):
-        raise StatusError(500, "", f'no kind "{obj.get("kind")}" is registered for version "{api_version}"')
+    if type_meta.get("kind") not in (None, "", kind):
+        raise StatusError(500, "", f'no kind "{type_meta["kind"]}" is registered for version "{api_version}"')
     try:
         decode_typed(obj, find_type(f"meta.v1.{kind}"))
     except DecodeError as error:

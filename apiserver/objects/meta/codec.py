@@ -223,13 +223,17 @@ def sorted_copy(obj: Any) -> Any:
     return orjson.loads(orjson.dumps(obj, option=orjson.OPT_SORT_KEYS))
 
 
-def decode_json(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_BYTES) -> Decoded:
+def decode_json(
+    body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_BYTES, allows_null: bool = False
+) -> Decoded:
     """Parses a request body that must be a JSON object. Errors name `kind` as the expected kind.
 
-    Raises BadRequest, or RequestEntityTooLarge.
+    With `allows_null`, null counts as an empty object. Raises BadRequest, or RequestEntityTooLarge.
     """
     _check_size(body, max_bytes)
     value = parse_json(body, lambda message: bad_request(_unrecognized(kind, message, body)))
+    if value is None and allows_null:
+        return Decoded({})
     if not isinstance(value, dict):
         message = f'json: cannot unmarshal {JSON_NAMES[type(value)]} into Go value of type struct {{ APIVersion string "json:\\"apiVersion,omitempty\\""; Kind string "json:\\"kind,omitempty\\"" }}'  # noqa: E501
         raise bad_request(_unrecognized(kind, message, body))
@@ -253,19 +257,23 @@ def decode_patch(body: bytes, reject: Callable[[str], Exception] = not_a_patch) 
     return _with_duplicates(body, value)
 
 
-def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_BYTES) -> Decoded:
-    """Parses a YAML body of exactly one document that must be a map. Raises BadRequest, or RequestEntityTooLarge."""
+def decode_yaml(
+    body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_BYTES, allows_null: bool = False
+) -> Decoded:
+    """Works like `decode_json` for YAML. As upstream, it reads only the first document."""
     import yaml
 
     from apiserver.objects.meta.yaml_reader import read_yaml
 
     _check_size(body, max_bytes)
     try:
-        value, errors = read_yaml(body)
+        value, errors = read_yaml(body, first_only=True)
         # A JSON round trip turns keys into strings and aliases into copies, and rejects non-JSON values.
         value = orjson.loads(orjson.dumps(value, option=orjson.OPT_NON_STR_KEYS | orjson.OPT_SORT_KEYS))
     except (yaml.YAMLError, ValueError, orjson.JSONEncodeError) as error:
         raise bad_request(_unrecognized(kind, f"error converting YAML to JSON: {_one_line(error)}", body)) from None
+    if value is None and allows_null:
+        return Decoded({})
     if not isinstance(value, dict):
         raise bad_request(_unrecognized(kind, "a YAML body must be a map", body))
     check_object_count(value, MAX_OBJECTS + 1)  # aliases duplicate objects, so the body size does not limit them

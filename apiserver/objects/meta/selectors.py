@@ -37,7 +37,8 @@ So only the newest few are kept, which also limits the memory of long ones.
 MANY_VALUES = 20
 """From this many values on, a requirement is matched by binary search. For fewer, a scan in C is cheaper."""
 
-_TOKEN = re.compile(r"\s*(?:(==|!=|[=!<>(),])|([^\s=!<>(),]+))")
+_TOKEN = re.compile(r"==|!=|[=!<>(),]|[^ \t\r\n=!<>(),]+")
+"""A symbol or a word. Only these four characters separate words: a no-break space, for example, is part of one."""
 _INTEGER = re.compile(r"[+-]?0*[0-9]{1,19}")
 _EXPECTED_OPERATORS = "in, notin, =, ==, !=, gt, lt"
 _STRING_OPERATORS = {"=": IN, "==": IN, "!=": NOT_IN, "in": IN, "notin": NOT_IN, ">": GREATER_THAN, "<": LESS_THAN}
@@ -133,7 +134,7 @@ class _Tokens:
     """The lexer of a label selector. It returns "" at the end of the input."""
 
     def __init__(self, text: str) -> None:
-        self._words: list[str] = [symbol or word for symbol, word in _TOKEN.findall(text.rstrip())]
+        self._words: list[str] = _TOKEN.findall(text)
         self._next = 0
 
     def peek(self) -> str:
@@ -211,17 +212,22 @@ def _parse_set(tokens: _Tokens) -> list[str]:
     if (word := tokens.take()) != "(":
         raise ValueError(f"found '{word}' expected: '('")
     values = []
+    commas = 0  # since the last identifier
     while True:
         word = tokens.take()
+        if word == ")" and commas and commas % 2 == 0:  # upstream reads commas in pairs, and no pair may end the set
+            raise ValueError("found ')', expected: ',', or identifier")
         if word == ")" or word == ",":
             values.append("")
         elif _is_identifier(word):
             values.append(word)
+            commas = 0
             word = tokens.take()
         if word == ")":
             return values
         if word != ",":
             raise ValueError(f"found '{word}', expected: ',' or ')'")
+        commas += 1
 
 
 def _require(problems: list[str], field: str, value: str) -> None:
@@ -340,7 +346,7 @@ def parse_field_selector(text: str) -> FieldSelector:
             raise bad_request(f"invalid selector: '{text}'; can't understand '{segment}'")
         field, operator, value = match.groups()
         if field or value:  # upstream drops the terms "=" and "!="
-            terms.append(FieldTerm(field.strip(), operator == "!=", _unescape(value)))
+            terms.append(FieldTerm(field, operator == "!=", _unescape(value)))
         if len(terms) > MAX_REQUIREMENTS:
             raise bad_request(f"a field selector may have at most {MAX_REQUIREMENTS} terms")
     return FieldSelector(tuple(terms))

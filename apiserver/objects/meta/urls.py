@@ -6,6 +6,7 @@ Upstream: Go's package net/url.
 from __future__ import annotations
 
 import re
+from base64 import urlsafe_b64decode
 from typing import NamedTuple
 from urllib.parse import quote as percent_encode
 from urllib.parse import unquote, unquote_plus, unquote_to_bytes
@@ -19,6 +20,7 @@ _PORT = re.compile(r"(?::[0-9]*)?")
 _USER = re.compile(r"[-._:~!$&'()*+,;=%@A-Za-z0-9]*")
 _ENCODED = re.compile(r"[-._:~!$&'()*+,;=%@\[\]/?A-Za-z0-9]*")
 _BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2}).{0,2}")
+_BASE64URL = re.compile(r"[-_A-Za-z0-9]*")
 _NOT_IN_HOST = r"[\x00-\x20#/?@\\^`{|}\x7f]"
 _BAD_IN_HOST = re.compile(rf"%(?!25|[89A-Fa-f][0-9A-Fa-f]).{{0,2}}|{_NOT_IN_HOST}")
 _BAD_IN_ZONE = re.compile(rf"{_BAD_ESCAPE.pattern}|{_NOT_IN_HOST}")
@@ -144,8 +146,28 @@ def split_host(url: Url) -> tuple[str, str]:
 def parse_query(url: Url) -> dict[str, list[str]]:
     """Parses the query. Like Go, it drops parameters with a semicolon or an invalid escape."""
     parameters: dict[str, list[str]] = {}
-    for parameter in url.query[1:].split("&"):
-        if parameter and ";" not in parameter and not _BAD_ESCAPE.search(parameter):
-            name, _, value = parameter.partition("=")
-            parameters.setdefault(unquote_plus(name), []).append(unquote_plus(value))
+    pairs, _ = split_query(url.query[1:])
+    for name, value in pairs:
+        parameters.setdefault(name, []).append(value)
     return parameters
+
+
+def split_query(query: str) -> tuple[list[tuple[str, str]], list[str]]:
+    """Returns the decoded names and values of a query without its "?", and the parameters that Go drops, as sent."""
+    pairs = []
+    dropped = []
+    for parameter in query.split("&"):
+        if ";" in parameter or _BAD_ESCAPE.search(parameter):
+            dropped.append(parameter)
+        elif parameter:
+            name, _, value = parameter.partition("=")
+            pairs.append((unquote_plus(name), unquote_plus(value)))
+    return pairs, dropped
+
+
+def decode_base64url(text: str) -> bytes:
+    """Decodes like Go's base64.RawURLEncoding, which has no padding and skips only line breaks. Raises ValueError."""
+    text = text.replace("\r", "").replace("\n", "")
+    if not _BASE64URL.fullmatch(text):
+        raise ValueError("illegal base64 data")
+    return urlsafe_b64decode(text + "=" * (-len(text) % 4))

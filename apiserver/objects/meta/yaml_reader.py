@@ -3,6 +3,7 @@
     yes, on, y …     booleans, as in YAML 1.1
     010, 0x8, 0b1    numbers, but 1:30 is a string (in YAML 1.1, it is a number with base 60)
     2020-01-01       a string, like every date
+    !!com.Class      an unknown tag is ignored, but a scalar with one is a string
     <<: *defaults    a merge key: copies missing fields from another map
 
 Values are built directly from the parser's events, and counted. An aliased value is counted once per use, because a few
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
+from collections.abc import Iterator
 from math import isinf
 from typing import Any
 
@@ -95,10 +97,10 @@ def read_yaml(body: bytes, *, first_only: bool = False) -> tuple[Any, list[str]]
 
     With `first_only`, further documents are ignored instead of rejected.
 
-    Raises yaml.YAMLError, or ValueError for a document that is too deep or too large, or has a value of an unknown type.
+    Raises yaml.YAMLError, or ValueError for a document that is too deep or too large, or has a value that contradicts its tag.
     """
     reader = _Reader()
-    for event in yaml.parse(_ChunkReader(body), Loader=_Loader):
+    for event in _parse(body):
         reader.take(event)
         if first_only and type(event) is yaml.DocumentEndEvent:
             break
@@ -109,12 +111,23 @@ def read_documents(body: bytes) -> list[Document]:
     """Parses all documents of a file. For duplicate keys, the last one wins. Raises the errors of `read_yaml`."""
     documents = []
     reader = _Reader()
-    for event in yaml.parse(_ChunkReader(body), Loader=_Loader):
+    is_json = body.lstrip().startswith(b"{")  # as kubectl decides it
+    for event in _parse(body, is_json=is_json):
         reader.take(event)
         if type(event) is yaml.DocumentEndEvent:
             documents.append(Document(reader.result, reader.line, reader.item_lines, reader.duplicates))
             reader = _Reader()
     return documents
+
+
+def _parse(body: bytes, *, is_json: bool = False) -> Iterator[Any]:
+    """Returns the parser's events. Only JSON may escape a slash: libyaml allows it, but YAML 1.1 and upstream do not."""
+    events: Iterator[Any] = yaml.parse(_ChunkReader(body), Loader=_Loader)
+    if is_json or rb"\/" not in body:
+        return events
+    # Only the parser knows where a backslash starts an escape. So it also reads a copy with an escape that it rejects.
+    checked = yaml.parse(_ChunkReader(body.replace(rb"\/", rb"\q")), Loader=_Loader)
+    return (event for event, _ in zip(events, checked, strict=True))
 
 
 def describe_yaml_error(error: Exception) -> str:
@@ -146,8 +159,6 @@ class _Reader:
                 self._anchors[event.anchor] = value, 1
             self._add(value, 1, event)
         elif kind is yaml.MappingStartEvent or kind is yaml.SequenceStartEvent:
-            if event.tag is not None and event.tag not in (f"{_PREFIX}map", f"{_PREFIX}seq"):
-                raise ValueError(f"unknown tag {event.tag}")
             if len(self._open) >= MAX_DEPTH:
                 raise ValueError("exceeded max depth")
             self._open.append(_OpenCollection({} if kind is yaml.MappingStartEvent else [], event.anchor))
@@ -164,6 +175,8 @@ class _Reader:
                 raise ValueError(f"unknown anchor '{event.anchor}' referenced, or one that contains itself")
             self._add(*self._anchors[event.anchor], event)
         elif kind is yaml.DocumentStartEvent:
+            if event.version not in (None, (1, 1)):
+                raise ValueError("found incompatible YAML document")
             self._documents += 1
             if self._documents > 1:
                 raise ValueError("expected a single document")
@@ -215,10 +228,10 @@ def _resolve(event: Any) -> Any:
             return text
         return _resolve_plain(text) if not text or text[0] in _STARTS else text
     name = tag.removeprefix(_PREFIX)
-    if name in ("str", "timestamp"):
+    if name == tag or name not in ("binary", "bool", "int", "float", "null"):
         return text
     if name == "binary":
-        return b64decode(text).decode()
+        return b64decode(text.replace("\r", "").replace("\n", ""), validate=True).decode()
     value = _resolve_plain(text)
     if name == "float" and type(value) is int:
         return value

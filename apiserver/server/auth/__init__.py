@@ -5,7 +5,14 @@ Upstream: apiserver/pkg/authentication, apiserver/pkg/authorization and plugin/p
 
 from typing import TYPE_CHECKING
 
-from apiserver.server.auth.authentication import UNSECURED_USER, AuthChain, Authenticator, without_websocket_token
+from apiserver.server.auth.authentication import (
+    UNSECURED_USER,
+    AuthChain,
+    Authenticator,
+    find_header_token,
+    is_websocket_request,
+    without_websocket_token,
+)
 from apiserver.server.auth.authorization import (
     ALWAYS_ALLOW,
     SUPERUSER_RULES,

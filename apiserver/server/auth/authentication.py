@@ -11,13 +11,12 @@ Upstream: pkg/kubeapiserver/authenticator.
 
 from __future__ import annotations
 
-import base64
-import binascii
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
 from apiserver.errors import unauthorized
+from apiserver.objects.meta import decode_base64url
 from apiserver.server.auth.authorization import Authorizer
 from apiserver.server.auth.credentials import BootstrapTokens, find_certificate_user
 from apiserver.server.auth.front_proxy import FrontProxies
@@ -171,15 +170,19 @@ def _read_certificate(der: bytes) -> User | None:
 
 
 def find_bearer_token(headers: Mapping[str, str]) -> str:
-    """Returns the bearer token of a request; "" if there is none."""
-    authorization = headers.get("authorization")
-    if authorization:
-        fields = authorization.split()
-        return fields[1] if len(fields) >= 2 and fields[0].lower() == "bearer" else ""
-    protocols = headers.get("sec-websocket-protocol")
-    if not protocols or BEARER_PROTOCOL not in protocols:
-        return ""
-    return _decode_protocol(next(protocol for protocol in protocols.split(",") if BEARER_PROTOCOL in protocol))
+    """Returns the bearer token of a request; "" if there is none. Raises Unauthorized for a malformed subprotocol."""
+    return find_header_token(headers) or _find_websocket_token(headers)
+
+
+def find_header_token(headers: Mapping[str, str]) -> str:
+    """Returns the token in the Authorization header, or "". As upstream, it must follow exactly one space."""
+    scheme, _, rest = headers.get("authorization", "").strip().partition(" ")
+    return rest.partition(" ")[0] if scheme.lower() == "bearer" else ""
+
+
+def is_websocket_request(headers: Mapping[str, str]) -> bool:
+    """Returns whether a request asks for a WebSocket. Upstream: wsstream.IsWebSocketRequest."""
+    return headers.get("upgrade", "").lower() == "websocket" and "upgrade" in headers.get("connection", "").lower()
 
 
 def without_websocket_token(headers: Mapping[str, str]) -> Mapping[str, str]:
@@ -192,9 +195,17 @@ def without_websocket_token(headers: Mapping[str, str]) -> Mapping[str, str]:
     return {**kept, "sec-websocket-protocol": ", ".join(remaining)} if remaining else kept
 
 
-def _decode_protocol(protocol: str) -> str:
-    encoded = protocol.strip().removeprefix(BEARER_PROTOCOL)
+def _find_websocket_token(headers: Mapping[str, str]) -> str:
+    offered = headers.get("sec-websocket-protocol", "")
+    if BEARER_PROTOCOL not in offered or not is_websocket_request(headers):
+        return ""
+    protocols = [protocol.strip() for protocol in offered.split(",")]
+    tokens = [protocol for protocol in protocols if protocol.startswith(BEARER_PROTOCOL)]
+    if not tokens:
+        return ""
+    if len(tokens) > 1 or len(protocols) == 1:  # the response must name a subprotocol, and never the token
+        raise unauthorized()
     try:
-        return base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4)).decode("ascii")
-    except (binascii.Error, UnicodeDecodeError, ValueError):
+        return decode_base64url(tokens[0].removeprefix(BEARER_PROTOCOL)).decode()
+    except ValueError:
         raise unauthorized() from None

@@ -55,7 +55,7 @@ from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.protobuf import ProtobufError, decode_message, open_envelope
 from apiserver.server.auth import ALWAYS_ALLOW, is_superuser
 from apiserver.server.http.access import authorize
-from apiserver.server.http.media import JSON, MEDIA_TYPES, PROTOBUF, YAML
+from apiserver.server.http.media import JSON, MEDIA_TYPES, PROTOBUF, YAML, parse_content_type
 from apiserver.server.http.query import parse_dry_run
 from apiserver.server.http.requests import Request
 from apiserver.server.registry import MAX_MANAGER_BYTES, WriteOptions, drop_duplicate_owners, validate_field_manager
@@ -126,7 +126,9 @@ def patch_options(request: Request, patch: str) -> WriteParameters:
 
 def body_media(content_type: str, *, is_custom: bool = False) -> str:
     """Returns the format of a request body: JSON, YAML or PROTOBUF. Raises UnsupportedMediaType."""
-    media_type = content_type.partition(";")[0].strip().lower() if content_type else JSON
+    media_type = content_type or JSON
+    if media_type not in MEDIA_TYPES:
+        media_type = parse_content_type(media_type)
     accepted = MEDIA_TYPES[:2] if is_custom else MEDIA_TYPES
     if media_type not in accepted:
         raise unsupported_media_type(list(accepted))
@@ -143,7 +145,7 @@ PATCH_TYPES = {
 
 def patch_type(content_type: str, *, is_custom: bool) -> str:
     """Returns "json", "merge", "strategic" (not for custom resources) or "apply". Raises UnsupportedMediaType."""
-    type_name = PATCH_TYPES.get(content_type.partition(";")[0].strip().lower())
+    type_name = PATCH_TYPES.get(content_type.partition(";")[0])  # upstream compares the text, including case and spaces
     if is_custom and type_name in (None, "strategic"):
         raise unsupported_media_type([media for media, kind in PATCH_TYPES.items() if kind != "strategic"])
     if type_name is None:
@@ -329,8 +331,10 @@ def _with_integers(value: Any) -> Any:
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
-_DIFFERS_IN_YAML = re.compile(rb"\x7f|\xc2[\x80-\x9f]|\xe2\x80[\xa8\xa9]|\xef\xbf[\xbe\xbf]|\\u[dD][89a-fA-F]")
-"""Valid JSON that YAML rejects or reads differently: control characters, Unicode line breaks and escaped surrogates."""
+_DIFFERS_IN_YAML = re.compile(rb"\x7f|\xc2[\x80-\x9f]|\xe2\x80[\xa8\xa9]|\xef\xbf[\xbe\xbf]|\\u[dD][89a-fA-F]|\\/")
+"""Valid JSON that YAML rejects or reads differently: control characters, Unicode line breaks and some escapes."""
+_DETACHED_COLON = re.compile(rb'"[ \t]*+[\r\n]\s*+:')
+"""In YAML, a key and its colon must be on the same line."""
 MAX_YAML_KEY_CHARS = 1024
 """The limit of the YAML specification for an implicit key, including its quotes."""
 _LONG_KEY = re.compile(rb'"[^"]{%d,}+":' % (MAX_YAML_KEY_CHARS - 1))
@@ -354,6 +358,8 @@ def _has_long_key(body: bytes) -> bool:
 
 
 def _differs_in_yaml(body: bytes) -> bool:
+    if b"\n" in body and _DETACHED_COLON.search(body):
+        return True
     if body.isascii() and b"\x7f" not in body and b"\\" not in body:
         return False  # hot path: the search takes as long as parsing the body
     return _DIFFERS_IN_YAML.search(body) is not None

@@ -205,6 +205,7 @@ class Exchange:
             unread=unread,
             url=head.path,
         )
+        request.dropped_parameter = url.dropped_parameter
         request.is_from_pod = channel.is_from_pod
         request.transport = channel.transport
         request.http2_connection = channel.http2_connection

@@ -19,11 +19,11 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from apiserver.errors import StatusError, bad_request
 from apiserver.protocols.forwarding import is_pod_address
-from apiserver.server.auth import without_websocket_token
+from apiserver.server.auth import find_header_token, is_websocket_request, without_websocket_token
 from apiserver.server.http.channels import IDLE_TIMEOUT_S, MAX_HEADER_BYTES, Fields
 from apiserver.server.http.exchanges import Exchange, RequestHead, ServerState
 from apiserver.server.http.parsing import read_headers
-from apiserver.server.http.responses import status_response
+from apiserver.server.http.responses import Response, status_response
 from apiserver.server.http.tunnels import relay
 from apiserver.server.http.uploads import no_room_error
 from apiserver.server.storage import EncodedLines
@@ -156,14 +156,20 @@ class Http1Connection(web.RequestHandler):
         connection._is_body_rejected = False
         connection.exchange = exchange = Exchange(connection._shared, connection, head)
         try:
-            response = await exchange.get_response()
             headers = head.headers.values
-            if response.is_upgradable and headers.get("upgrade", "").lower() == "websocket":
+            if headers.get("expect") and not head.headers.expects_continue:  # Go checks this only in HTTP/1
+                response = Response(417, {})
+            else:
+                response = await exchange.get_response()
+            if response.is_upgradable and is_websocket_request(headers):
                 exchange.lift_deadline()
                 try:
                     from apiserver.server.http.messages import send_messages  # noqa: PLC0415 - WebSockets are slow to load
 
-                    offered = without_websocket_token(headers).get("sec-websocket-protocol", "")
+                    # As upstream, a token remains a subprotocol if other credentials have authenticated the client.
+                    if not connection.certificate and not find_header_token(headers):
+                        headers = without_websocket_token(headers)
+                    offered = headers.get("sec-websocket-protocol", "")
                     return await send_messages(incoming, response, offered, exchange.count_written)
                 except StatusError as error:
                     response = status_response(error)

@@ -154,7 +154,7 @@ def parse_request_headers(header_list: list[tuple[bytes, bytes]]) -> _ParsedHead
     if not _METHOD.fullmatch(method) or not _PATH.fullmatch(path) or pseudo.get(b":scheme") not in (b"https", b"http"):
         return None
     if b":authority" in pseudo:
-        fields.append((b"host", pseudo[b":authority"]))
+        fields.insert(0, (b"host", pseudo[b":authority"]))  # it overrides a Host header
     head = RequestHead(method.decode(), path.decode("utf-8", "replace"), read_headers(tuple(fields)))
     rejection = _describe_forbidden_header(fields) if has_restricted_header else ""
     return _ParsedHeaders(head, content_length, rejection)

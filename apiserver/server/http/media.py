@@ -9,6 +9,7 @@ Upstream: apiserver/pkg/endpoints/handlers/negotiation.
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -35,6 +36,9 @@ MAX_ACCEPT_CHARS = 4096
 """The rest of a longer Accept header is ignored. The headers of kubectl and client-go have a few hundred characters."""
 MAX_ACCEPT_CLAUSES = 64
 """Further media types are ignored, because sorting them takes quadratic time. kubectl sends three."""
+_TOKEN = r"[-!#$%&'*+.^_`{|}~0-9A-Za-z]++"
+_PARAMETER = re.compile(rf';\s*+({_TOKEN})\s*+=\s*+({_TOKEN}|"(?:[^"\\]|\\.)*+")\s*+')
+"""A parameter of a media type, with its semicolon (RFC 2045 5.1)."""
 
 
 class ResponseFormat(NamedTuple):
@@ -57,15 +61,50 @@ class _Clause(NamedTuple):
     quality: float
 
 
+def parse_content_type(header: str) -> str:
+    """Returns the media type in lower case, or "" if a parameter is malformed or has two different values.
+
+    Upstream: Go's mime.ParseMediaType.
+    """
+    media_type = header.partition(";")[0]
+    parameters: dict[str, str] = {}
+    position = len(media_type)
+    while match := _PARAMETER.match(header, position):
+        name, value = match[1].lower(), match[2].strip('"')
+        if parameters.setdefault(name, value) != value:
+            return ""
+        position = match.end()
+    if header[position:].strip() not in ("", ";"):
+        return ""
+    return media_type.strip().lower()
+
+
 def _parse(item: str) -> _Clause:
-    media_type, *parameters = [parameter.strip() for parameter in item.split(";")]
-    pairs = (parameter.split("=", 1) for parameter in parameters if "=" in parameter)
-    named = {name.strip(): value.strip() for name, value in pairs}
-    try:
-        quality = float(named.pop("q", "1"))
-    except ValueError:
-        quality = 0.0
+    """Parses a clause of an Accept header. Upstream's goautoneg trims spaces but no tabs, and skips malformed parameters."""
+    media_range, *parameters = item.strip(" ").split(";")
+    media_type = "/".join(part.strip(" ") for part in media_range.removesuffix("/").split("/"))
+    named = {}
+    quality = 1.0
+    for parameter in parameters:
+        name, _, rest = parameter.partition("=")
+        value, _, excess = rest.partition("=")
+        if not rest or excess:
+            continue
+        if name.strip(" ") == "q":
+            quality = _parse_quality(value)
+        else:
+            named[name.strip(" ")] = value.strip(" ")
     return _Clause("*/*" if media_type == "*" else media_type, named, quality)
+
+
+def _parse_quality(text: str) -> float:
+    """Returns the value of `q`, or 0 if Go cannot parse it."""
+    if not text.isascii() or text != text.strip():
+        return 0.0
+    try:
+        return float(text)
+    except ValueError:
+        return 0.0
 
 
 def _clauses(accept: str) -> list[_Clause]:
@@ -93,7 +132,7 @@ def check_route(accept: str, has_streams: bool) -> None:
 
     `has_streams` says whether the endpoint can watch, which only the message shows.
     """
-    named = (item.partition(";")[0].strip() for item in accept[:MAX_ACCEPT_CHARS].split(","))
+    named = (item.partition(";")[0].strip(" ") for item in accept[:MAX_ACCEPT_CHARS].split(","))
     if accept and not any(media_type == "*/*" or media_type in MEDIA_TYPES for media_type in named):
         listed = ", ".join((*MEDIA_TYPES, *STREAM_TYPES) if has_streams else MEDIA_TYPES)
         raise StatusError(406, "NotAcceptable", f"406: Not Acceptable\n\nAvailable representations: {listed}", {})
@@ -104,7 +143,7 @@ def negotiate(
     accept: str, forms: tuple[str, ...] = (OBJECT,), *, is_custom: bool = False, is_watch: bool = False
 ) -> ResponseFormat:
     """Returns the best format of an Accept header among the `forms` that the endpoint supports. Raises NotAcceptable."""
-    chosen = _choose(accept, forms, is_custom=is_custom) if accept.strip() else ResponseFormat()
+    chosen = _choose(accept, forms, is_custom=is_custom) if accept else ResponseFormat()
     if chosen is not None and not (is_watch and chosen.media == YAML):  # YAML does not delimit events
         return chosen
     accepted: tuple[str, ...] = MEDIA_TYPES if chosen is None else STREAM_TYPES

@@ -18,8 +18,9 @@ from contextlib import suppress
 
 from aiohttp import web
 
-from apiserver.errors import StatusError
-from apiserver.protocols.web_sockets import WebSocket, upgrade_to_websocket
+from apiserver.errors import StatusError, bad_request
+from apiserver.objects.meta import parse_request_uri
+from apiserver.protocols.web_sockets import WebSocket, check_handshake, upgrade_to_websocket
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.process.tasks import race
@@ -35,19 +36,19 @@ async def send_messages(
 ) -> web.StreamResponse:
     """Sends a response over a WebSocket, until it is complete or the client disconnects.
 
-    `offered` lists the client's subprotocols, separated by commas. For a log, raises Forbidden if none of them is
-    supported. For other responses, the first offered subprotocol is accepted. `count_written` is called with the size of
-    each message, in bytes.
+    `offered` lists the client's subprotocols, separated by commas. `count_written` is called with the size of each
+    message, in bytes. Raises Forbidden or BadRequest for a handshake that upstream rejects.
     """
     is_log = response.headers["Content-Type"] == LOG_TYPE
-    names = [name.strip() for name in offered.split(",")]
-    protocol = next((name for name in names if not is_log or name in LOG_PROTOCOLS), None)
     try:
-        if protocol is None:
-            message = f"the server does not support the requested protocols: {offered}"
-            raise StatusError(403, "Forbidden", message, {})
+        check_handshake(incoming)
+        if is_log:
+            protocol = _choose_log_protocol(offered)
+        else:
+            _check_watch_handshake(incoming.headers.get("Origin", ""), offered)
+            protocol = offered.strip()
         socket = await upgrade_to_websocket(incoming, protocol)
-        is_base64 = protocol == LOG_PROTOCOLS[-1]
+        is_base64 = is_log and protocol == LOG_PROTOCOLS[-1]
         messages = _MessageSink(socket, response.headers["Content-Type"], count_written, is_base64=is_base64)
         with suppress(ConnectionError):
             await race(messages.send(response), _ignore_messages(socket), expected=(StatusError,))
@@ -56,6 +57,23 @@ async def send_messages(
     finally:
         if response.stream is not None:
             response.stream.close()
+
+
+def _choose_log_protocol(offered: str) -> str:
+    for name in offered.split(","):
+        if name.strip() in LOG_PROTOCOLS:
+            return name.strip()
+    raise StatusError(403, "Forbidden", f"the server does not support the requested protocols: {offered}", {})
+
+
+def _check_watch_handshake(origin: str, offered: str) -> None:
+    """Applies the default handshake of golang.org/x/net/websocket, which upstream uses only for watches."""
+    try:
+        parse_request_uri(origin)
+    except ValueError:
+        raise StatusError(403, "Forbidden", "a watch over a WebSocket needs an Origin header with a URL", {}) from None
+    if "," in offered:
+        raise bad_request("a watch over a WebSocket may offer only one subprotocol")
 
 
 async def _ignore_messages(socket: WebSocket) -> None:

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import NamedTuple
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import unquote
 
+from apiserver.objects.meta import split_query
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
 from apiserver.server.http.query import collect_query
 
@@ -23,7 +24,7 @@ MAX_CACHED_BYTES = 4096
 """Larger headers and URLs are not cached, so the keys of a cache take at most 4 MiB. A usual token fits."""
 MAX_PARAMETERS = 1000
 """A query with more is rejected. No API needs as many, except for the arguments of an exec command."""
-_JOINED = ("accept", "accept-encoding", "sec-websocket-protocol", "x-stream-protocol-version")
+_JOINED = ("accept-encoding", "connection", "sec-websocket-protocol", "x-stream-protocol-version")
 _LISTS = ("impersonate-", "x-remote-")
 """The prefixes of headers that keep all their repeated values."""
 
@@ -41,6 +42,7 @@ class ParsedUrl(NamedTuple):
 
     path: str
     query: Mapping[str, str]
+    dropped_parameter: str
 
 
 _header_cache: dict[tuple[tuple[bytes, bytes], ...], Headers] = {}
@@ -70,11 +72,15 @@ def _read_url(raw: str) -> ParsedUrl:
             target = "/" + rest.partition("/")[2]  # absolute form, which clients send to proxies (RFC 9112 3.2.2)
     path, _, query_string = target.partition("?")
     read_query = _read_cached_query if len(query_string) <= MAX_CACHED_BYTES else _read_query
-    return ParsedUrl(unquote(path), read_query(query_string))
+    return ParsedUrl(unquote(path), *read_query(query_string))
 
 
-def _read_query(query_string: str) -> Mapping[str, str]:
-    return collect_query(parse_qsl(query_string, keep_blank_values=True, max_num_fields=MAX_PARAMETERS))
+def _read_query(query_string: str) -> tuple[Mapping[str, str], str]:
+    """Returns `Request.query` and `Request.dropped_parameter`."""
+    if query_string.count("&") >= MAX_PARAMETERS:
+        raise ValueError("too many query parameters")
+    pairs, dropped = split_query(query_string)
+    return collect_query(pairs), dropped[0] if dropped else ""
 
 
 _read_cached_url = lru_cache(maxsize=MAX_CACHED)(_read_url)
@@ -90,6 +96,8 @@ def _read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
                 value = f"{values[name]}\n{value}"  # header values have no newlines
             elif name in _JOINED:
                 value = f"{values[name]}, {value}"
+            else:
+                continue  # Go's Header.Get returns the first value
         values[name] = value
     if len(values.get("accept", "")) > MAX_ACCEPT_CHARS:  # because `negotiate` caches it
         values["accept"] = values["accept"][:MAX_ACCEPT_CHARS]

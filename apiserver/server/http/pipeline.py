@@ -46,7 +46,13 @@ from apiserver.server.http.request_counts import (
     request_variant,
     resource_labels,
 )
-from apiserver.server.http.requests import Request, RequestTarget, check_timeout, write_timeout_s
+from apiserver.server.http.requests import (
+    Request,
+    RequestTarget,
+    check_dropped_parameter,
+    check_timeout,
+    write_timeout_s,
+)
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
 from apiserver.server.http.routes import check_accept, check_media_types, find_handler, find_target
 from apiserver.server.http.startup import check_installed, without_custom_resources
@@ -231,6 +237,8 @@ class Pipeline:
                 response = await self._extension(request, serve) or await serve(request)
             else:
                 handler, target, counts = route
+                if request.dropped_parameter:
+                    check_dropped_parameter(request)
                 is_negotiated = request.headers.get("accept", JSON) != JSON
                 if is_negotiated:
                     check_media_types(target.resource, request)

@@ -181,6 +181,8 @@ def collect_query(pairs: Iterable[tuple[str, str]]) -> Mapping[str, str]:
     """Returns the first value of each parameter, or all values of one that is repeatable."""
     query: dict[str, str] = {}
     for name, value in pairs:
+        if name == "dryRun":
+            value = value.replace("\0", "\ufffd")  # one invalid value must not become two valid ones
         if name in _ALL_VALUES and name in query:
             value = f"{query.pop(name)}{_ALL_VALUES[name]}{value}"
         query.setdefault(name, value)
@@ -236,7 +238,7 @@ def resumed_revision(query: Mapping[str, str]) -> int:
     if parse_bool(query, "sendInitialEvents"):
         return 0
     value = query.get("resourceVersion", "")
-    return int(value) if value.isdecimal() else 0
+    return int(value) if value.isascii() and value.isdecimal() else 0
 
 
 def parse_number(query: Mapping[str, str], name: str) -> int:

@@ -17,7 +17,7 @@ from urllib.parse import quote, urlencode
 
 from apiserver.errors import bad_request
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import parse_duration
+from apiserver.objects.meta import go_quote, parse_duration
 from apiserver.server.auth import ANONYMOUS_USER, AuthChain, User
 from apiserver.server.http.query import parse_bool
 from apiserver.server.storage import CacheLag, Page
@@ -122,7 +122,8 @@ class Request:
         path: The decoded path.
         url: The path and query as they were sent, percent-encoded.
         query: The first value of each parameter. `command`, `dryRun` and `exclude` have all values, separated by NUL.
-        headers: The headers by lower-case name. A repeated header has its last value, but Impersonate-* and X-Remote-*
+        dropped_parameter: The first parameter that is not in `query` because Go cannot parse it, as it was sent; or "".
+        headers: The headers by lower-case name. A repeated header has its first value, but Impersonate-* and X-Remote-*
             have all values, separated by newlines.
         unread: A callback that reads a body that has not arrived yet. The pipeline calls it after authorization.
         user: The user, set by authentication or by an in-process caller.
@@ -150,7 +151,7 @@ class Request:
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
         "transport", "http2_connection", "served", "_url",
-        "lag", "waited_s", "is_during_startup",
+        "lag", "waited_s", "is_during_startup", "dropped_parameter",
     )  # fmt: skip
 
     def __init__(
@@ -168,6 +169,7 @@ class Request:
         self.method = method
         self.path = path
         self.query = query
+        self.dropped_parameter = ""
         self.headers = headers
         self.body = body
         self.user = user
@@ -221,6 +223,19 @@ def check_timeout(request: Request) -> None:
     value = request.query.get("timeout")
     if value and request.info.verb != "watch" and parse_duration(value) is None:
         raise bad_request(f'invalid timeout specified in the request URL - time: invalid duration "{value}"')
+
+
+def check_dropped_parameter(request: Request) -> None:
+    """Raises BadRequest if a request that has a dropped parameter is a write. A proxy passes the query on as it is.
+
+    Upstream carries out the write, and so deletes a whole collection if the parameter was its selector.
+    """
+    if request.method in ("GET", "HEAD") or request.info.subresource == "proxy":
+        return
+    raise bad_request(
+        f"the query parameter {go_quote(request.dropped_parameter)} has a semicolon or an invalid escape, so Kubernetes "
+        'would carry out this request without it: send ";" as %3B and "%" as %25'
+    )
 
 
 def write_timeout_s(request: Request) -> float:

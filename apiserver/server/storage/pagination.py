@@ -5,8 +5,7 @@ Upstream: apiserver/pkg/storage/continue.go.
 
 from __future__ import annotations
 
-import binascii
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from collections.abc import Callable, Hashable, Sequence
 from operator import attrgetter
 from typing import NamedTuple
@@ -14,6 +13,7 @@ from typing import NamedTuple
 import orjson
 
 from apiserver.errors import StatusError, bad_request, expired
+from apiserver.objects.meta import decode_base64url
 from apiserver.server.storage.stored import Stored
 
 MAX_SHARED_BYTES = 32 * 1024 * 1024
@@ -144,8 +144,8 @@ def encode_continue(position: ListPosition) -> str:
 def decode_continue(encoded: str) -> ListPosition:
     """Decodes a continue token. Raises BadRequest if it is invalid."""
     try:
-        raw = urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
-    except (binascii.Error, ValueError):
+        raw = decode_base64url(encoded)
+    except ValueError:
         raise _invalid("continue key is not valid: illegal base64 data") from None
     try:
         token = orjson.loads(raw)

@@ -108,7 +108,9 @@ async def request(kube: AsyncLocalCluster, kind: Kind, pod: str, seen: Seen) -> 
                         seen.body += chunk
                 seen.end = "complete"
                 return
-            async with session.ws_connect(url, protocols=[kind.protocol] if kind.protocol else []) as socket:
+            async with session.ws_connect(
+                url, origin="http://localhost", protocols=[kind.protocol] if kind.protocol else []
+            ) as socket:
                 seen.status = 101
                 while (message := await socket.receive()).type in (aiohttp.WSMsgType.BINARY, aiohttp.WSMsgType.TEXT):
                     seen.frames.append(message.data if isinstance(message.data, bytes) else message.data.encode())

@@ -135,8 +135,6 @@ def test_long_sequences_of_numbers_and_colons_are_strings():
         b"",
         b"- a",
         b"a: [",
-        b"a: !!python/object:os.system {}",
-        b"a: b\n---\nc: d",
         b"\xff",
         b"a: !!int 99999999999999999999",
     ],
@@ -147,6 +145,14 @@ def test_invalid_yaml_is_rejected(body: bytes):
     assert caught.value.code == 400
 
 
+def test_unknown_tags_and_later_documents_of_a_body_are_ignored():
+    assert decode_yaml(b"a: !!python/object:example.A {}\nb: !x 1\n---\nc: d").obj == {"a": {}, "b": "1"}
+
+
+def test_a_json_file_may_escape_slashes():
+    assert load_documents(rb'{"a": "\/"}') == [{"a": "/"}]
+
+
 def test_files_can_have_several_documents():
     text = b"day: 2020-01-01\n1: a\n---\n---\n- {b: &b [2], c: *b}\n"
     assert load_documents(text) == [{"day": "2020-01-01", "1": "a"}, None, [{"b": [2], "c": [2]}]]
@@ -154,7 +160,7 @@ def test_files_can_have_several_documents():
     assert load_documents(b"") == []
 
 
-@pytest.mark.parametrize("text", [b"a: [", b"\xff", b"a: !python/none x", b"a: !!int 99999999999999999999"])
+@pytest.mark.parametrize("text", [b"a: [", b"\xff", rb'a: "\/"', b"a: !!int 99999999999999999999"])
 def test_invalid_files_raise_value_error(text: bytes):
     with pytest.raises(ValueError):
         load_documents(text)

@@ -122,7 +122,28 @@ def test_on_an_open_server_all_requests_come_from_one_user():
 
 def test_a_websocket_client_sends_its_token_as_a_protocol():
     headers = {"sec-websocket-protocol": "v4.channel.k8s.io, base64url.bearer.authorization.k8s.io.czNjcmV0"}
+    headers |= {"connection": "Upgrade", "upgrade": "websocket"}
     assert asyncio.run(World().authenticator.authenticate(headers)).name == "ada"
+
+
+@pytest.mark.parametrize("offered", ["{0}", "{0}=,a", "{0}!!!!,a", "{0},{0},a"])
+def test_a_malformed_token_protocol_is_401(offered):
+    protocols = offered.format("base64url.bearer.authorization.k8s.io.czNjcmV0")
+    headers = {"connection": "Upgrade", "upgrade": "websocket", "sec-websocket-protocol": protocols}
+    with pytest.raises(StatusError, match="Unauthorized"):
+        asyncio.run(World().authenticator.authenticate(headers))
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"authorization": "Bearer  s3cret"},
+        {"authorization": "Bearer\ts3cret"},
+        {"sec-websocket-protocol": "a, base64url.bearer.authorization.k8s.io.czNjcmV0"},
+    ],
+)
+def test_a_misplaced_token_is_ignored(headers):
+    assert asyncio.run(World().authenticator.authenticate(headers)).name == "system:anonymous"
 
 
 # ---- service accounts ----

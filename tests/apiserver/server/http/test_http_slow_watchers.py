@@ -228,7 +228,9 @@ async def test_only_the_first_of_the_missed_rows_has_the_columns(http, start):
 
 async def test_missed_changes_are_sent_over_a_websocket(http, start):
     await change(http, 15)
-    async with http.session.ws_connect(f"{http.server.url}{CONFIGMAPS}?watch=1&resourceVersion={start}") as watch:
+    async with http.session.ws_connect(
+        f"{http.server.url}{CONFIGMAPS}?watch=1&resourceVersion={start}", origin=http.server.url
+    ) as watch:
         assert numbers([await watch.receive_json(timeout=WAIT_S) for _ in range(15)]) == list(range(15))
 
 

@@ -8,7 +8,8 @@ The checks run after the member broke, and after each restart. They demand what 
 
 etcd fails in two cases, so a round only reports them as tolerated:
 
-- A member that is cut off while it runs still completes handshakes. Until it restarts, etcdctl fails whenever it picks it.
+- A member that is cut off while it runs still completes handshakes. Until it restarts, etcdctl's puts and watches
+  fail whenever they pick that member. Keep-alives move on to another one.
 - A member with a wrong peer port can lead. Its followers then renew no lease, because they forward renewals to its peer URL.
 """
 
@@ -167,7 +168,7 @@ class _LastingRound:
         revision = await check_quorum(self._round, self._healthy, moment)
         problems = await _find_problems(
             self._clients.check_recovery(self._round, revision),
-            self._check_renewals(self._check_keep_alive(holder)),
+            self._tolerate_unreachable_leader(self._check_keep_alive(holder)),
             self._revocations.check(self._healthy[0]),
             self._check_new_clients(),
         )
@@ -179,7 +180,7 @@ class _LastingRound:
         except TimeoutError:
             raise Violation(f"{self._healthy[0].name} stopped serving") from None
 
-    async def _check_renewals(self, check: Awaitable[None]) -> None:
+    async def _tolerate_unreachable_leader(self, check: Awaitable[None]) -> None:
         """Runs a check of a lease, and tolerates its failure under a leader with a wrong peer port."""
         try:
             await check
@@ -236,19 +237,25 @@ class _LastingRound:
         """Checks the clients that send their calls to any endpoint that is connected."""
         written = await self._call_healthy(lambda client: client.put(b"event", b""))
         lease = await self._call_healthy(lambda client: client.grant(TTL_S))
-        checks = [self._check_handshake()]
+        checks = [self._tolerate_cut_off_member(self._check_handshake())]
         if self._round.host.etcdctl is not None:
             etcdctl = Etcdctl(self._round.host.etcdctl, self._urls, self._tls, TTL_S)
             checks += [
-                etcdctl.check_put("check"),
-                etcdctl.check_watch("event", written.revision),
-                self._check_renewals(etcdctl.check_keep_alive(lease.id)),
+                self._tolerate_cut_off_member(etcdctl.check_put("check")),
+                self._tolerate_cut_off_member(etcdctl.check_watch("event", written.revision)),
+                self._tolerate_unreachable_leader(etcdctl.check_keep_alive(lease.id)),
             ]
-        problems = await _find_problems(*checks)
-        if self._was_cut_off_while_running:
-            self._round.tolerated += problems
-        elif problems:
+        if problems := await _find_problems(*checks):
             raise Violation("; ".join(problems))
+
+    async def _tolerate_cut_off_member(self, check: Awaitable[None]) -> None:
+        """Runs a check, and tolerates its failure until the member that was cut off has restarted."""
+        try:
+            await check
+        except Violation as violation:
+            if not self._was_cut_off_while_running:
+                raise
+            self._round.tolerated.append(str(violation))
 
     async def _check_handshake(self) -> None:
         """Finds with certainty the member that etcdctl picks only by chance."""

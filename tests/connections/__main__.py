@@ -4,22 +4,18 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import logging
+import multiprocessing
 import random
-import shutil
 import sys
-import tempfile
-import traceback
 from collections.abc import Sequence
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from kvcluster.support.process.listening import raise_open_files_limit
 from tests.connections.plan import draw_lasting_plan, draw_plan
-from tests.connections.processes import ProcessHost
-from tests.connections.run import run_round
+from tests.connections.run import run_and_report
 from tests.histories.processes import CHECKOUT, Binaries
 from tests.processes import find_binary
-from tests.simulation import Violation
 
 
 def _absolute(path: str) -> Path:
@@ -44,27 +40,21 @@ def build_parser() -> argparse.ArgumentParser:
     return parser
 
 
-async def run_seed(seed: int, arguments: argparse.Namespace, slots: asyncio.Semaphore) -> bool:
-    """Returns whether the round passed. The files of a round that failed are kept."""
-    async with slots:
-        plan = draw_lasting_plan(seed) if arguments.lasting else draw_plan(seed)
-        binaries = Binaries(arguments.checkout, arguments.etcd, arguments.kubernetes)
-        directory = Path(tempfile.mkdtemp(prefix=f"connections-{seed}-"))
-        try:
-            round = await run_round(plan, ProcessHost(directory, binaries, find_binary(arguments.etcdctl)))
-        except Exception as error:
-            problem = str(error) if isinstance(error, Violation) else traceback.format_exc()
-            print(f"seed {seed}: {plan}\n    FAILED: {problem} (logs in {directory})", flush=True)
-            return False
-        print(f"seed {seed}: {plan}\n    passed: {round}", flush=True)
-        shutil.rmtree(directory)
-        return True
-
-
 async def run_seeds(seeds: Sequence[int], arguments: argparse.Namespace) -> list[bool]:
-    slots = asyncio.Semaphore(arguments.parallel)
-    async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(run_seed(seed, arguments, slots)) for seed in seeds]
+    draw = draw_lasting_plan if arguments.lasting else draw_plan
+    binaries = Binaries(arguments.checkout, arguments.etcd, arguments.kubernetes)
+    etcdctl = find_binary(arguments.etcdctl)
+    loop = asyncio.get_running_loop()
+    slots = asyncio.Semaphore(arguments.parallel)  # a round in the pool's queue would still start after Ctrl-C
+
+    async def run_seed(seed: int) -> bool:
+        async with slots:
+            return await loop.run_in_executor(pool, run_and_report, seed, draw(seed), binaries, etcdctl)
+
+    # On a busy host, one process with the relays of all rounds would delay heartbeats until members lose their leader.
+    with ProcessPoolExecutor(arguments.parallel, multiprocessing.get_context("spawn")) as pool:
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(run_seed(seed)) for seed in seeds]
     return [task.result() for task in tasks]
 
 
@@ -81,7 +71,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         parser.error(f"{arguments.etcdctl} was not found; `make test` installs etcdctl")
     first = random.randrange(1_000_000) if arguments.seed is None else arguments.seed
     seeds = range(first, first + arguments.rounds)
-    logging.basicConfig(level=logging.ERROR)  # the clients warn of each fault
     raise_open_files_limit()  # each watch of a component takes two sockets of a relay
     try:
         results = asyncio.run(run_seeds(seeds, arguments))

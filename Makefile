@@ -174,7 +174,7 @@ torture: $(TEST_STAMP)  ## Inject faults into members, API servers and connectio
 	$(BIN)/python -m tests.torture --rounds $(or $(ROUNDS),100)
 	$(BIN)/python -m tests.torture --rounds $(or $(ROUNDS),100) --disks
 	$(BIN)/python -m tests.connections --rounds $(or $(ROUNDS),100)
-	$(BIN)/python -m tests.connections --rounds $(or $(ROUNDS),100) --lasting
+	$(BIN)/python -m tests.connections --rounds $(or $(ROUNDS),100) --lasting --parallel 3
 	$(BIN)/python -m tests.histories faults --requests $(or $(REQUESTS),20000) --servers 1
 	$(BIN)/python -m tests.histories faults --requests $(or $(REQUESTS),20000) --servers 2
 	$(BIN)/python -m tests.histories reads --changes $(or $(REQUESTS),20000)

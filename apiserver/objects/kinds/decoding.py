@@ -116,7 +116,7 @@ def decode_body_of(
 
     `other_versions` lists other accepted versions of the type.
     """
-    parsed = (decode_yaml if yaml else decode_json)(body, kind)
+    parsed = (decode_yaml if yaml else decode_json)(body, kind, allows_null=not is_custom)
     obj = parsed.obj
     if is_custom:
         _check_custom_type(obj, body, group, version, kind)
@@ -218,6 +218,9 @@ def check_type_meta(
     """Fills in apiVersion and kind. Raises BadRequest if the body has a different apiVersion or kind."""
     expected = join_api_version(group, version)
     given_kind, given_version = obj.get("kind"), obj.get("apiVersion")
+    if given_kind is None or given_version is None:  # Go finds the type with a decoder that ignores case
+        folded = {name.lower(): value for name, value in obj.items() if value is not None}
+        given_kind, given_version = folded.get("kind"), folded.get("apiversion")
     if given_version in [join_api_version(group, other) for other in other_versions]:
         given_version = expected
     given_kind = kind if given_kind in (None, "") else given_kind

@@ -17,7 +17,7 @@ from __future__ import annotations
 import re
 from base64 import b64decode
 from collections.abc import Iterator
-from math import isinf
+from math import isfinite, isinf
 from typing import Any
 
 import yaml
@@ -44,6 +44,7 @@ _WORDS: dict[str, Any] = {
 }
 _INTEGER = re.compile(r"[-+]?(?:0[xX][0-9a-fA-F]++|0[oO]?[0-7]++|0[bB][01]++|[1-9][0-9]*+|0)")
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]++|[0-9]++(?:\.[0-9]*+)?)(?:[eE][-+]?[0-9]++)?")
+_DATE = re.compile(r"[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}")
 NUMBER = re.compile(f"(?:{_INTEGER.pattern}|{_FLOAT.pattern})$")
 MAX_DIGITS = 400
 """Maximum length of a number.
@@ -79,11 +80,12 @@ class _ChunkReader:
 class _OpenCollection:
     """A map or a list that is still being parsed. `size` is the number of values in it so far."""
 
-    __slots__ = ("value", "anchor", "size", "key", "key_line", "has_key", "merged", "seen")
+    __slots__ = ("value", "anchor", "is_flow", "size", "key", "key_line", "has_key", "merged", "seen")
 
-    def __init__(self, value: Any, anchor: str | None) -> None:
+    def __init__(self, value: Any, anchor: str | None, *, is_flow: bool) -> None:
         self.value = value
         self.anchor = anchor
+        self.is_flow = is_flow
         self.size = 1
         self.key: Any = None
         self.key_line = 0
@@ -155,13 +157,15 @@ class _Reader:
             self._record_line(event.start_mark.line + 1)
         if kind is yaml.ScalarEvent:
             value = _resolve(event)
+            self._check_scalar(value, event)
             if event.anchor is not None:
                 self._anchors[event.anchor] = value, 1
             self._add(value, 1, event)
         elif kind is yaml.MappingStartEvent or kind is yaml.SequenceStartEvent:
             if len(self._open) >= MAX_DEPTH:
                 raise ValueError("exceeded max depth")
-            self._open.append(_OpenCollection({} if kind is yaml.MappingStartEvent else [], event.anchor))
+            value = {} if kind is yaml.MappingStartEvent else []
+            self._open.append(_OpenCollection(value, event.anchor, is_flow=bool(event.flow_style)))
         elif kind is yaml.MappingEndEvent or kind is yaml.SequenceEndEvent:
             closed = self._open.pop()
             for fields in closed.merged:
@@ -180,6 +184,22 @@ class _Reader:
             self._documents += 1
             if self._documents > 1:
                 raise ValueError("expected a single document")
+
+    def _check_scalar(self, value: Any, event: Any) -> None:
+        """Raises ValueError for a scalar that libyaml accepts, but upstream cannot parse or convert to JSON."""
+        if not self._open:
+            return
+        parent = self._open[-1]
+        is_key = type(parent.value) is dict and not parent.has_key
+        if parent.is_flow and not event.style and "?" in event.value:
+            problem = "a string with '?' needs quotes inside braces or brackets"
+        elif is_key and value is None:
+            problem = "null cannot be a key"
+        elif not is_key and type(value) is float and not isfinite(value):
+            problem = f"unsupported value: {event.value}"
+        else:
+            return
+        raise ValueError(f"line {event.start_mark.line + 1}: {problem}")
 
     def _record_line(self, line: int) -> None:
         """Records where a value starts, if it is the document itself or an item of its `items`."""
@@ -228,7 +248,9 @@ def _resolve(event: Any) -> Any:
             return text
         return _resolve_plain(text) if not text or text[0] in _STARTS else text
     name = tag.removeprefix(_PREFIX)
-    if name == tag or name not in ("binary", "bool", "int", "float", "null"):
+    if name == tag or name not in ("binary", "bool", "int", "float", "null", "timestamp"):
+        return text
+    if name == "timestamp" and _DATE.match(text):
         return text
     if name == "binary":
         return b64decode(text.replace("\r", "").replace("\n", ""), validate=True).decode()

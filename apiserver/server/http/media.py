@@ -37,7 +37,7 @@ MAX_ACCEPT_CHARS = 4096
 MAX_ACCEPT_CLAUSES = 64
 """Further media types are ignored, because sorting them takes quadratic time. kubectl sends three."""
 _TOKEN = r"[-!#$%&'*+.^_`{|}~0-9A-Za-z]++"
-_PARAMETER = re.compile(rf';\s*+({_TOKEN})\s*+=\s*+({_TOKEN}|"(?:[^"\\]|\\.)*+")\s*+')
+_PARAMETER = re.compile(rf';\s*+({_TOKEN})\s*+=\s*+({_TOKEN}|"(?>[^"\\]|\\.)*+")\s*+')
 """A parameter of a media type, with its semicolon (RFC 2045 5.1)."""
 
 

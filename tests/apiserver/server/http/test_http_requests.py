@@ -112,7 +112,7 @@ async def test_health_and_version(http):
             (b"", 400),
             (b"{", 400),
             (b"[]", 400),
-            (b"null", 400),
+            (b"null", 422),
             (b'"text"', 400),
             (b"\xff\xfe\x00", 400),
             (b'{"metadata": 5}', 400),

@@ -85,6 +85,21 @@ async def test_an_apply_is_read_as_yaml_1_1(http):
         assert await send(http, "PATCH", "/a?fieldManager=m&dryRun=All", APPLY, body=body) == status, body
 
 
+async def test_a_create_rejects_what_go_cannot_decode(http):
+    for old, new, status in (
+        ('"V"', ".inf", 400),
+        ('"V"', "a?b", 400),
+        ('"V"', '"a?b"', 201),
+        ('"V"', "!!timestamp x", 400),
+        ('"k"', "~", 400),
+        ('"kind": "', '"Kind": "', 201),
+        ('"kind": "', '"Kind": "X', 400),
+        (MANIFEST, "null", 422),
+    ):
+        body = MANIFEST.replace(old, new)
+        assert await send(http, "POST", "?dryRun=All", "Content-Type: application/yaml", body=body) == status, new
+
+
 async def test_a_watch_over_a_websocket_needs_an_origin_and_at_most_one_subprotocol(http):
     handshake = ("Upgrade: websocket", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: abc")
     upgrade, origin = "Connection: Upgrade", "Origin: http://localhost"

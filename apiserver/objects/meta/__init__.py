@@ -195,5 +195,5 @@ from apiserver.objects.meta.times import (
     parse_time,
 )
 from apiserver.objects.meta.typed import ZERO_TIMES, DecodeError, decode_changed, decode_typed, wrap_integers
-from apiserver.objects.meta.urls import decode_base64url, parse_request_uri, split_query
+from apiserver.objects.meta.urls import BAD_ESCAPE, decode_base64url, parse_request_uri, split_query
 from apiserver.objects.meta.zero_values import after_protobuf, with_zero_values

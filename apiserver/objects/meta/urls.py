@@ -19,11 +19,11 @@ _SCHEME = re.compile(r"([A-Za-z][-+.A-Za-z0-9]*+):")
 _PORT = re.compile(r"(?::[0-9]*)?")
 _USER = re.compile(r"[-._:~!$&'()*+,;=%@A-Za-z0-9]*")
 _ENCODED = re.compile(r"[-._:~!$&'()*+,;=%@\[\]/?A-Za-z0-9]*")
-_BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2}).{0,2}")
+BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2}).{0,2}")
 _BASE64URL = re.compile(r"[-_A-Za-z0-9]*")
 _NOT_IN_HOST = r"[\x00-\x20#/?@\\^`{|}\x7f]"
 _BAD_IN_HOST = re.compile(rf"%(?!25|[89A-Fa-f][0-9A-Fa-f]).{{0,2}}|{_NOT_IN_HOST}")
-_BAD_IN_ZONE = re.compile(rf"{_BAD_ESCAPE.pattern}|{_NOT_IN_HOST}")
+_BAD_IN_ZONE = re.compile(rf"{BAD_ESCAPE.pattern}|{_NOT_IN_HOST}")
 
 
 class Url(NamedTuple):
@@ -54,7 +54,7 @@ def parse_url(text: str) -> Url:
     """Parses a URL or path with an optional fragment. Raises ValueError. Upstream: Parse."""
     start, _, fragment = text.partition("#")
     url = _parse(start, is_request=False)
-    if match := _BAD_ESCAPE.search(fragment):
+    if match := BAD_ESCAPE.search(fragment):
         raise ValueError(f"parse {go_quote(text)}: invalid URL escape {go_quote(match[0])}")
     return url._replace(fragment=_escape(fragment, "?!()*"))
 
@@ -96,9 +96,9 @@ def _split(text: str, is_request: bool) -> Url:
         host = _parse_host(host)
         if not _USER.fullmatch(user):
             raise ValueError("net/url: invalid userinfo")
-        _check(user, _BAD_ESCAPE)
+        _check(user, BAD_ESCAPE)
         authority, rest = f"//{unquote(user)}{at}" if authority or slash else "", slash + rest
-    _check(rest, _BAD_ESCAPE)
+    _check(rest, BAD_ESCAPE)
     return Url(scheme, "", authority, host, _escape(rest), mark + query)
 
 
@@ -157,7 +157,7 @@ def split_query(query: str) -> tuple[list[tuple[str, str]], list[str]]:
     pairs = []
     dropped = []
     for parameter in query.split("&"):
-        if ";" in parameter or _BAD_ESCAPE.search(parameter):
+        if ";" in parameter or BAD_ESCAPE.search(parameter):
             dropped.append(parameter)
         elif parameter:
             name, _, value = parameter.partition("=")

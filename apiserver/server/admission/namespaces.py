@@ -7,7 +7,9 @@ Upstream: apiserver/pkg/admission/plugin/namespace/lifecycle.
 
 from __future__ import annotations
 
-from apiserver.errors import Cause, not_found
+from apiserver.errors import Cause, internal_error, not_found
+from apiserver.objects.kinds.metadata import check_path_segment
+from apiserver.objects.meta import go_quote
 from apiserver.server.admission.chain import CREATE, DELETE, Attributes, Plugin, PluginStep, reject
 
 IMMORTAL = ("default", "kube-system", "kube-public")
@@ -18,10 +20,14 @@ async def _check_namespace(attributes: Attributes) -> None:
 
     It runs in the mutating phase, so that a missing namespace is the first error.
     """
-    if not attributes.resource.namespaced:
+    if not attributes.resource.namespaced or not attributes.namespace:  # validation rejects an empty namespace
         return
     namespace = await attributes.find_namespace()
     if namespace is None:
+        if problems := check_path_segment(
+            attributes.namespace
+        ):  # the error of the client with which upstream looks again
+            raise internal_error(f"invalid resource name {go_quote(attributes.namespace)}: [{' '.join(problems)}]")
         raise not_found("", "namespaces", attributes.namespace)
     if (namespace.get("status") or {}).get("phase") == "Terminating" or namespace["metadata"].get("deletionTimestamp"):
         message = f"unable to create new content in namespace {attributes.namespace} because it is being terminated"

@@ -221,7 +221,7 @@ class ApiAggregator:
         extensions = [remote.describe() for remote in self._remotes.values() if not self._is_builtin(remote.spec)]
         if not extensions:
             return None
-        match [segment for segment in request.path.split("/") if segment]:
+        match request.segments:
             case ["apis"] if "APIGroupDiscoveryList" in request.headers.get("accept", ""):
                 document = add_discovery(await _read(own, "/apis", AGGREGATED_MEDIA_TYPE), extensions, self._priorities)
                 headers = {"Content-Type": AGGREGATED_MEDIA_TYPE, "Vary": "Accept"}

@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, NamedTuple
-from urllib.parse import unquote
 
 from apiserver.errors import StatusError
 from apiserver.features import FeatureSet, using_features
@@ -27,6 +26,7 @@ from apiserver.server.http import (
     Response,
     StreamSink,
     collect_query,
+    decode_path,
     error_response,
     read_stream,
     request_timeout_s,
@@ -159,7 +159,10 @@ class InProcessTransport:
             await self.running.wait()
         values = collect_query(query)
         named = {name.lower(): value for name, value in headers}
-        request = Request(method, unquote(path), values, named, body, self.user)
+        try:
+            request = Request(method, decode_path(path), values, named, body, self.user)
+        except StatusError as error:
+            return error_response(error)
         request.shares_objects = shares_objects
         request.is_from_component = self.running is not None
         limit = RequestTimeout(request_timeout_s(values))

@@ -52,6 +52,7 @@ from apiserver.server.http.health import StoreHealth
 from apiserver.server.http.in_flight import InFlightLimiter
 from apiserver.server.http.media import PROTOBUF, ResponseFormat
 from apiserver.server.http.objects import Handlers
+from apiserver.server.http.parsing import decode_path
 from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Serve
 from apiserver.server.http.query import (
     SelectionPredicate,

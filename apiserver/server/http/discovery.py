@@ -74,7 +74,7 @@ def _version_info(features: FeatureSet) -> Object:
 
 def find_root(request: Request, catalog: Catalog) -> Response | None:
     """Serves / (the list of paths) and /version."""
-    if request.path.rstrip("/") == "/version":
+    if request.segments == ["version"]:
         return json_response(_version_info(current_features()))
     if request.path != "/":
         return None
@@ -119,10 +119,10 @@ def _aggregated(request: Request, catalog: Catalog, format: ResponseFormat, *, c
 
 def find_document(request: Request, catalog: Catalog, address: str) -> Response | None:
     """Serves the API discovery documents. Raises NotAcceptable."""
-    if request.method not in ("GET", "HEAD"):
+    if request.method not in ("GET", "HEAD") or request.path.startswith("/apis//"):
         return None
-    segments = [segment for segment in request.path.split("/") if segment]
-    if not segments or segments[0] not in ("api", "apis") or len(segments) > (2 if segments[0] == "api" else 3):
+    segments = request.segments
+    if "" in segments or segments[0] not in ("api", "apis") or len(segments) > (2 if segments[0] == "api" else 3):
         return None
     is_root = len(segments) == 1
     format = negotiate(request.headers.get("accept", ""), (OBJECT, AGGREGATED) if is_root else (OBJECT,))
@@ -166,7 +166,7 @@ async def find_openapi_document(
     The index of /openapi/v3 has URLs with the hash of their document: clients may cache such a response forever, and a URL with
     an old hash redirects to the new one. The rules follow the packages handler and handler3 of kube-openapi.
     """
-    path = request.path.rstrip("/")
+    path = request.path
     if path == "/openapi/v2":
         encoder = None
         if _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE) != JSON:
@@ -181,7 +181,7 @@ async def find_openapi_document(
     match path.removeprefix("/openapi/v3/").split("/") if path.startswith("/openapi/v3/") else ():
         case ["api", version]:
             group = ""
-        case ["apis", group, version]:
+        case ["apis", group, version] if group:
             pass
         case _:
             return None

@@ -23,7 +23,7 @@ from uuid import uuid4
 
 from multidict import CIMultiDict
 
-from apiserver.errors import bad_request
+from apiserver.errors import StatusError, bad_request
 from apiserver.objects.meta import deadline_exceeded
 from apiserver.server.http.channels import Channel, Fields
 from apiserver.server.http.chunked_lists import THREAD_BYTES
@@ -182,6 +182,8 @@ class Exchange:
             self._limit = limit = RequestTimeout(request_timeout_s(url.query))
         except ValueError:
             return status_response(bad_request("too many query parameters"))
+        except StatusError as error:
+            return status_response(error)
         self._channel.expires_s = limit.expires_s
         try:
             with limit:

@@ -70,8 +70,8 @@ class HealthChecks:
 
     async def serve(self, request: Request) -> Response | None:
         """Runs all checks of an endpoint, or the one that the path names. Returns None for other paths."""
-        endpoint, _, name = request.path.strip("/").partition("/")
-        if endpoint not in CHECKS or (name and name not in CHECKS[endpoint]):
+        endpoint, slash, name = request.path[1:].partition("/")
+        if endpoint not in CHECKS or (slash and name not in CHECKS[endpoint]):
             return None
         if not name:
             return await self._run_all(request, endpoint)

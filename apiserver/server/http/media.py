@@ -127,14 +127,14 @@ def _precedes(clause: _Clause, other: _Clause) -> bool:
 
 
 @lru_cache(maxsize=1024)
-def check_route(accept: str, has_streams: bool) -> None:
+def check_route(accept: str, has_streams: bool, offered: tuple[str, ...] = MEDIA_TYPES) -> None:
     """Raises NotAcceptable unless a header names one of MEDIA_TYPES or `*/*`, as the router of built-in resources does.
 
-    `has_streams` says whether the endpoint can watch, which only the message shows.
+    `has_streams` says whether the endpoint can watch, which only the message shows. `offered` has its media types.
     """
     named = (item.partition(";")[0].strip(" ") for item in accept[:MAX_ACCEPT_CHARS].split(","))
-    if accept and not any(media_type == "*/*" or media_type in MEDIA_TYPES for media_type in named):
-        listed = ", ".join((*MEDIA_TYPES, *STREAM_TYPES) if has_streams else MEDIA_TYPES)
+    if accept and not any(media_type == "*/*" or media_type in offered for media_type in named):
+        listed = ", ".join((*offered, *STREAM_TYPES) if has_streams else offered)
         raise StatusError(406, "NotAcceptable", f"406: Not Acceptable\n\nAvailable representations: {listed}", {})
 
 

@@ -47,6 +47,7 @@ from apiserver.server.registry import (
     Write,
     apply_object,
     check_delete_options,
+    check_key,
     check_names,
     delete_warnings,
     parse_delete_options,
@@ -92,6 +93,7 @@ async def get(registry: Registry, request: Request, target: RequestTarget) -> Re
 async def _get_with_lag(registry: Registry, target: RequestTarget, revision: int, lag: CacheLag) -> Stored:
     """Reads an object by a list, because only a list can read a past revision. Raises NotFound or 504."""
     resource = target.resource
+    check_key(resource, target.namespace, target.name)
     key = registry.store(resource).key(target.namespace, target.name)
     read = LaggingRead(resource, await registry.cache(resource), target.namespace, lambda stored: stored.key == key)
     page_request = await lag.resolve(PageRequest(revision), read)
@@ -298,6 +300,14 @@ async def delete_collection(registry: Registry, request: Request, target: Reques
         query = {**query, "limit": str(MAX_REVISION)}  # upstream lists in pages, which makes the revision exact
     page_request = _page_request(target, selection, query)
     await registry.check_expiry(resource, page_request)
+    if resource.namespaced and not target.namespace:
+        # Upstream lists all namespaces, and then fails to delete the first object that it has found.
+        page = await registry.list(
+            resource, "", page_request, accepts=selection.namespace_filter, accepts_view=selection.accepts_view
+        )
+        if page.items:
+            raise bad_request("Namespace parameter required.")
+        return await responder.page(page)
     page = await registry.delete_collection(
         resource,
         target.namespace,

@@ -11,7 +11,8 @@ from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from apiserver.objects.meta import split_query
+from apiserver.errors import bad_request
+from apiserver.objects.meta import BAD_ESCAPE, go_quote, split_query
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
 from apiserver.server.http.query import collect_query
 
@@ -60,19 +61,28 @@ def read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
 
 
 def read_url(raw: str) -> ParsedUrl:
-    """Parses a request target. Raises ValueError for more than MAX_PARAMETERS."""
+    """Parses a request target. Raises ValueError for more than MAX_PARAMETERS, and BadRequest for a bad path."""
     return _read_cached_url(raw) if len(raw) <= MAX_CACHED_BYTES else _read_url(raw)
 
 
-def _read_url(raw: str) -> ParsedUrl:
-    target = raw.partition("#")[0]
+def decode_path(path: str) -> str:
+    """Decodes the escapes of a path. Raises BadRequest for an invalid one, such as "%s"."""
+    if "%" not in path:
+        return path
+    if match := BAD_ESCAPE.search(path):
+        raise bad_request(f"invalid URL escape {go_quote(match[0])}")
+    return unquote(path)
+
+
+def _read_url(target: str) -> ParsedUrl:
+    # A request target has no fragment, so "#" is an ordinary character.
     if not target.startswith("/"):
         scheme, separator, rest = target.partition("://")
         if separator and scheme.lower() in ("http", "https"):
             target = "/" + rest.partition("/")[2]  # absolute form, which clients send to proxies (RFC 9112 3.2.2)
     path, _, query_string = target.partition("?")
     read_query = _read_cached_query if len(query_string) <= MAX_CACHED_BYTES else _read_query
-    return ParsedUrl(unquote(path), *read_query(query_string))
+    return ParsedUrl(decode_path(path), *read_query(query_string))
 
 
 def _read_query(query_string: str) -> tuple[Mapping[str, str], str]:

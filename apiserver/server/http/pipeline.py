@@ -54,7 +54,13 @@ from apiserver.server.http.requests import (
     write_timeout_s,
 )
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
-from apiserver.server.http.routes import check_accept, check_media_types, find_handler, find_target
+from apiserver.server.http.routes import (
+    check_accept,
+    check_document_route,
+    check_media_types,
+    find_handler,
+    find_target,
+)
 from apiserver.server.http.startup import check_installed, without_custom_resources
 from apiserver.server.registry import Registry, set_write_author
 from kvcluster.support.process.tasks import Tasks
@@ -228,6 +234,8 @@ class Pipeline:
         started_s = perf_counter()
         counts = None
         try:
+            if request.path[:1] != "/" or request.path[1:2] == "/":  # upstream authorizes it, but has no route for it
+                raise no_such_resource()
             if request.is_during_startup:
                 check_installed(request, self.registry.catalog)
             route = self._route(request)
@@ -273,10 +281,10 @@ class Pipeline:
         info, catalog = request.info, self.registry.catalog
         if catalog is not self._routed:  # custom resources have changed
             self._routed, self._routes = catalog, {}
-        verb, group, version, plural, namespace, name, subresource, _, extra = info
+        verb, group, version, plural, namespace, name, subresource, _, extra, has_namespace = info
         if self._delegated and (group, version) in self._delegated:
             return None
-        key = (verb, group, version, plural, subresource, bool(name), bool(namespace), bool(extra))
+        key = (verb, group, version, plural, subresource, bool(name), bool(namespace), bool(extra), has_namespace)
         # Only valid routes are cached, and without names, so clients cannot make the table grow.
         route = self._routes.get(key)
         if route is None:
@@ -305,6 +313,7 @@ class Pipeline:
             )
             return Response(200, {"Content-Type": metrics.CONTENT_TYPE}, body)
         catalog = self.registry.catalog
+        check_document_route(request, catalog)
         discovered = without_custom_resources(catalog) if request.is_during_startup else catalog
         return (
             find_root(request, discovered)

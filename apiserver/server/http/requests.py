@@ -2,7 +2,7 @@
 
     /api/v1/…  /apis/GROUP/VERSION/…      then  [watch/][namespaces/NS/]PLURAL[/NAME[/SUBRESOURCE]]
 
-Authorization, limits, routing and metrics use this one RequestInfo, so the verb that was authorized is the one that is executed.
+Authorization, audit, faults, limits, routing and metrics use this one RequestInfo, so what was authorized is what is executed.
 It does not depend on what is served: a client without permissions does not learn which resources exist.
 
 Upstream: apiserver/pkg/endpoints/request/requestinfo.go.
@@ -29,7 +29,7 @@ WRITE_TIMEOUT_S = 34.0
 NAMESPACES = "namespaces"
 OTHER_VERB = ""
 """The verb for HTTP methods that have no Kubernetes verb, such as OPTIONS. Only the RBAC wildcard "*" allows it."""
-_VERBS = {"POST": "create", "GET": "get", "HEAD": "get", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
+METHOD_VERBS = {"POST": "create", "GET": "get", "HEAD": "get", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
 _NAMESPACE_SUBRESOURCES = ("status", "finalize")
 _PREFIXES = ("proxy", "watch")
 _LONG_RUNNING_VERBS = ("proxy", "watch")
@@ -56,6 +56,7 @@ class RequestInfo(NamedTuple):
         subresource: The subresource, such as "status".
         is_long_running: Whether it is a watch or a stream, which may stay open for hours.
         extra: The path segments after the subresource.
+        has_namespace: Whether `namespaces/NS/` precedes the resource, even if NS is empty.
     """
 
     verb: str
@@ -67,31 +68,31 @@ class RequestInfo(NamedTuple):
     subresource: str = ""
     is_long_running: bool = False
     extra: tuple[str, ...] = ()
+    has_namespace: bool = False
 
 
-def read_request_info(method: str, path: str, query: Mapping[str, str]) -> RequestInfo:
-    """Parses a request's method, decoded path and query."""
-    segments = path[1:].split("/")
-    if "" in segments:
-        segments = [segment for segment in segments if segment]
-    if len(segments) >= 3 and segments[0] == "api":
+def read_request_info(method: str, segments: list[str], query: Mapping[str, str]) -> RequestInfo:
+    """Parses a request's method, the segments of its path, and its query."""
+    if len(segments) >= 3 and segments[0] == "api" and segments[1]:
         group = ""
         version = segments[1]
         rest = segments[2:]
-    elif len(segments) >= 4 and segments[0] == "apis":
+    elif len(segments) >= 4 and segments[0] == "apis" and segments[1] and segments[2]:
         group = segments[1]
         version = segments[2]
         rest = segments[3:]
     else:
         return RequestInfo(method.lower())
-    verb = _VERBS.get(method, OTHER_VERB)
+    verb = METHOD_VERBS.get(method, OTHER_VERB)
     if rest[0] in _PREFIXES and len(rest) > 1:
         verb = rest[0]
         rest = rest[1:]
     namespace = ""
+    has_namespace = False
     if rest[0] == NAMESPACES and len(rest) > 1:
         namespace = rest[1]
         if len(rest) > 2 and rest[2] not in _NAMESPACE_SUBRESOURCES:
+            has_namespace = True
             rest = rest[2:]
     name = rest[1] if len(rest) > 1 else ""
     if not name:
@@ -101,7 +102,10 @@ def read_request_info(method: str, path: str, query: Mapping[str, str]) -> Reque
             verb = "deletecollection"
     subresource = rest[2] if len(rest) > 2 else ""
     is_long_running = verb in _LONG_RUNNING_VERBS or subresource in LONG_RUNNING_SUBRESOURCES
-    return RequestInfo(verb, group, version, rest[0], namespace, name, subresource, is_long_running, tuple(rest[3:]))
+    extra = tuple(rest[3:])
+    return RequestInfo(
+        verb, group, version, rest[0], namespace, name, subresource, is_long_running, extra, has_namespace
+    )
 
 
 class SharedConnection(Protocol):
@@ -120,6 +124,8 @@ class Request:
     Attributes:
         method: The HTTP method, in upper case.
         path: The decoded path.
+        segments: The segments of that path, without the slashes at its ends. An empty segment keeps its position:
+            otherwise `namespaces//secrets` would address the namespace "secrets".
         url: The path and query as they were sent, percent-encoded.
         query: The first value of each parameter. `command`, `dryRun` and `exclude` have all values, separated by NUL.
         dropped_parameter: The first parameter that is not in `query` because Go cannot parse it, as it was sent; or "".
@@ -151,7 +157,7 @@ class Request:
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
         "transport", "http2_connection", "served", "_url",
-        "lag", "waited_s", "is_during_startup", "dropped_parameter",
+        "lag", "waited_s", "is_during_startup", "dropped_parameter", "segments",
     )  # fmt: skip
 
     def __init__(
@@ -168,6 +174,7 @@ class Request:
     ) -> None:
         self.method = method
         self.path = path
+        self.segments = path.strip("/").split("/")
         self.query = query
         self.dropped_parameter = ""
         self.headers = headers
@@ -181,7 +188,7 @@ class Request:
         self.is_during_startup = False
         self.unread = unread
         self.auth: AuthChain
-        self.info = read_request_info(method, path, query)
+        self.info = read_request_info(method, self.segments, query)
         self.faults: list[str] = []
         self.lag: CacheLag | None = None
         self.waited_s = 0.0

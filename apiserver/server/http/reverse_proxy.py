@@ -127,6 +127,7 @@ async def forward(
 
     If the server does not respond, the result is a 503 with Go's error message, as from kube-apiserver.
     """
+    target = target.replace("#", "%23")  # or the rest would be lost as a fragment
     dropped = _HOP_BY_HOP_HEADERS | {name.lower() for name, _ in headers}
     kept = [
         header

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from apiserver.errors import bad_request, method_not_allowed, no_such_resource, not_found
+from apiserver.errors import StatusError, bad_request, method_not_allowed, no_such_resource, not_found
+from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
-from apiserver.server.http.media import RESOURCE_FORMS, UNSTORED_FORMS, check_route, negotiate
+from apiserver.server.http.media import JSON, MEDIA_TYPES, RESOURCE_FORMS, UNSTORED_FORMS, check_route, negotiate
 from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, SUBRESOURCE_HANDLERS, Handler, Handlers
 from apiserver.server.http.requests import (
     LONG_RUNNING_SUBRESOURCES,
-    NAMESPACES,
+    METHOD_VERBS,
     OTHER_VERB,
     Request,
     RequestInfo,
@@ -41,11 +42,9 @@ def find_handler(resource: Resource, request: Request, handlers: Callable[[], Ha
             stored.
 
     Raises:
-        StatusError: NotFound, MethodNotAllowed, or BadRequest for a write to a custom resource without a name.
+        StatusError: NotFound, MethodNotAllowed, or BadRequest for a missing name.
     """
     info = request.info
-    if not resource.namespaced:
-        _check_cluster_scope(request)
     if info.verb == PROXY:
         raise no_such_resource()
     if resource.is_custom:
@@ -59,43 +58,68 @@ def find_handler(resource: Resource, request: Request, handlers: Callable[[], Ha
         table, verbs = handlers().get(resource.full_name) or handlers().get(resource.plural, {}), resource.verbs
     else:
         table, verbs = OBJECT_HANDLERS if info.name else COLLECTION_HANDLERS, resource.verbs
-    if info.verb not in table or info.verb not in (*verbs, OTHER_VERB):
+    verb = info.verb
+    lacks_name = subresource is not None and not info.name
+    if lacks_name and not resource.is_custom and request.method != "HEAD":
+        verb = METHOD_VERBS.get(request.method, OTHER_VERB)  # the route is that of an object, not of a collection
+    if verb not in table or verb not in (*verbs, OTHER_VERB):
         raise method_not_allowed()
-    return table[info.verb]
-
-
-def _check_cluster_scope(request: Request) -> None:
-    """Raises NotFound if a cluster-scoped path has a namespace, unless the request is for that Namespace itself."""
-    info = request.info
-    if not info.namespace:
-        return
-    is_nested = f"/{NAMESPACES}/{info.namespace}/{NAMESPACES}" in request.path
-    if info.resource != NAMESPACES or info.namespace != info.name or is_nested:
-        raise no_such_resource()
+    if lacks_name:
+        raise bad_request("name must be provided")
+    return table[verb]
 
 
 def _check_builtin_path(resource: Resource, request: Request) -> None:
     info = request.info
-    if info.subresource and (info.verb == "watch" or resource.find_subresource(info.subresource) is None):
+    has_watch_prefix = request.segments[3 if info.group else 2] == "watch"
+    if info.has_namespace and not resource.namespaced:
+        raise no_such_resource()
+    if info.subresource and (has_watch_prefix or resource.find_subresource(info.subresource) is None):
         raise no_such_resource()
     if (info.name and "get" not in resource.verbs) or (info.extra and info.subresource != PROXY):
         raise no_such_resource()
-    if info.verb == "watch" and "watch" not in resource.verbs and f"/{info.version}/watch/" in request.path:
+    if has_watch_prefix and "watch" not in resource.verbs:
         raise no_such_resource()
-    if resource.namespaced and not info.namespace:
-        if info.name or "list" not in resource.verbs:
+    if resource.namespaced and not info.has_namespace:
+        if info.name or info.subresource or "list" not in resource.verbs:
             raise no_such_resource()
         if info.verb not in _ACROSS_NAMESPACES:
             raise method_not_allowed()
 
 
 def _check_custom_path(resource: Resource, info: RequestInfo) -> None:
+    if info.namespace and not resource.namespaced:
+        raise no_such_resource()
     if resource.namespaced and not info.namespace and info.verb not in _ACROSS_NAMESPACES:
         raise no_such_resource()
     if info.subresource and resource.find_subresource(info.subresource) is None:
         raise not_found(resource.group, resource.plural, info.name)
     if not info.name and info.verb in ("update", "patch"):
         raise bad_request("name must be provided")
+    # Upstream ignores further segments, so that a DELETE of `widgets///a` deletes all widgets.
+    if info.extra and info.verb not in ("get", *_ACROSS_NAMESPACES):
+        raise no_such_resource()
+
+
+def check_document_route(request: Request, catalog: Catalog) -> None:
+    """Raises 405, 415 or 406 for the documents that upstream serves through its router. The others have no such checks."""
+    offered: tuple[str, ...] = MEDIA_TYPES
+    match request.segments:
+        case ["version"]:
+            offered = (JSON,)
+        case ["api"] | ["api", "v1"]:
+            pass
+        case ["apis", group, version] if group and catalog.serves(group, version):
+            if all(resource.is_custom for resource in catalog.resources(group)):
+                return
+        case _:
+            return
+    if request.method != "GET":
+        raise method_not_allowed()
+    content_types = request.headers.get("content-type") or JSON
+    if not any(item.partition(";")[0].strip(" ") in offered for item in content_types.split(",")):
+        raise StatusError(415, "UnsupportedMediaType", "415: Unsupported Media Type", {})
+    check_route(request.headers.get("accept", ""), has_streams=False, offered=offered)
 
 
 def check_media_types(resource: Resource, request: Request) -> None:
@@ -122,11 +146,9 @@ def find_target(resource: Resource, request: Request) -> RequestTarget:
     Also runs the checks that depend on the individual request, which the cached result of `find_handler` cannot cover.
 
     Raises:
-        StatusError: NotFound or MethodNotAllowed.
+        StatusError: MethodNotAllowed.
     """
     info, method = request.info, request.method
-    if not resource.namespaced:
-        _check_cluster_scope(request)
     if info.subresource != PROXY:
         is_head = method == "HEAD"
         if (is_head and not resource.is_custom) or (info.verb == "watch" and method != "GET" and not is_head):

@@ -17,7 +17,7 @@ NOT_INSTALLED = "the request has been made before all known HTTP paths have been
 
 def check_installed(request: Request, catalog: Catalog) -> None:
     """Raises ServiceUnavailable for a path in an API group that is not built in."""
-    match request.path.strip("/").split("/"):
+    match request.segments:
         case ["apis", group, *_] if all(resource.is_custom for resource in catalog.resources(group)):
             raise StatusError(503, "ServiceUnavailable", NOT_INSTALLED, {"retryAfterSeconds": 5})
 

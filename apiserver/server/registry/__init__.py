@@ -28,6 +28,7 @@ from apiserver.server.registry.deletion import (
     parse_delete_options,
 )
 from apiserver.server.registry.event_limit import enforce_limit_periodically
+from apiserver.server.registry.keys import check_key
 from apiserver.server.registry.metadata import (
     MAX_MANAGER_BYTES,
     build_write_context,

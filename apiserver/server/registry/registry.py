@@ -56,6 +56,7 @@ from apiserver.server.admission import (
 )
 from apiserver.server.registry import deletion
 from apiserver.server.registry.field_versions import VersionConverter, run_with_conversions
+from apiserver.server.registry.keys import check_key
 from apiserver.server.registry.metadata import (
     IdentityGenerator,
     build_write_context,
@@ -408,6 +409,7 @@ class Registry(Persistence):
             if marked is not None and (old is None or _uid_of(old) != _uid_of(marked)):
                 return marked, True  # another client has finished the deletion, and may have created a replacement
             if old is None:
+                check_key(served, namespace, name)
                 raise not_found(served.group, served.plural, name)
             known = old.obj if resource.hub is None else (await self.view(resource, old, is_fresh=True)).obj
             if marked is None:  # our own write has changed the resourceVersion that a precondition may name

@@ -17,6 +17,7 @@ from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, split_api_version
 from apiserver.server.registry.conversion import Call, RecentEvents, convert_by_webhook
+from apiserver.server.registry.keys import check_key
 from apiserver.server.registry.stored_protobuf import convert_stored
 from apiserver.server.registry.writers import Writers
 from apiserver.server.storage import (
@@ -214,13 +215,14 @@ class ServedResources:
         *,
         named_as: Resource | None = None,
     ) -> Stored:
-        """Returns an object. Raises NotFound or 504.
+        """Returns an object. Raises NotFound, 504, or the errors of `check_key`.
 
         `revision` is None for the newest state, 0 for any state, or the minimum revision. `named_as` is the view that
         errors name, if that is another resource.
         """
         stored = await (await self.cache(resource)).read(namespace, name, revision)
         if stored is None:
+            check_key(resource, namespace, name)
             raise not_found((named_as or resource).group, resource.plural, name)
         return stored if resource.hub is None else await self.view(resource, stored, is_fresh=revision is None)
 

@@ -9,10 +9,10 @@ from functools import partial
 
 from apiserver.errors import StatusError, bad_request, conflict
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.metadata import check_path_segment, validate_annotations, validate_labels
+from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
 from apiserver.objects.meta import Object, format_time, missing, not_supported
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
-from apiserver.server.registry import Registry, Write, failed_precondition
+from apiserver.server.registry import Registry, Write, check_key, failed_precondition
 from apiserver.server.subresources.shared import admit_creation, created_response, set_condition_true
 
 
@@ -23,10 +23,8 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
     await admit_creation(registry, target, binding, options.write, partial(_check, target.name))
     pods = registry.catalog.builtin("", "v1", "pods")
     sent, node = binding["metadata"], binding["target"]
-    if not (name := sent.get("name")):
-        raise bad_request("Name parameter required.")
-    if problems := check_path_segment(name):
-        raise bad_request(f'Name parameter invalid: "{name}": {";".join(problems)}')
+    name = sent.get("name") or ""
+    check_key(pods, target.namespace, name)
 
     def assign(pod: Object) -> Object:
         metadata, spec = dict(pod["metadata"]), pod["spec"]

@@ -30,13 +30,13 @@ from apiserver.server.http import (
     is_navigation,
     without_origin,
 )
-from apiserver.server.registry import Registry
+from apiserver.server.registry import Registry, check_key
 from apiserver.server.subresources.kubelets import Kubelets, kubelet_socket_path
 from apiserver.server.subresources.shared import admit_connection
 from apiserver.server.upstreams import ServiceAddresses, Upstream, tls_context
 
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
-_REST = re.compile(r"/+api/+v1/+(?:namespaces/+[^/]+/+)?[^/]+/+[^/]+/+proxy(?P<rest>[^?]*)(?P<query>\?.*)?$")
+_REST = re.compile(r"/api/v1/(?:namespaces/[^/]*/)?[^/]+/[^/]+/proxy(?P<rest>[^?]*)(?P<query>\?.*)?$")
 _LINK = re.compile(
     rb"""(\s(?:action|background|cite|data|formaction|href|poster|src)\s*=\s*["']?)(/(?!/)[^"'\s>]*)""", re.I
 )
@@ -91,6 +91,7 @@ async def _find_upstream(
     kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget, addresses: ServiceAddresses
 ) -> Upstream:
     scheme, name, port = _split_scheme_name_port(target)
+    check_key(target.resource, target.namespace, name)
     if target.resource.plural == "services":
         number = int(port) if re.fullmatch("[0-9]{1,5}", port) else port
         return await addresses.resolve(target.namespace, name, number, scheme or "http", only_in_cluster=True)

@@ -118,8 +118,6 @@ async def _find_bound_object(
     plural = _BINDABLE.get(kind)
     if plural is None or group:
         raise bad_request(f"cannot bind token to object of type {group}/{version}, Kind={kind}")
-    if not name:
-        raise bad_request("Name parameter required.")
     resource = registry.catalog.builtin("", "v1", plural)
     obj = (await registry.get(resource, target.namespace if resource.namespaced else "", name)).obj
     node = None

@@ -123,7 +123,7 @@ async def test_slashes_in_the_path_do_not_make_the_server_keep_another_document(
     await http.call("GET", "/apis/apps/v1")
     count = len(documents)
     for slashes in range(2, 5):
-        assert (await http.call("GET", f"/apis{'/' * slashes}apps/v1"))[1]["groupVersion"] == "apps/v1"
+        assert (await http.call("GET", f"/apis/apps/v1{'/' * slashes}"))[1]["groupVersion"] == "apps/v1"
     assert len(documents) == count
 
 

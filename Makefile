@@ -211,6 +211,7 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), ku
 	@test -x $(BIN)/kube-scheduler || $(BIN)/python tools/binaries kube-apiserver kube-scheduler kubectl
 	@failed=; compare() { echo "== $$*"; PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m "$$@" || failed="$$failed $$1"; }; \
 	compare tests.kvcluster.differential.run --operations $(or $(OPERATIONS),200000); \
+	compare tests.kvcluster.differential.gateway --seed $(or $(SEED),1); \
 	compare tests.kvcluster.failover.run compare --etcd installed; \
 	compare tests.kvcluster.failover.run compare; \
 	compare tests.apiserver.differential.crds.run --cases $(or $(CASES),50000) --seed $(or $(SEED),1); \

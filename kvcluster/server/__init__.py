@@ -14,6 +14,7 @@ http_server, gateway, health        HTTP on the client port
 metrics                             the response of /metrics
 exchange, http2_exchange            a request of either version of HTTP; those of HTTP/2
 plain_http, probe_connection        health checks and metrics without aiohttp, which is slow to load
+http_rules                          the rejections and redirects of Go's HTTP server
 origin_check                        protection against CSRF and DNS rebinding
 grpcio_transport                    the same gRPC methods served by grpc.aio, for comparison
 

@@ -28,23 +28,30 @@ from kvcluster.errors import StoppedError
 from kvcluster.server.driver import Driver
 from kvcluster.server.exchange import DocumentWriter, Exchange
 from kvcluster.server.gateway_body import Http1Exchange, WebSocketBody
+from kvcluster.server.gateway_headers import (
+    MIN_TIMEOUT_S,
+    check_metadata,
+    check_method,
+    extract_metadata,
+    extract_timeout,
+)
 from kvcluster.server.gateway_json import (
     MAX_STREAM_DOCUMENT_BYTES,
     BadRequest,
     JsonStreamSplitter,
-    decode_utf8,
     encode_error,
     encode_response,
     first_document,
     parse_request,
 )
 from kvcluster.server.gateway_pieces import encode_pieces
+from kvcluster.server.http_rules import GATEWAY_PREFIX, has_token
 from kvcluster.server.metering import JSON_FACTOR
-from kvcluster.server.plain_http import Request, Response
+from kvcluster.server.plain_http import Response, error_response
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
-from kvcluster.wire import CallCounts, Metadata, Methods, ServerStreamHandler, parse_timeout
+from kvcluster.wire import CallCounts, Methods, ServerStreamHandler
 from kvcluster.wire import codes as grpc_codes
 
 LARGE_BYTES = 64 * 1024
@@ -148,18 +155,6 @@ def _stream_error(code: int, message: str) -> str:
     return f'{{"error":{encode_error(code, message)}}}'
 
 
-def extract_metadata(request: Request) -> Metadata:
-    """Returns the metadata of a call: Grpc-Metadata-… headers, the token, and the marker of the gateway."""
-    metadata: dict[str, str | bytes] = {"grpcgateway-accept": request.headers.get("accept", "*/*")}
-    for name, value in request.headers.items():
-        lowered = name.lower()
-        if lowered.startswith("grpc-metadata-"):
-            metadata[lowered.removeprefix("grpc-metadata-")] = value
-        elif lowered == "authorization":
-            metadata[lowered] = value
-    return metadata
-
-
 class Gateway:
     """Serves requests below /v3/ and /v3beta/, over HTTP/1.1 and HTTP/2.
 
@@ -190,24 +185,25 @@ class Gateway:
     async def handle(self, exchange: Exchange, headers: Mapping[str, str]) -> Response | None:
         """Returns the response to a request, or None after it has streamed one, to which it adds `headers`."""
         request = exchange.request
-        route = self._routes.get(request.path.split("/", 2)[2])
+        is_upgrade = has_token(request, "upgrade", "websocket") and has_token(request, "connection", "upgrade")
+        if is_upgrade and request.method != "GET":
+            return error_response(405, "Method Not Allowed")
+        # Unlike Go's router, grpc-gateway takes an escaped slash for a separator.
+        route = self._routes.get(request.path.removeprefix(GATEWAY_PREFIX).replace("%2F", "/"))
         if route is None:
             return _error(grpc_codes.NOT_FOUND, "Not Found")
-        is_upgrade = request.method == "GET" and request.headers.get("upgrade", "").lower() == "websocket"
         if is_upgrade and route.server_streams and isinstance(exchange, Http1Exchange):
             if not await self._driver.gate.wait():
                 return _error(grpc_codes.UNAVAILABLE, StoppedError.message)
             with self._open_call(exchange) as call:
                 await self._websocket(exchange, route, call)
             return None
-        if request.method != "POST":
-            return _error(grpc_codes.UNIMPLEMENTED, "Method Not Allowed")
         try:
-            timeout = request.headers.get("grpc-timeout")
-            timeout_s = None if timeout is None else parse_timeout(timeout.encode())
-        except ValueError:
-            return _error(grpc_codes.INVALID_ARGUMENT, f"invalid grpc-timeout: {timeout}")
-        try:
+            check_method(request)
+            timeout_s = extract_timeout(request)
+            check_metadata(request)
+            if timeout_s is not None and timeout_s < MIN_TIMEOUT_S:
+                return _error(*DEADLINE_EXCEEDED)
             if not self._driver.gate.is_open:
                 timeout_s = await self._wait_for_start(timeout_s)
             with self._open_call(exchange) as call:
@@ -320,7 +316,7 @@ class Gateway:
                     grpc_codes.RESOURCE_EXHAUSTED,
                 )
             body_chunks.append(chunk)
-        return decode_utf8(b"".join(body_chunks))
+        return b"".join(body_chunks).decode(errors="surrogateescape")  # only the first document must be valid
 
     def _check_size(self, payload: bytes) -> None:
         if len(payload) > self._max_message_bytes:

@@ -13,6 +13,7 @@ from typing import cast
 from aiohttp import hdrs, web
 
 from kvcluster.server.exchange import Exchange, Pieces
+from kvcluster.server.http_rules import has_token, parse_path
 from kvcluster.server.metering import RequestMeter
 from kvcluster.server.plain_http import Request
 from kvcluster.wire import Backlog, ServerBacklog
@@ -33,13 +34,20 @@ class Http1Exchange(Exchange):
 
     def __init__(self, incoming: web.BaseRequest, meter: RequestMeter, backlog: ServerBacklog) -> None:
         query = list(incoming.query.items())
-        head = Request(incoming.method, incoming.path, query, incoming.headers, incoming.transport, incoming.secure)
+        target = incoming.raw_path
+        head = Request(
+            incoming.method, target, parse_path(target), query, incoming.headers, incoming.transport, incoming.secure
+        )
         # A connection has one call at a time, so only the limit of the server matters.
         super().__init__(head, incoming.remote or "", Backlog(backlog, backlog.limit_bytes))
         self.incoming = incoming
         self._meter = meter
 
     def body_chunks(self) -> AsyncIterator[bytes]:
+        transport = self.incoming.transport
+        is_waiting = has_token(self.request, "expect", "100-continue") and self.incoming.body_exists
+        if is_waiting and self.incoming.version >= (1, 1) and transport is not None:
+            transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         return self.incoming.content.iter_any()
 
     def receiving_body(self, timeout_s: float) -> AbstractAsyncContextManager[None]:

@@ -12,7 +12,8 @@ import codecs
 import json
 import re
 from collections.abc import Sequence
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, NoReturn
 
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
@@ -25,6 +26,23 @@ MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
 
 It fits the largest default gRPC message (2 MiB) in base64. A larger one fails the stream.
 """
+
+_WHITESPACE = " \t\r\n"
+_DUPLICATE = object()
+"""The value of a name that occurs twice in an object. That is an error only for a known field."""
+_BASE64 = re.compile(r"(?:[A-Za-z0-9+/]*+|[A-Za-z0-9_-]*+)(={0,2})")
+_NUMBER = re.compile(r"(-?)(?:0|([1-9][0-9]*+))(?:\.([0-9]++))?(?:[eE]([+-]?[0-9]++))?(?![\w.+-])", re.ASCII)
+"""The sign, whole part, fraction and exponent of a JSON number, up to a delimiter."""
+_MAX_DIGITS = 20
+"""The length of the largest 64-bit number."""
+_LONE_SURROGATE = re.compile(r"\\ud[89ab]..(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class _Decimal:
+    """A number with a fraction or an exponent. A float would round a lease's ID to that of another."""
+
+    text: str
 
 
 class BadRequest(Exception):
@@ -53,9 +71,9 @@ def _resolve_fields(document: Any, descriptor: Any) -> dict[str, Any]:
     resolved: dict[str, Any] = {}
     for field in descriptor.fields:
         names = document.keys() & {field.name, field.json_name}
-        if len(names) > 1:
-            raise BadRequest(f'duplicate field "{field.json_name}"')
         value = document[names.pop()] if names else None
+        if names or value is _DUPLICATE:
+            raise BadRequest(f'duplicate field "{field.json_name}"')
         if isinstance(value, list) and not field.has_presence:  # a single message has presence
             resolved[field.name] = [_resolve_value(item, field) for item in value if not _is_unknown_enum(item, field)]
         elif value is not None and not _is_unknown_enum(value, field):
@@ -71,49 +89,89 @@ def _resolve_value(value: Any, field: Any) -> Any:
     """Returns one value of a field. Raises BadRequest for invalid values that ParseDict would accept."""
     if field.message_type is not None:
         return _resolve_fields(value, field.message_type)
-    if field.type == field.TYPE_BYTES and not _is_base64(value):
-        raise BadRequest(f"invalid value for bytes field {field.json_name}: expected a string in base64")
-    is_fraction = isinstance(value, float) and not value.is_integer()
-    if field.enum_type is not None and (is_fraction or isinstance(value, bool)):
-        raise BadRequest(f"invalid value for enum field {field.json_name}: {encode_json(value)}")
+    if field.type == field.TYPE_BYTES:
+        if not isinstance(value, str) or not is_base64(value):
+            raise BadRequest(f"invalid value for bytes field {field.json_name}: expected a string in base64")
+        return _remove_line_breaks(value)
+    is_enum = field.enum_type is not None
+    if field.type in (field.TYPE_BOOL, field.TYPE_STRING) or (is_enum and isinstance(value, str)):
+        return value
+
+    # All other fields of etcd's requests are integers.
+    if isinstance(value, _Decimal):
+        value = value.text
+    if isinstance(value, str):
+        value = _parse_integer(value)
+    if type(value) is not int or (is_enum and not -(2**31) <= value < 2**31):
+        raise BadRequest(f"invalid value for field {field.json_name}: expected an integer in its range")
     return value
 
 
-_BASE64 = re.compile(r"[A-Za-z0-9+/_-]*(={0,2})")
+def _parse_integer(text: str) -> int | None:
+    """Returns the exact value of a JSON number, or None if it is no integer. As in etcd, a delimiter ends it: "7,8" is 7."""
+    match = _NUMBER.match(text)
+    if match is None or text != text.strip():
+        return None
+    sign, whole, fraction, exponent = match.groups("")
+    digits = (whole + fraction).rstrip("0")
+    if not digits:
+        return 0
+    digits_before_point = len(whole) + int(exponent or "0")
+    if not len(digits) <= digits_before_point <= _MAX_DIGITS:
+        return None
+    return int(sign + digits.ljust(digits_before_point, "0"))
 
 
-def _is_base64(value: Any) -> bool:
-    """Returns whether the value is a string in base64. Its padding must be complete or absent."""
-    match = _BASE64.fullmatch(value) if isinstance(value, str) else None
-    return match is not None and not (match[1] and len(value) % 4)
+def _remove_line_breaks(text: str) -> str:
+    return text.replace("\n", "").replace("\r", "")
 
 
-def decode_utf8(data: bytes) -> str:
-    try:
-        return data.decode()
-    except UnicodeDecodeError as error:
-        raise BadRequest(f"the body is not UTF-8: {error}") from error
+def is_base64(text: str) -> bool:
+    """Returns whether Go decodes the text: it has the standard alphabet or that for URLs, but not both."""
+    encoded = _remove_line_breaks(text)
+    match = _BASE64.fullmatch(encoded)
+    if match is None:
+        return False
+    # The decoder skips line breaks, but they count when protojson decides whether to expect padding.
+    if len(text) % 4 == 0:
+        return len(encoded) % 4 == 0
+    return not match[1] and len(encoded) % 4 != 1
 
 
 def first_document(text: str) -> Any:
     """Parses the first document; as in etcd, the rest is ignored, and an empty body is {}. Raises BadRequest."""
-    stripped = text.lstrip()
+    stripped = text.lstrip(_WHITESPACE)
     if not stripped:
         return {}
+    decoder = json.JSONDecoder(object_pairs_hook=_build_object, parse_float=_Decimal, parse_constant=_reject_constant)
     try:
-        return json.JSONDecoder(object_pairs_hook=_build_object).raw_decode(stripped)[0]
+        document, end = decoder.raw_decode(stripped)
+        if not stripped.isascii():
+            stripped[:end].encode()
     except RecursionError as error:
         raise BadRequest(TOO_DEEP) from error
+    except UnicodeEncodeError as error:
+        raise BadRequest("the body is not UTF-8") from error
     except ValueError as error:  # also for a number with more than 4300 digits
         raise BadRequest(f"invalid JSON: {error}") from error
+    if "\\u" in stripped and _has_lone_surrogate(stripped[:end]):
+        raise BadRequest("invalid JSON: a string has half of a surrogate pair")
+    return document
+
+
+def _has_lone_surrogate(document: str) -> bool:
+    # An escaped backslash begins no other escape.
+    return _LONE_SURROGATE.search(document.replace("\\\\", "_")) is not None
+
+
+def _reject_constant(name: str) -> NoReturn:
+    raise BadRequest(f"invalid JSON: {name} is not a number")
 
 
 def _build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     for name, value in pairs:
-        if name in fields:
-            raise BadRequest(f'duplicate field "{name}"')
-        fields[name] = value
+        fields[name] = _DUPLICATE if name in fields else value
     return fields
 
 
@@ -164,7 +222,7 @@ class JsonStreamSplitter:
     def _find_end(self) -> int | None:
         """Returns the end offset of the first object, or None. Continues where the last search stopped."""
         if not self._depth:
-            self._buffer = self._buffer.lstrip()
+            self._buffer = self._buffer.lstrip(_WHITESPACE)
             self._offset = 0
             if self._buffer and self._buffer[0] != "{":
                 raise BadRequest(f"invalid character {self._buffer[0]!r} looking for the beginning of an object")
@@ -190,5 +248,5 @@ class JsonStreamSplitter:
 
     def finish(self) -> None:
         """Handles the end of the body. Raises BadRequest if an object is incomplete."""
-        if self._buffer.strip():
+        if self._buffer.strip(_WHITESPACE):
             raise BadRequest("unexpected EOF")

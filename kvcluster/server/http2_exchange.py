@@ -11,9 +11,10 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import parse_qsl
 
 from kvcluster.server.exchange import Exchange
+from kvcluster.server.http_rules import has_token, parse_path
 from kvcluster.server.http_server import HttpServer
 from kvcluster.server.metering import JSON_FACTOR
 from kvcluster.server.plain_http import Request, Response, format_date
@@ -87,9 +88,18 @@ class Http2Exchange(Exchange):
 
     def __init__(self, wire: ServerConnection, stream: HttpCall, transport: asyncio.Transport) -> None:
         head = stream.head
-        path, _, query = head.target.partition("?")
+        query = head.target.partition("?")[2]
         parameters = parse_qsl(query, keep_blank_values=True)
-        request = Request(head.method, unquote(path), parameters, head.headers, transport, secure=True)
+        request = Request(
+            head.method,
+            head.target,
+            parse_path(head.target),
+            parameters,
+            head.headers,
+            transport,
+            secure=True,
+            is_http2=True,
+        )
         super().__init__(request, wire.peer, wire.backlog)
         self.stream = stream
         self.task: asyncio.Task[None] | None = None
@@ -118,7 +128,7 @@ class Http2Exchange(Exchange):
     # ---- the request ----
 
     async def body_chunks(self) -> AsyncIterator[bytes]:
-        if self.request.headers.get("expect", "").lower() == "100-continue":
+        if has_token(self.request, "expect", "100-continue"):
             self.stream.send_continue()
         while self._input or not self.stream.remote_ended:
             await self._has_input.wait()

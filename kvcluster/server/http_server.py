@@ -30,6 +30,7 @@ from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
 from kvcluster.server.exchange import Exchange
 from kvcluster.server.health import HealthChecks
+from kvcluster.server.http_rules import GATEWAY_PREFIX, find_redirect, reject_malformed
 from kvcluster.server.metering import RequestMeter
 from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.server.plain_http import Request, Response, error_response
@@ -39,7 +40,6 @@ from kvcluster.support.process.tasks import Tasks, finish_all
 from kvcluster.support.security.tls import extract_common_name
 from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake, codes
 
-GATEWAY_PREFIXES = ("/v3/", "/v3beta/")
 COMMON_NAME_IGNORED = "CommonName of client sending a request against gateway will be ignored and not used as expected"
 FIRST_REQUEST_S = 30.0
 """Timeout for the headers of a connection's first request.
@@ -234,7 +234,8 @@ class HttpServer:
         finally:
             del self._busy[request.protocol]
             meter.finish_request()
-        if self._is_draining:
+        # A client that was not asked for its body may omit it, and its next request would be taken for that body.
+        if self._is_draining or ("expect" in request.headers and not request.content.is_eof()):
             response.force_close()
         return response
 
@@ -270,10 +271,14 @@ class HttpServer:
         return response
 
     def _is_for_gateway(self, request: Request) -> bool:
-        return self._serves_gateway and request.path.startswith(GATEWAY_PREFIXES)
+        if not self._serves_gateway or not request.path.startswith(GATEWAY_PREFIX):
+            return False
+        return find_redirect(request, has_gateway=True) is None
 
     def _reject(self, request: Request) -> tuple[int, str] | None:
         """Returns the (status, message) to reject the request with, or None. Upstream: accessController in embed/serve.go."""
+        if rejection := reject_malformed(request):
+            return rejection
         if self._client_cert_auth and self._driver.member.auth.is_enabled and self._is_for_gateway(request):
             transport = request.transport
             if transport is not None and extract_common_name(transport.get_extra_info("peercert")):
@@ -296,6 +301,8 @@ class HttpServer:
         path = request.path
         if request.method == "OPTIONS":
             return Response(200, {})
+        if redirect := find_redirect(request, has_gateway=self._serves_gateway):
+            return redirect
         if path not in ("/version", "/metrics", "/debug/vars") and not self._health.handles(path):
             return error_response(404, "404 page not found")
         if request.method != "GET" and (request.method, path) != ("HEAD", "/metrics"):

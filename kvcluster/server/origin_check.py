@@ -4,6 +4,7 @@ Origin    Cross-origin requests are rejected unless --cors allows them: they cou
           response. A foreign domain that resolves to this server counts as another origin, on every address.
 Host      On a loopback address only localhost names, advertised names and those in --host-whitelist are accepted.
           Otherwise a site could point its own domain at 127.0.0.1 (DNS rebinding). TLS prevents that by itself.
+          Without an Origin and without --host-whitelist, so is any name that cannot be a public domain: proxies send those.
 
 A request is one of plain_http.py.
 
@@ -16,6 +17,8 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
+
+from kvcluster.support.security.local_hosts import is_local_host
 
 
 def host_names(urls: Iterable[str]) -> tuple[str, ...]:
@@ -52,6 +55,8 @@ class OriginPolicy(NamedTuple):
             return None
         if known:  # the status that etcd uses
             return 421, f'the Host "{host}" is not in --host-whitelist'
+        if "origin" not in request.headers and is_local_host(request.headers["host"]):
+            return None
         if is_local:
             return 403, f'the Host "{host}" is not a localhost name; to accept it, add it to --host-whitelist'
         return None

@@ -38,6 +38,8 @@ class Request(NamedTuple):
     """The head of a request.
 
     Attributes:
+        target: The path and the query, as the client sent them.
+        path: The decoded path (http_rules.py).
         query: The decoded parameters, in their order.
         headers: The headers, which are looked up by their names in lower case.
         transport: Its connection, or None if that is closed.
@@ -45,11 +47,13 @@ class Request(NamedTuple):
     """
 
     method: str
+    target: str
     path: str
     query: Sequence[tuple[str, str]]
     headers: Mapping[str, str]
     transport: BaseTransport | None
     secure: bool
+    is_http2: bool = False
 
     @property
     def scheme(self) -> str:
@@ -154,7 +158,7 @@ def parse_probe(data: bytes, transport: BaseTransport | None, *, is_tls: bool) -
 
     headers = dict(head.headers)
     path, _, query = head.target.partition("?")
-    request = Request(method, path, parse_qsl(query, keep_blank_values=True), headers, transport, is_tls)
+    request = Request(method, head.target, path, parse_qsl(query, keep_blank_values=True), headers, transport, is_tls)
     connection = headers.get("connection", "keep-alive" if version == "1.1" else "close")
     return Probe(request, version, keeps_alive=connection.lower() == "keep-alive")
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping
-from functools import lru_cache
 from urllib.parse import urlsplit
 
 from apiserver.errors import StatusError
@@ -27,6 +26,7 @@ from apiserver.server.auth import (
 )
 from apiserver.server.http.requests import Request
 from apiserver.server.http.sandbox import has_backend_key
+from kvcluster.support.security.local_hosts import is_local_host
 
 ADMIN_FROM_POD_MESSAGE = (
     "the credentials of an administrator are not valid in a pod: it could read them from a file on the host. Give the pod a "
@@ -117,10 +117,6 @@ def selected_field_value(query: Mapping[str, str], field: str) -> str:
 
 # Origin checks --------------------------------------------------------------------------------------------------------
 
-MAX_HOST_CHARS = 300
-"""The length to which the Host header is truncated before it becomes a cache key. Any valid host and port fit."""
-LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".svc", ".test", ".localdomain", ".lan")
-
 
 def _check_request_origin(request: Request) -> None:
     check_origin(request.headers, is_open=request.auth.is_open, may_be_sandboxed=has_backend_key(request.info))
@@ -148,7 +144,7 @@ def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_san
     host = headers.get("host", "")
     if origin not in ("", "null") and not _is_local_origin(origin, host):
         raise _cross_origin_error(f"a page of {origin[:100]}")
-    if not _is_local(host[:MAX_HOST_CHARS]):
+    if not is_local_host(host):
         raise _cross_origin_error(f"a page at {host[:100]}")
 
 
@@ -170,17 +166,3 @@ def _is_local_origin(origin: str, host: str) -> bool:
         return ipaddress.ip_address(name).is_loopback
     except ValueError:
         return False
-
-
-@lru_cache(maxsize=256)
-def _is_local(host: str) -> bool:
-    """Returns whether a Host header has an IP address, or a name that cannot be a public domain."""
-    name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
-    name = name.strip("[]").rstrip(".").lower()
-    if "." not in name and ":" not in name:
-        return True
-    try:
-        ipaddress.ip_address(name)
-        return True
-    except ValueError:
-        return name.endswith(LOCAL_SUFFIXES)

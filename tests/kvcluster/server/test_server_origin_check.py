@@ -36,6 +36,17 @@ async def test_unknown_host_name_is_rejected_on_a_loopback_address(
         assert (await send(session, server, path, Host=host))[0] == 200, host
 
 
+async def test_names_that_proxies_send_are_accepted_only_without_an_origin_and_a_whitelist(
+    start: StartServer, session: aiohttp.ClientSession
+) -> None:
+    server = await start(cors=("*",))
+    listed = await start(host_whitelist=("proxy.example",))
+    for host in ("etcd_backend", "host.docker.internal:2379"):
+        assert (await send(session, server, "/v3/kv/put", Host=host))[0] == 200
+        assert (await send(session, server, "/v3/kv/put", Host=host, Origin=f"http://{host}"))[0] == 403
+        assert (await send(session, listed, "/v3/kv/put", Host=host))[0] == 421
+
+
 async def test_advertised_and_whitelisted_host_names_are_accepted(
     start: StartServer, session: aiohttp.ClientSession
 ) -> None:

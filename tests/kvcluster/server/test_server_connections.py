@@ -195,11 +195,13 @@ async def test_unread_responses_of_the_gateway_count_toward_the_same_limit(serve
         idle.write(b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
     async with asyncio.timeout(WAIT_S):
         await server.driver.until(lambda: port.backlog.size_bytes == 500_000)
+        assert sum(unread for _, unread, _ in port.clients()) >= 500_000
         now_s = asyncio.get_running_loop().time()
         while len(port.http.transports()) == len(clients):
             port.expire(now_s)
             now_s += connections.STALLED_S
             await asyncio.sleep(0)
+        await server.driver.until(lambda: port.backlog.size_bytes < 500_000)  # the dropped client has made room
     for _, idle in clients:
         idle.transport.abort()
     writer.writer.close()

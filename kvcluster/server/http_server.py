@@ -8,7 +8,7 @@ aiohttp takes as long to import as the rest of a member, so a server that gets o
 probe_connection.py serves the connections until one has another request. The import then runs on a thread while that
 connection waits. Both ways, and the streams of HTTP/2 (http2_exchange.py), get their responses from `HttpServer`.
 
---listen-metrics-urls serves the same without the gateway: `HttpServer(…, serves_gateway=False)`.
+--listen-metrics-urls serves the same without the gateway and /debug/vars.
 
 origin_check.py rejects cross-origin browser requests. metering.py limits the requests that are still being received.
 
@@ -67,6 +67,7 @@ class HttpServer:
         intake: The unfinished requests of the server.
         counts: The call counters of the server.
         serves_gateway: etcd's --enable-grpc-gateway.
+        serves_debug_vars: False for a metrics port, which is often open to clients without a certificate.
         client_cert_auth: etcd's --client-cert-auth.
         max_message_bytes: The maximum size of a gateway request as protobuf.
     """
@@ -82,6 +83,7 @@ class HttpServer:
         intake: ServerIntake,
         counts: CallCounts,
         serves_gateway: bool = True,
+        serves_debug_vars: bool = True,
         client_cert_auth: bool = False,
         max_message_bytes: int = 2 * 1024 * 1024,
     ) -> None:
@@ -95,6 +97,9 @@ class HttpServer:
         self._counts = counts
         self._origin_policy = origin_policy
         self._serves_gateway = serves_gateway
+        self._paths = ["/version", "/metrics"]
+        if serves_debug_vars:
+            self._paths.append("/debug/vars")
         self.max_message_bytes = max_message_bytes
         self.first_request_s = FIRST_REQUEST_S
         self.body_s = BODY_S
@@ -303,7 +308,7 @@ class HttpServer:
             return Response(200, {})
         if redirect := find_redirect(request, has_gateway=self._serves_gateway):
             return redirect
-        if path not in ("/version", "/metrics", "/debug/vars") and not self._health.handles(path):
+        if path not in self._paths and not self._health.handles(path):
             return error_response(404, "404 page not found")
         if request.method != "GET" and (request.method, path) != ("HEAD", "/metrics"):
             return error_response(405, "Method Not Allowed", {"Allow": "GET"})

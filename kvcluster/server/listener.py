@@ -203,7 +203,7 @@ class ClientListener:
             max_message_bytes=max_message_bytes(driver),
         )
         self._http = build(serves_gateway=serves_gateway, client_cert_auth=client_cert_auth)
-        self._http_without_gateway = build(serves_gateway=False)
+        self._http_without_gateway = build(serves_gateway=False, serves_debug_vars=False)
         limits = WireLimits(
             max_message_bytes=max_message_bytes(driver),
             connection_window_bytes=CONNECTION_WINDOW_BYTES,

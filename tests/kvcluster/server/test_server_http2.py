@@ -178,6 +178,7 @@ async def test_metrics_url_serves_no_calls_and_does_not_wait_for_a_leader():
     try:
         async with connect_http2(f"https://{metrics}") as client:
             assert await status_of(client, "GET", "/metrics") == 200
+            assert await status_of(client, "GET", "/debug/vars") == 404  # it would list the members
             assert await status_of(client, *GRPC_RANGE, GRPC) == 404
             assert await status_of(client, "POST", "/v3/kv/range", KEY) == 404
     finally:

@@ -277,6 +277,8 @@ class Responder:
 
     def unstored_object(self, obj: Object) -> Response:
         """Responds with an object that has its own apiVersion and kind, such as the Status of a deletion."""
+        if self.format.form == TABLE:
+            parse_include_object(self._request.query)  # upstream checks it after the write, although it sends no table
         return Response(200, self._headers, encode_as(self.format.media, obj))
 
     def _table(self, items: Sequence[Stored], metadata: Object) -> Object:

@@ -130,7 +130,7 @@ async def test_health_and_version(http):
 async def test_invalid_bodies_are_rejected(http, body: bytes, status: int):
     found, error, _ = await http.call("POST", CONFIGMAPS, body, Content_Type="application/json")
     assert found == status, error
-    assert error["reason"] == {400: "BadRequest", 413: "RequestEntityTooLarge"}[status]
+    assert error["reason"] == {400: "BadRequest", 422: "Invalid", 413: "RequestEntityTooLarge"}[status]
     _, listed, _ = await http.call("GET", CONFIGMAPS)
     assert listed["items"] == []
 

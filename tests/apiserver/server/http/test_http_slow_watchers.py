@@ -106,7 +106,10 @@ def let_a_minute_pass(http: Http) -> None:
     http.connections.expire(asyncio.get_running_loop().time() + exchanges.STALLED_S + 1)
 
 
-WEBSOCKET = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: a2V5\r\n"
+WEBSOCKET = (
+    "Connection: Upgrade\r\nUpgrade: websocket\r\nOrigin: http://h\r\n"
+    "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: a2V5\r\n"
+)
 
 
 async def test_a_watcher_that_falls_behind_gets_whole_events_and_a_proper_end(http, start, open_paused):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from urllib.parse import quote
 
-from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, Http, open_wire
+from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, open_wire
 
 MANIFEST = '{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": "V"}}'
 APPLY = "Content-Type: application/apply-patch+yaml"
@@ -46,6 +46,12 @@ async def test_a_parameter_that_go_drops_is_ignored_in_a_read_and_rejects_a_writ
         assert await send(http, "DELETE", f"?fieldSelector=metadata.name={value}") == 400  # upstream deletes all
     assert await send(http, "DELETE", "?fieldSelector=metadata.name=b%3Bc") == 200
     assert await send(http, "GET", "/a") == 200
+
+
+async def test_the_options_of_a_table_are_checked_after_a_delete(http):
+    await http.create("a")
+    assert await send(http, "DELETE", "/a?includeObject=none", f"Accept: {TABLE}") == 400
+    assert await send(http, "GET", "/a") == 404
 
 
 async def test_a_continue_token_is_strict_base64(http):

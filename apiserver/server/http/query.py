@@ -75,9 +75,11 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
             _in_namespace(resource, namespace), (namespace, "", ""), (_namespace_term(namespace),)
         )
     labels = parse_label_selector(label_selector)
-    if name:
-        field_selector = f"metadata.name={name}" + (f",{field_selector}" if field_selector else "")
     fields = parse_field_selector(field_selector)
+    if name and fields.is_everything:
+        fields = parse_field_selector("metadata.name=" + re.sub(r"([\\,=])", r"\\\1", name))
+    elif name and fields.find_exact("metadata.name") != name:
+        raise bad_request("fieldSelector metadata.name doesn't match requested name")
     accepts_view = None
     if resource.conversion is not None:
         own = FieldSelector(tuple(term for term in fields.terms if term.field in resource.field_labels))

@@ -226,9 +226,9 @@ def request_timeout_s(query: Mapping[str, str]) -> float:
 
 
 def check_timeout(request: Request) -> None:
-    """Raises BadRequest for an invalid `timeout`, unless the request is a watch."""
+    """Raises BadRequest for an invalid `timeout`, unless the request is a watch or a stream."""
     value = request.query.get("timeout")
-    if value and request.info.verb != "watch" and parse_duration(value) is None:
+    if value and not request.info.is_long_running and parse_duration(value) is None:
         raise bad_request(f'invalid timeout specified in the request URL - time: invalid duration "{value}"')
 
 

@@ -64,6 +64,24 @@ async def test_a_mistaken_path_deletes_nothing_in_process(http: Http):
     await check_mistakes(http, send)
 
 
+@pytest.mark.parametrize(
+    ("target", "status"),
+    [
+        ("web?fieldSelector=metadata.namespace=default", 400),
+        ("web?fieldSelector=metadata.name=db", 400),
+        ("web?fieldSelector=metadata.name=web", 200),
+        ("a,b=c", 200),
+    ],
+)
+async def test_the_selector_of_a_watch_must_have_the_name_in_its_path(http: Http, target: str, status: int):
+    async with http.session.get(f"{http.url}/api/v1/watch/namespaces/default/configmaps/{target}") as response:
+        assert response.status == status
+
+
+async def test_a_stream_ignores_an_invalid_timeout(http: Http):
+    assert (await http.call("GET", "/api/v1/namespaces/default/pods/missing/log?timeout=30"))[0] == 404
+
+
 @pytest.mark.integration
 async def test_no_namespaced_object_is_created_without_a_namespace(http: Http):
     transport = http.server.in_process_transport()

@@ -152,7 +152,8 @@ async def test_limits_apply_after_selectors(http):
     ],
 )
 async def test_the_deprecated_watch_paths(http, revisions, path: str, expected: list[str]):
-    status, events, _ = await http.raw("GET", f"{path}?fieldSelector=metadata.namespace%3Ddefault&timeoutSeconds=1")
+    selector = "" if "/namespaces/" in path else "metadata.namespace%3Ddefault"
+    status, events, _ = await http.raw("GET", f"{path}?fieldSelector={selector}&timeoutSeconds=1")
     assert status == 200
     assert [name for name in ("a", "b", "c") if f'"name":"{name}"'.encode() in events] == expected
 

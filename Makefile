@@ -217,6 +217,7 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), ku
 	compare tests.apiserver.differential.crds.run --cases $(or $(CASES),50000) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.services.run --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.webhooks.run --seed $(or $(SEED),1); \
+	compare tests.apiserver.differential.request_heads.run --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.scheduler.run --pods $(or $(PODS),5000) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1); \

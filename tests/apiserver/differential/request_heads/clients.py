@@ -80,14 +80,15 @@ async def over_http2(url: str) -> AsyncIterator[Send]:
 
         async def send(case: Case) -> tuple[int, bytes]:
             nonlocal client
+            if client.goaway is not None:  # after a request that was rejected before its authentication
+                await stack.aclose()
+                client = await stack.enter_async_context(connect_http2(url))
             stream = client.open(case.method, case.target, _list_headers(case), has_body=bool(case.body))
             try:
                 if case.body:
                     await stream.send(case.body.encode())
                 status = await stream.status()
             except StreamResetError:  # how HTTP/2 rejects a malformed request
-                await stack.aclose()  # a server closes a connection that has many of them
-                client = await stack.enter_async_context(connect_http2(url))
                 return 400, b""
             if _may_be_watch(case, status):
                 stream.cancel()

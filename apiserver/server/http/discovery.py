@@ -175,7 +175,7 @@ async def find_openapi_document(
         return await openapi_v2_response(request, document)
     if path == "/openapi/v3":
         body, etag = _cached(catalog, "openapi/v3", JSON, lambda: kinds.openapi_index(catalog))
-        return _not_modified(request, etag) or Response(
+        return _check_etags(request, etag) or Response(
             200, {"Content-Type": "text/plain; charset=utf-8", "ETag": etag}, body
         )
     match path.removeprefix("/openapi/v3/").split("/") if path.startswith("/openapi/v3/") else ():
@@ -197,7 +197,7 @@ async def openapi_v2_response(request: Request, document: kinds.OpenApiDocument)
     media = _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE)
     body = document.body if media == JSON else await _encode_openapi(document, encode_openapi_v2)
     etag = f'"{document.digest}"'
-    return _not_modified(request, etag) or Response(200, {"Content-Type": media, "ETag": etag, "Vary": "Accept"}, body)
+    return _check_etags(request, etag) or Response(200, {"Content-Type": media, "ETag": etag, "Vary": "Accept"}, body)
 
 
 async def _openapi_v3(request: Request, document: kinds.OpenApiDocument, now_s: Callable[[], float]) -> Response:
@@ -212,7 +212,15 @@ async def _openapi_v3(request: Request, document: kinds.OpenApiDocument, now_s: 
         headers["Cache-Control"] = "public, immutable"
         headers["Expires"] = expires.strftime("%a, %d %b %Y %H:%M:%S GMT")
     body = document.body if media == JSON else await _encode_openapi(document, encode_openapi_v3)
-    return _not_modified(request, etag) or Response(200, headers, body)
+    return _check_etags(request, etag) or Response(200, headers, body)
+
+
+def _check_etags(request: Request, etag: str) -> Response | None:
+    """Returns 412 or 304 if a condition of the request fails, as Go's http.ServeContent does; otherwise None."""
+    required = request.headers.get("if-match")
+    if required and not any(item.strip() in ("*", etag) for item in required.split(",")):
+        return Response(412, {"ETag": etag})
+    return _not_modified(request, etag)
 
 
 async def _encode_openapi(document: kinds.OpenApiDocument, build: Callable[[Object], bytes]) -> bytes:

@@ -124,13 +124,17 @@ def check_document_route(request: Request, catalog: Catalog) -> None:
 
 def check_media_types(resource: Resource, request: Request) -> None:
     """Raises NotAcceptable if upstream's router would. Unlike the error of `check_accept`, this one has no warnings."""
-    if not resource.is_custom and request.info.subresource not in LONG_RUNNING_SUBRESOURCES:
+    if request.info.subresource == "log":
+        check_route(request.headers["accept"], has_streams=False, offered=("text/plain", *MEDIA_TYPES))
+    elif not resource.is_custom and request.info.subresource not in LONG_RUNNING_SUBRESOURCES:
         check_route(request.headers["accept"], request.info.verb in _ACROSS_NAMESPACES)
 
 
 def check_accept(resource: Resource, request: Request) -> None:
-    """Raises NotAcceptable before a request has any effect, unless it is for a stream of a pod or a proxy."""
+    """Raises NotAcceptable before a request has any effect, unless it is for an upgrade or a proxy."""
     accept, info = request.headers["accept"], request.info
+    if info.subresource == "log":  # upstream negotiates as for an object, so it rejects text/plain alone
+        negotiate(accept, UNSTORED_FORMS)
     if info.subresource in LONG_RUNNING_SUBRESOURCES:
         return
     if info.verb not in _ACROSS_NAMESPACES:  # a list or a watch first checks its options

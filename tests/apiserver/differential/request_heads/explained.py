@@ -58,6 +58,10 @@ def _explain_rejection(case: Case, real: Outcome, ours: Outcome) -> str:
         return "several mistakes"
     if real.status == 415 and (ours.status == 406 or "Options.meta.k8s.io" in ours.message):
         return "several mistakes"
+    if statuses == (400, 500) and " parameter " in real.message and ours.message.startswith("resourceVersion"):
+        return "several mistakes"
+    if statuses == (404, 406) and path.count("/") <= 3:  # a discovery document that does not exist
+        return "several mistakes"
     return UNEXPLAINED
 
 

@@ -82,6 +82,20 @@ async def test_a_stream_ignores_an_invalid_timeout(http: Http):
     assert (await http.call("GET", "/api/v1/namespaces/default/pods/missing/log?timeout=30"))[0] == 404
 
 
+async def test_logs_and_documents_check_their_headers(http: Http):
+    log = "/api/v1/namespaces/default/pods/missing/log"
+    for path, headers, status in [
+        (log, {"Accept": "application/*"}, 406),
+        (log, {"Accept": "text/plain"}, 406),
+        (log, {"Accept": "text/plain, */*"}, 404),
+        ("/version", {"Accept": "application/yaml"}, 406),
+        ("/api/v1", {"Content_Type": "text/plain"}, 415),
+        ("/openapi/v3", {"If_Match": '"1"'}, 412),
+        ("/openapi/v3", {"If_Match": "*"}, 200),
+    ]:
+        assert (await http.raw("GET", path, **headers))[0] == status, (path, headers)
+
+
 @pytest.mark.integration
 async def test_no_namespaced_object_is_created_without_a_namespace(http: Http):
     transport = http.server.in_process_transport()

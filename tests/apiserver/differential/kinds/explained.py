@@ -176,7 +176,7 @@ EXPLAINED = [
     Explanation(  # if that page has items, we have lost them, and this does not match
         _EMPTY_LAST_PAGE,
         "",
-        r"GET \S+ accepted only ours rejects, 400: invalid continue token: .*invalid character",
+        r"GET \S+ accepted only ours rejects, 400: invalid continue token: .*illegal base64 data",
         request="continue=%3Ctoken",
         response=r'"(items|rows)": (\[\]|null)',
     ),

@@ -17,7 +17,7 @@ from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
 from apiserver.errors import InvalidNameError
-from apiserver.objects.kinds.metadata import check_path_segment
+from apiserver.objects.meta import check_path_segment
 from apiserver.objects.meta.codec import go_quote
 
 _PATH = re.compile(

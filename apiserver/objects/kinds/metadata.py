@@ -14,6 +14,7 @@ from apiserver.objects.meta import (
     Object,
     check_dns1123_label,
     check_label_value,
+    check_path_segment,
     check_qualified_name,
     child,
     forbidden,
@@ -27,13 +28,6 @@ CheckName = Callable[[str], list[str]]
 
 # Standard finalizers, which need no domain prefix.
 _STANDARD_FINALIZERS = ("kubernetes", "orphan", "foregroundDeletion")
-
-
-def check_path_segment(name: str) -> list[str]:
-    """Returns the errors of a name that only has to be a valid URL path segment, such as "system:node"."""
-    if name in (".", ".."):
-        return [f"may not be '{name}'"]
-    return [f"may not contain '{char}'" for char in "/%" if char in name]
 
 
 def is_new(obj: Object) -> bool:

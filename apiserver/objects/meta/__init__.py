@@ -121,6 +121,7 @@ from apiserver.objects.meta.names import (
     check_env_name,
     check_label_value,
     check_long_name,
+    check_path_segment,
     check_port_name,
     check_qualified_name,
     generate_name,

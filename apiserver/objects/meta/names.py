@@ -208,3 +208,10 @@ SEMVER = re.compile(
     re.ASCII,
 )
 """A semantic version (semver.org 2.0.0). Groups: the three numbers, and the pre-release identifiers."""
+
+
+def check_path_segment(name: str) -> list[str]:
+    """Returns the errors of a name that only has to be a valid URL path segment, such as "system:node"."""
+    if name in (".", ".."):
+        return [f"may not be '{name}'"]
+    return [f"may not contain '{char}'" for char in "/%" if char in name]

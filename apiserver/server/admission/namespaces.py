@@ -8,8 +8,7 @@ Upstream: apiserver/pkg/admission/plugin/namespace/lifecycle.
 from __future__ import annotations
 
 from apiserver.errors import Cause, internal_error, not_found
-from apiserver.objects.kinds.metadata import check_path_segment
-from apiserver.objects.meta import go_quote
+from apiserver.objects.meta import check_path_segment, go_quote
 from apiserver.server.admission.chain import CREATE, DELETE, Attributes, Plugin, PluginStep, reject
 
 IMMORTAL = ("default", "kube-system", "kube-public")

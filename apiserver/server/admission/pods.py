@@ -17,8 +17,7 @@ from functools import lru_cache, partial
 
 from apiserver.config import TOLERATION_SECONDS
 from apiserver.errors import StatusError
-from apiserver.objects.kinds.metadata import check_path_segment
-from apiserver.objects.meta import NAME_ALPHABET, Object, parse_quantity
+from apiserver.objects.meta import NAME_ALPHABET, Object, check_path_segment, parse_quantity
 from apiserver.objects.placement.nodes import topology_labels
 from apiserver.objects.placement.references import MIRROR, objects_of_pod
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject

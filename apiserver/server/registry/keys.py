@@ -9,9 +9,8 @@ Upstream: NamespaceKeyFunc in apiserver/pkg/registry/generic/registry, and prepa
 from __future__ import annotations
 
 from apiserver.errors import StatusError, bad_request
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import go_quote
+from apiserver.objects.meta import check_path_segment, go_quote
 
 
 def check_key(resource: Resource, namespace: str, name: str) -> None:

@@ -8,9 +8,16 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import check_all, check_each, choice, label_name, too_many, unique
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.meta import Object, compile_failure, duplicate, invalid, missing, not_supported
+from apiserver.objects.meta import (
+    Object,
+    check_path_segment,
+    compile_failure,
+    duplicate,
+    invalid,
+    missing,
+    not_supported,
+)
 
 FAILURE_POLICIES = enum("v1.FailurePolicyType")
 MATCH_POLICIES = enum("v1.MatchPolicyType")

@@ -9,12 +9,12 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.admissionregistration.matching import default_constraints, validate_constraints
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, optional, required_string, unique
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, nested, table_of
 from apiserver.objects.meta import (
     Object,
     check_dns1123_subdomain,
+    check_path_segment,
     forbidden,
     format_label_selector,
     invalid,

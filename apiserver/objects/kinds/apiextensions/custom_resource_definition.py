@@ -27,7 +27,7 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
     set_condition,
 )
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
+from apiserver.objects.kinds.metadata import validate_metadata, validate_metadata_update
 from apiserver.objects.kinds.schemas import find_type, types_of
 from apiserver.objects.kinds.strategy import spec_changed
 from apiserver.objects.kinds.tables import CREATED_AT, NAME, ONLY_NAME, column, table_of
@@ -37,6 +37,7 @@ from apiserver.objects.meta import (
     Type,
     at,
     check_dns1123_subdomain,
+    check_path_segment,
     decode_typed,
     encode,
     equal_json,

@@ -8,10 +8,17 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, service_port
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.strategy import USER_METADATA, replace_status, restore
 from apiserver.objects.kinds.tables import AGE, NAME, column, join_with_slashes, table_of
-from apiserver.objects.meta import Object, check_dns1035_label, find_condition, invalid, missing, not_supported
+from apiserver.objects.meta import (
+    Object,
+    check_dns1035_label,
+    check_path_segment,
+    find_condition,
+    invalid,
+    missing,
+    not_supported,
+)
 
 
 def _default(service: Object) -> None:

@@ -11,7 +11,6 @@ from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import POSITIVE, check_each, dns_label, required_string
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.resource_lists import container_resource_name
 from apiserver.objects.kinds.schemas import types_of
 from apiserver.objects.kinds.strategy import empty_status, spec_changed
@@ -28,7 +27,16 @@ from apiserver.objects.kinds.tables import (
     truncated_list,
 )
 from apiserver.objects.kinds.workloads import status_counts_validator
-from apiserver.objects.meta import Object, Type, forbidden, invalid, missing, not_supported, parse_quantity
+from apiserver.objects.meta import (
+    Object,
+    Type,
+    check_path_segment,
+    forbidden,
+    invalid,
+    missing,
+    not_supported,
+    parse_quantity,
+)
 
 _METRICS = {
     "Object": "object",

@@ -14,11 +14,19 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.certificates.signers import validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, unique
-from apiserver.objects.kinds.metadata import check_path_segment, is_new, update_validator
+from apiserver.objects.kinds.metadata import is_new, update_validator
 from apiserver.objects.kinds.resource import SubresourceStrategy, field_reader
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
-from apiserver.objects.meta import Object, forbidden, human_duration, invalid, missing, not_supported
+from apiserver.objects.meta import (
+    Object,
+    check_path_segment,
+    forbidden,
+    human_duration,
+    invalid,
+    missing,
+    not_supported,
+)
 
 _USAGES = (
     "any", "cert sign", "client auth", "code signing", "content commitment", "crl sign", "data encipherment",

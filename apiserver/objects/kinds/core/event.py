@@ -12,10 +12,9 @@ from typing import Any
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import label_name
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.tables import NAME, Table, name_of
-from apiserver.objects.meta import ZERO_TIMES, Column, Object, age, invalid, missing
+from apiserver.objects.meta import ZERO_TIMES, Column, Object, age, check_path_segment, invalid, missing
 
 
 def validate_common_event_fields(event: Object, controller: str) -> Causes:

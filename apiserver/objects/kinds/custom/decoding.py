@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata
+from apiserver.objects.kinds.metadata import validate_metadata
 from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import (
     DecodeError,
@@ -20,6 +20,7 @@ from apiserver.objects.meta import (
     Type,
     at,
     check_dns1035_label,
+    check_path_segment,
     child,
     decode_typed,
     deep_copy,

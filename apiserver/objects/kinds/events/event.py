@@ -11,10 +11,10 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.core.event import RESOURCE as CORE_EVENTS
 from apiserver.objects.kinds.core.event import validate_common_event_fields, without_zero_times
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.metadata import Validator, check_path_segment, validate_metadata_update
+from apiserver.objects.kinds.metadata import Validator, validate_metadata_update
 from apiserver.objects.kinds.resource import HubConversion
 from apiserver.objects.kinds.strategy import no_causes
-from apiserver.objects.meta import Object, immutable, invalid, missing
+from apiserver.objects.meta import Object, check_path_segment, immutable, invalid, missing
 
 # The field names that differ: (in this group, in the core group).
 _NAMES = (

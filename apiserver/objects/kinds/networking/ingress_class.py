@@ -8,9 +8,8 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_label, dns_subdomain, domain_path, immutable_fields, required_string
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
-from apiserver.objects.meta import Object, forbidden, missing, not_supported, too_long
+from apiserver.objects.meta import Object, check_path_segment, forbidden, missing, not_supported, too_long
 
 
 def _default(ingress_class: Object) -> None:

@@ -8,9 +8,8 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, immutable_fields, optional, required_string
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.tables import NAME, NONE, Table, column, nested, object_age, table_of
-from apiserver.objects.meta import Object, check_dns1123_subdomain, ip_error, missing
+from apiserver.objects.meta import Object, check_dns1123_subdomain, check_path_segment, ip_error, missing
 
 
 def _check_name(name: str) -> list[str]:

@@ -9,12 +9,11 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import as_go_struct, at_most_100_percent, choice, conditions, int_or_percent
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.kinds.workloads import status_counts_validator
-from apiserver.objects.meta import Object, invalid
+from apiserver.objects.meta import Object, check_path_segment, invalid
 
 _COUNTS = ("disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods")
 _validate_counts = status_counts_validator(*_COUNTS)

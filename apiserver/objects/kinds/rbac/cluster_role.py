@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.rbac.role import validate_rules
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import Object, check_path_segment, invalid, missing
 
 
 def _validate(role: Object) -> Causes:

@@ -6,8 +6,8 @@ Upstream: pkg/registry/rbac/clusterrolebinding.
 from __future__ import annotations
 
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.rbac.role_binding import TABLE, default_binding, validate_binding, validate_binding_update
+from apiserver.objects.meta import check_path_segment
 
 RESOURCE = declare(
     "rbac.authorization.k8s.io/v1 clusterrolebindings",

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.metadata import check_path_segment
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import Object, check_path_segment, invalid, missing
 
 
 def validate_rules(role: Object, *, namespaced: bool) -> Causes:

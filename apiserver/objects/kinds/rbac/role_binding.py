@@ -10,10 +10,9 @@ from collections.abc import Callable
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, required_string
-from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, join_with_slashes, table_of, wide
-from apiserver.objects.meta import Object, invalid, missing, not_supported
+from apiserver.objects.meta import Object, check_path_segment, invalid, missing, not_supported
 
 _GROUP = "rbac.authorization.k8s.io"
 

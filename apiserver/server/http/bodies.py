@@ -362,7 +362,8 @@ def _differs_in_yaml(body: bytes) -> bool:
         return True
     if body.isascii() and b"\x7f" not in body and b"\\" not in body:
         return False  # hot path: the search takes as long as parsing the body
-    return _DIFFERS_IN_YAML.search(body) is not None
+    # An escaped backslash begins no other escape. In the patterns of large CRDs, one often precedes a slash.
+    return _DIFFERS_IN_YAML.search(body.replace(rb"\\", b"_")) is not None
 
 
 def _read_configuration(body: bytes, field_validation: str) -> tuple[Object, list[str]]:

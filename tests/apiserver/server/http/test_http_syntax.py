@@ -85,10 +85,17 @@ async def test_an_apply_is_read_as_yaml_1_1(http):
         (MANIFEST.replace('"V"', r"'a\/b'"), 201),
         (MANIFEST.replace('"V"', r'"a\\/b"'), 201),
         (MANIFEST.replace('"V"', r'"a\/b"'), 400),
+        (MANIFEST.replace('"V"', r'"a\\\/b"'), 400),
         (MANIFEST.replace('"k":', '"k"\n:'), 400),
         ("%YAML 1.2\n---\n" + MANIFEST, 400),
     ):
         assert await send(http, "PATCH", "/a?fieldManager=m&dryRun=All", APPLY, body=body) == status, body
+
+
+async def test_a_backslash_before_a_slash_does_not_need_the_slow_yaml_parser(http, monkeypatch):
+    monkeypatch.delattr("yaml.parse")
+    body = MANIFEST.replace('"V"', r'"a\\/b"')
+    assert await send(http, "PATCH", "/a?fieldManager=m", APPLY, body=body) == 201
 
 
 async def test_a_create_rejects_what_go_cannot_decode(http):

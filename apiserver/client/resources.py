@@ -110,10 +110,13 @@ def path_of(
     if not name:
         raise InvalidNameError(f"{names}: a name is required; an empty name would mean the whole collection")
     path += f"/{_escape('resource name', name)}"
-    if subresource:
-        for segment in subresource.split("/"):  # such as "proxy/healthz"
-            path += f"/{_escape('subresource', segment)}"
-    return path
+    if not subresource:
+        return path
+    # A proxy passes a trailing slash on, and "proxy/" is the root of its backend.
+    trailing_slash = "/" if subresource.startswith("proxy/") and subresource.endswith("/") else ""
+    for segment in subresource.removesuffix(trailing_slash).split("/"):
+        path += f"/{_escape('subresource', segment)}"
+    return path + trailing_slash
 
 
 def name_selector(name: str, field: str = "metadata.name") -> str:

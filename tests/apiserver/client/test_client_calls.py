@@ -42,6 +42,14 @@ def test_each_resource_has_its_path(resource, namespace, name, subresource, path
     assert path_of(resource, namespace, name, subresource) == path
 
 
+def test_only_the_path_of_a_proxy_may_end_with_a_slash():
+    for subresource in ("proxy/", "proxy/logs/"):
+        assert path_of("nodes", None, "a", subresource) == f"/api/v1/nodes/a/{subresource}"
+    for subresource in ("/", "status/", "proxy//", "proxy/../"):
+        with pytest.raises(ValueError, match="invalid subresource"):
+            path_of("nodes", None, "a", subresource)
+
+
 def test_invalid_names_raise():
     with pytest.raises(ValueError, match="an empty name would mean the whole collection"):
         path_of("pods", "ns", "")

@@ -14,7 +14,7 @@ from kvcluster.support.process.user_files import read_file
 def read_list(file: Path, expected: str, *, may_be_empty: bool = False) -> list[Any]:
     """Returns the items of the list in a file. Raises ValueError, with `expected` if it holds something else."""
     try:
-        items, duplicates = read_yaml(read_file(file))
+        items, duplicates = read_yaml(read_file(file), rejects_local_tags=True)
     except OSError as error:
         raise ValueError(f"{file}: {error.strerror or error}") from None
     except (yaml.YAMLError, ValueError) as error:

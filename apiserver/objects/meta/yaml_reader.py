@@ -94,15 +94,18 @@ class _OpenCollection:
         self.seen: set[str] = set()
 
 
-def read_yaml(body: bytes, *, first_only: bool = False) -> tuple[Any, list[str]]:
+def read_yaml(body: bytes, *, first_only: bool = False, rejects_local_tags: bool = False) -> tuple[Any, list[str]]:
     """Returns the value, and errors for duplicate keys, such as `line 4: key "name" already set in map`.
 
-    With `first_only`, further documents are ignored instead of rejected.
+    With `first_only`, further documents are ignored instead of rejected. `rejects_local_tags` is for our own file formats:
+    YAML takes an unquoted selector such as `!canary` for a tag, and ignoring the tag would leave an empty selector.
 
     Raises yaml.YAMLError, or ValueError for a document that is too deep or too large, or has a value that contradicts its tag.
     """
     reader = _Reader()
     for event in _parse(body):
+        if rejects_local_tags and (getattr(event, "tag", None) or "").startswith("!"):
+            raise ValueError(f"line {event.start_mark.line + 1}: a string that starts with '!' needs quotes")
         reader.take(event)
         if first_only and type(event) is yaml.DocumentEndEvent:
             break

@@ -255,6 +255,8 @@ def test_steps_select_objects_by_labels_and_fail_pods(kube: LocalCluster, tmp_pa
         ("- {delete: pod/a, label_selector: a=b}", "delete: expected with label_selector a resource without a name"),
         ("- {delete: pod/a, count: 2}", 'count needs the key "label_selector"'),
         ("- {delete: pods, label_selector: 'a=('}", "step 1: label_selector: .*unable to parse"),
+        ("- {delete: pods, label_selector: ''}", "step 1: label_selector .. is blank"),
+        ("- wait: pods\n  label_selector: !canary", "line 2: a string that starts with .!. needs quotes"),
         ("- {fail: pods, label_selector: a=b, count: 0}", "count: expected at least 1"),
         ("- fail: job/a", "fail: expected pod/NAME"),
         ("- {fail: pod/a, exit_code: 0}", "exit_code: expected a number from 1 to 255"),

@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar
 
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusError
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.process.tasks import Nursery, StrayCancellationError, track_cancellation
@@ -112,10 +112,15 @@ class WorkQueue(Generic[Key]):
         clock = self._clock.routine if is_routine else self._clock
         self._delayed[key] = (due_s, clock.call_later(delay_s, self._on_delay_elapsed, key))
 
-    def add_rate_limited(self, key: Key) -> None:
-        """Adds the key after its backoff, which grows with each call. Call it when a reconcile fails."""
+    def add_rate_limited(self, key: Key, *, is_routine: bool = False) -> None:
+        """Adds the key after its backoff, which grows with each call. Call it when a reconcile fails.
+
+        Args:
+            key: The key to add.
+            is_routine: As for `add_after`.
+        """
         failures = self._failures[key] = self._failures.get(key, 0) + 1
-        self.add_after(key, backoff_s(failures, self._base_delay_s, self._max_delay_s))
+        self.add_after(key, backoff_s(failures, self._base_delay_s, self._max_delay_s), is_routine=is_routine)
 
     def forget(self, key: Key) -> None:
         """Resets the key's backoff. Call it when a reconcile succeeds."""
@@ -227,7 +232,8 @@ class WorkQueue(Generic[Key]):
             except callback_errors() as error:
                 report_failed_check(error)
                 report(key, error)
-                self.add_rate_limited(key)
+                # Time cures no invalid name, so an automatic clock would skip from retry to retry forever.
+                self.add_rate_limited(key, is_routine=isinstance(error, InvalidNameError))
                 if isinstance(error, ServerUnreachableError) or (isinstance(error, StatusError) and error.code >= 500):
                     self.add_after(key, OUTAGE_DELAY_S)
             else:

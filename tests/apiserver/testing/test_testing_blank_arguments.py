@@ -105,3 +105,11 @@ def test_an_invalid_name_in_a_stored_reference_stops_no_controller(kube: LocalCl
     assert [obj["metadata"]["name"] for obj in kube.list("secrets")] == ["kept", "token"]
     assert kube.get("pv/free")["status"]["phase"] == "Available"
     assert kube.get("pod/mounting")["status"]["phase"] == "Running"
+
+
+def test_an_automatic_clock_does_not_chase_the_retries_for_an_invalid_name():
+    owner = {"apiVersion": "v1", "kind": "Secret", "name": "a/b", "uid": "1"}
+    with LocalCluster(time="auto") as kube:
+        kube.create(secret("kept", ownerReferences=[owner]))
+        kube.settle()
+        assert kube.get("secret/kept") is not None

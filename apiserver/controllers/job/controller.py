@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
@@ -36,7 +37,7 @@ from apiserver.controllers.workload.ownership import claim, owner_of
 from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import batch_period_s, restarts, without_zeros
-from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
+from apiserver.errors import ORDINARY_ERRORS, InvalidNameError, StatusError, ignoring
 from apiserver.objects.meta import format_time
 from kvcluster.support.process.tasks import finish_all
 
@@ -263,7 +264,7 @@ class JobController(PodOwnerController[OrphanedPod]):
             return
         reference = controller_of(pod)
         if reference is not None and reference.get("kind") == "Job":
-            with ignoring("NotFound"):
+            with ignoring("NotFound"), suppress(InvalidNameError):  # no Job can have such a name
                 job = await self._client.get(JOBS, reference["name"], pod["metadata"]["namespace"])
                 if job["metadata"]["uid"] == reference["uid"]:
                     return

@@ -113,3 +113,13 @@ def test_an_automatic_clock_does_not_chase_the_retries_for_an_invalid_name():
         kube.create(secret("kept", ownerReferences=[owner]))
         kube.settle()
         assert kube.get("secret/kept") is not None
+
+
+@pytest.mark.parametrize("name", INVALID_NAMES)
+def test_a_pod_whose_job_has_an_invalid_name_loses_its_finalizer(kube: LocalCluster, name: str):
+    owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": "1", "controller": True}
+    pod = builders.pod("orphan")
+    pod["metadata"] |= {"ownerReferences": [owner], "finalizers": ["batch.kubernetes.io/job-tracking"]}
+    kube.create(pod)
+    kube.advance(seconds=5)
+    assert not kube.get("pod/orphan")["metadata"].get("finalizers")

@@ -6,12 +6,12 @@ Tests run the same calls on both; a difference is a bug. There is no HTTP/1.1 on
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator
 from typing import Any
 
 import grpc
 
-from kvcluster.errors import StoppedError
 from kvcluster.server.driver import Driver
 from kvcluster.server.keepalive import MAX_STRIKES, KeepalivePolicy
 from kvcluster.server.queued_call import QueuedCall
@@ -38,10 +38,6 @@ def _build_call(context: Any) -> QueuedCall:
     return QueuedCall(dict(context.invocation_metadata() or ()), context.peer(), common_name)
 
 
-async def _reject_at_stop(requests: AsyncIterator[bytes], context: Any) -> None:
-    await context.abort(grpc.StatusCode.UNAVAILABLE, StoppedError.message)
-
-
 class GrpcioTransport:
     """Serves `methods` on a port with grpc.aio. `max_message_bytes` limits the size of a request."""
 
@@ -60,19 +56,25 @@ class GrpcioTransport:
         self._tasks = Tasks(on_failure=driver.fail)
         self._starts: list[asyncio.Task[None]] = []
 
-    def listen(self, host: str, port: int) -> None:
-        """Opens a port, which is served once the start gate is open. Raises RuntimeError if the port is in use."""
+    def listen(self, listening: socket.socket) -> None:
+        """Serves the port of a listening socket once the start gate opens. Until then, connections wait in its backlog."""
+        assert not self._driver.gate.is_open
+        self._driver.gate.on_open.append(lambda: self._take_over(listening))
+        self._starts.append(self._tasks.start(self._close_at_early_stop(listening), "port of grpcio"))
+
+    async def _close_at_early_stop(self, listening: socket.socket) -> None:
+        if not await self._driver.gate.wait():
+            listening.close()
+
+    def _take_over(self, listening: socket.socket) -> None:
+        # grpcio cannot adopt a socket, so the waiting clients are disconnected, and have to connect again.
+        host, port = listening.getsockname()[:2]
+        listening.close()
         server = grpc.aio.server(options=self._options)
         server.add_generic_rpc_handlers((_Table(self),))
         server.add_insecure_port(f"{host}:{port}")
         self._servers.append(server)
-        self._starts.append(self._tasks.start(self._start_after_gate(server), "start of grpcio"))
-
-    async def _start_after_gate(self, server: Any) -> None:
-        # Meanwhile, connections wait in the socket's backlog.
-        await self._driver.gate.wait()
-        # It starts even if the gate was closed, because grpcio releases only the port of a server that has started.
-        await server.start()
+        self._starts.append(self._tasks.start(server.start(), "start of grpcio"))
 
     async def stop(self) -> None:
         self._driver.gate.close()
@@ -82,8 +84,6 @@ class GrpcioTransport:
             await server.stop(0.5)
 
     def handler(self, path: str) -> Any:
-        if not self._driver.gate.is_open:
-            return grpc.stream_stream_rpc_method_handler(_reject_at_stop)
         method = self._methods.get(path.encode())
         if method is None:
             return None

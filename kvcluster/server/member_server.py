@@ -351,9 +351,7 @@ class MemberServer:
         )
         self._grpcio = transport
         for listening in dict.fromkeys(sockets):
-            host, port = listening.getsockname()[:2]
-            listening.close()
-            transport.listen(host, port)
+            transport.listen(listening)
 
     async def wait_replayed(self) -> None:
         """Returns once the member has applied what it can of its own log. That needs no other member.

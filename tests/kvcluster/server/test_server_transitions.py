@@ -41,7 +41,10 @@ async def start_one_of_two(**changes: Any) -> AsyncIterator[tuple[MemberServer, 
 @pytest.mark.parametrize("changes", [{}, {"transport": "grpcio"}], ids=["own", "grpcio"])
 async def test_a_watch_that_requires_a_leader_waits_for_the_first_one(changes: dict[str, str]):
     async with start_one_of_two(**changes) as (first, second), grpc_channel(first) as channel:
-        watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(metadata=[("hasleader", "true")])
+        must_reconnect = changes.get("transport") == "grpcio"  # docs/limits.md
+        watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(
+            metadata=[("hasleader", "true")], wait_for_ready=must_reconnect
+        )
         with pytest.raises(ConnectionLostError, match="did not respond"):
             await open_channel(*parse_endpoints(first.client_url), timeout_s=0.05)
         await second.start()
@@ -82,6 +85,13 @@ async def test_a_stop_fails_the_clients_that_wait(end: Any, transport: str):
         watch = Stubs(channel).watch()
         await end(first)
         assert await watch.code() == grpc.StatusCode.UNAVAILABLE
+
+
+async def test_a_member_that_was_never_ready_creates_no_grpcio_server():
+    with mock.patch("grpc.aio.server", side_effect=AssertionError) as create_server:
+        async with start_one_of_two(transport="grpcio"):
+            pass
+    assert not create_server.called
 
 
 @pytest.mark.parametrize(("is_stopped", "status"), [(False, 200), (True, 503)])

@@ -159,7 +159,7 @@ async def test_set_up_obeys_retry_after_and_reports_the_priority_level(url: str,
         if request.path.endswith("/prioritylevelconfigurations"):
             item = {"metadata": {"name": "ours", "uid": "1"}, "spec": {"type": level}}
             return web.json_response({"items": [item]}, status=403 if level == "forbidden" else 200)
-        headers = {"Content-Type": request.content_type}
+        headers = {"Content-Type": request.content_type} if "Content-Type" in request.headers else {}
         async with session.request(
             request.method, request.rel_url, data=identity[2] or None, headers=headers
         ) as response:

@@ -98,7 +98,7 @@ def _check_custom_path(resource: Resource, info: RequestInfo) -> None:
         raise bad_request("name must be provided")
     # Upstream ignores further segments, so that a DELETE of `widgets///a` deletes all widgets.
     if info.extra and info.verb not in ("get", *_ACROSS_NAMESPACES):
-        raise no_such_resource()
+        raise method_not_allowed()
 
 
 def check_document_route(request: Request, catalog: Catalog) -> None:

@@ -23,6 +23,7 @@ RECORDED = ApiServerConfig(version="1.34", feature_gates=tuple(f"{name}=true" fo
 OTHER_ROUTES = {
     "example.com/* watch/* [PDO]*": "We serve a watch of custom resources only for GET and HEAD",
     "example.com/* *PLURAL/NAME POST": "We create a custom resource only on the path of its collection",
+    "example.com/* */status/more P[UA]T*": "We reject a write with segments after the subresource",
 }
 """The reasons for requests that we route differently, by patterns of "RESOURCE PATH METHOD"."""
 _NEWER = "Kubernetes has changed since the recorded version"

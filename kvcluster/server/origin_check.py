@@ -18,7 +18,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from kvcluster.support.security.local_hosts import is_local_host
+from kvcluster.support.security.local_hosts import MAX_HOST_CHARS, is_local_host
 
 
 def host_names(urls: Iterable[str]) -> tuple[str, ...]:
@@ -55,7 +55,8 @@ class OriginPolicy(NamedTuple):
             return None
         if known:  # the status that etcd uses
             return 421, f'the Host "{host}" is not in --host-whitelist'
-        if "origin" not in request.headers and is_local_host(request.headers["host"]):
+        header = request.headers["host"]
+        if "origin" not in request.headers and len(header) <= MAX_HOST_CHARS and is_local_host(header):
             return None
         if is_local:
             return 403, f'the Host "{host}" is not a localhost name; to accept it, add it to --host-whitelist'

@@ -26,7 +26,7 @@ from apiserver.server.auth import (
 )
 from apiserver.server.http.requests import Request
 from apiserver.server.http.sandbox import has_backend_key
-from kvcluster.support.security.local_hosts import is_local_host
+from kvcluster.support.security.local_hosts import MAX_HOST_CHARS, is_local_host
 
 ADMIN_FROM_POD_MESSAGE = (
     "the credentials of an administrator are not valid in a pod: it could read them from a file on the host. Give the pod a "
@@ -144,7 +144,7 @@ def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_san
     host = headers.get("host", "")
     if origin not in ("", "null") and not _is_local_origin(origin, host):
         raise _cross_origin_error(f"a page of {origin[:100]}")
-    if not is_local_host(host):
+    if len(host) > MAX_HOST_CHARS or not is_local_host(host):
         raise _cross_origin_error(f"a page at {host[:100]}")
 
 

@@ -10,13 +10,12 @@ MAX_HOST_CHARS = 300
 LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".svc", ".test", ".localdomain", ".lan")
 
 
-def is_local_host(host: str) -> bool:
-    """Returns whether a Host header has an IP address, or a name that cannot be a public domain."""
-    return len(host) <= MAX_HOST_CHARS and _is_local(host)
-
-
 @lru_cache(maxsize=256)
-def _is_local(host: str) -> bool:
+def is_local_host(host: str) -> bool:
+    """Returns whether a Host header has an IP address, or a name that cannot be a public domain.
+
+    The caller rejects a header above MAX_HOST_CHARS first. So a known host costs a request no call of a Python function.
+    """
     name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
     name = name.strip("[]").rstrip(".").lower()
     if "." not in name and ":" not in name:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from apiserver.cli.running import fail
 from apiserver.envtest.assets import write_scripts
+from kvcluster.support.process.own_dir import UnsafePathError
 from kvcluster.support.terminal import echo
 
 
@@ -14,6 +15,8 @@ def write_and_print(directory: Path, scripts: Mapping[str, str]) -> int:
     """Writes the scripts, given by file name, and prints the directory. Returns the command's exit code."""
     try:
         write_scripts(directory, scripts)
+    except UnsafePathError as error:  # it names the ways out
+        return fail(f"cannot write to {directory}: {error}", 1)
     except OSError as error:
         return fail(f"cannot write to {directory}: {error.strerror}; choose another directory with --bin-dir", 1)
     echo(str(directory))

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import itertools
+import os
 from pathlib import Path
 from typing import Any
 
 from apiserver.server import Credentials
 from kvcluster.support.process.private_dir import is_locked, try_lock, write_private_file
+from kvcluster.support.process.user_dirs import find_home
 from kvcluster.support.process.user_files import read_file
 
 NAME = "kvcluster"
@@ -70,8 +72,9 @@ def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credential
     """
     import yaml  # noqa: PLC0415 - PyYAML is slow to load
 
-    path = path.expanduser().resolve()
-    if path == Path("~/.kube/config").expanduser().resolve():
+    path = Path(os.path.expanduser(path)).resolve()
+    home = find_home()
+    if home is not None and path == (home / ".kube" / "config").resolve():
         raise ValueError(f"{path} is your own kubeconfig; choose a different file")
     if path.exists():
         if not _may_replace(read_file(path)):

@@ -22,6 +22,7 @@ from apiserver.client import find_kubectl
 from apiserver.envtest import placeholder
 from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.own_dir import make_own_dir
+from kvcluster.support.process.user_dirs import find_user_dir
 from kvcluster.support.process.user_files import read_file
 
 HASH_DIGITS = 12
@@ -51,7 +52,7 @@ def choose_directory(parent: Path, prefix: str, scripts: Mapping[str, str]) -> P
 
 def default_parent(command: str) -> Path:
     """Returns the directory in the user's cache for the scripts of a command, such as "envtest"."""
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kvcluster", command)
+    return find_user_dir("XDG_CACHE_HOME") / command
 
 
 def build_scripts(flags: Sequence[str], *, etcd_help: str, server_help: str) -> dict[str, str]:

@@ -23,6 +23,7 @@ import yaml
 
 from apiserver.cli.kind.config import KindError
 from kvcluster.support.process.private_dir import open_private_file
+from kvcluster.support.process.user_dirs import find_home
 from kvcluster.support.process.user_files import read_file
 
 SECTIONS = ("clusters", "contexts", "users")
@@ -57,7 +58,8 @@ def list_files(explicit: str) -> list[Path]:
     if explicit:
         return [Path(explicit)]
     names = dict.fromkeys(filter(None, os.environ.get("KUBECONFIG", "").split(os.pathsep)))
-    return [Path(name) for name in names] or [Path.home() / ".kube" / "config"]
+    home = find_home() or Path()  # without one, kubectl looks in the working directory
+    return [Path(name) for name in names] or [home / ".kube" / "config"]
 
 
 def check_free(files: list[Path], cluster: str) -> None:

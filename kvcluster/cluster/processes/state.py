@@ -55,6 +55,7 @@ from kvcluster.support.process.private_dir import (
     remove_recorded_dirs,
     write_private_file,
 )
+from kvcluster.support.process.user_dirs import find_user_dir
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -111,9 +112,8 @@ class MemberProcess(NamedTuple):
 
 
 def default_state_dir() -> Path:
-    """Returns $XDG_STATE_HOME/kvcluster, or ~/.local/state/kvcluster."""
-    home = os.environ.get("XDG_STATE_HOME")
-    return (Path(home) if home else Path.home() / ".local" / "state") / "kvcluster"
+    """Returns $XDG_STATE_HOME/kvcluster, or its default."""
+    return find_user_dir("XDG_STATE_HOME")
 
 
 class StateDir:

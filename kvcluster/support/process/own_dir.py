@@ -20,6 +20,8 @@ NOFOLLOW = getattr(os, "O_NOFOLLOW", 0)
 """The flag of `os.open` that rejects a symlink."""
 ROOT = 0
 OTHER_DIRECTORY = "use another directory"
+TRUST_VARIABLE = "KVCLUSTER_TRUST_WRITABLE_DIRS"
+"""With the value 1, any mode passes, such as the 0777 of an emptyDir in a pod. Owners are still checked."""
 
 
 class UnsafePathError(PermissionError):
@@ -33,6 +35,12 @@ class UnsafePathError(PermissionError):
 
 
 # Directories for scripts, PIDs, sockets and credentials ---------------------------------------------------------------
+
+
+def temporary_home_name() -> str:
+    """Returns the name of the temporary directory that replaces a missing home directory (user_dirs.py)."""
+    user = os.geteuid() if hasattr(os, "geteuid") else ""
+    return f"kvcluster-home-{user}~"
 
 
 def make_own_dir(path: str | os.PathLike[str], *, checks_parents: bool = False, way_out: str = OTHER_DIRECTORY) -> None:
@@ -74,9 +82,9 @@ def check_own_dir(
         for parent in dict.fromkeys([*_list_parents(path), *_list_parents(os.path.realpath(path))]):
             problem = _find_parent_problem(parent, path)
             if problem and not _is_out_of_reach(parent):
-                raise UnsafePathError(f"{problem}; {_suggest_chmod(parent)}{way_out}")
+                raise UnsafePathError(f"{problem}; {_suggest_chmod(parent)}{way_out}{_suggest_trust(parent)}")
     if problem := _find_problem(path):
-        raise UnsafePathError(f"{problem}; {_suggest_chmod(path)}{way_out}")
+        raise UnsafePathError(f"{problem}; {_suggest_chmod(path)}{way_out}{_suggest_trust(path)}")
 
 
 def check_private_dir(path: str | os.PathLike[str], *, way_out: str) -> None:
@@ -155,6 +163,8 @@ def _find_parent_problem(parent: str, path: str) -> str:
     home = os.path.expanduser("~")
     if os.path.isdir(home):
         trusted.add(os.stat(home).st_uid)
+    if os.path.basename(parent) == temporary_home_name():
+        trusted = {os.geteuid()}  # anyone can create it, and a user namespace shows all other users as nobody too
     if status.st_uid not in trusted:
         return f"{parent} belongs to another user, who could replace {path}"
 
@@ -208,6 +218,13 @@ def _suggest_chmod(directory: str) -> str:
     return f"run `chmod go-w {directory}`, or "
 
 
+def _suggest_trust(directory: str) -> str:
+    """Returns the advice to set TRUST_VARIABLE, if a rejected directory could be a volume; otherwise ""."""
+    if not os.path.isdir(directory) or not _is_writable_by_others(os.stat(directory)):
+        return ""
+    return f". If no other user can reach it, as with a volume of a pod, set {TRUST_VARIABLE}=1"
+
+
 def _find_status(path: str) -> os.stat_result | None:
     """Returns the status of a path without following a symlink, or None if it is missing."""
     try:
@@ -223,6 +240,8 @@ def _list_parents(path: str) -> list[str]:
 
 
 def _is_writable_by_others(status: os.stat_result) -> bool:
+    if os.environ.get(TRUST_VARIABLE) == "1":
+        return False
     if status.st_mode & stat.S_IWOTH:
         return True
     return bool(status.st_mode & stat.S_IWGRP) and not _is_private_group(status.st_gid, status.st_uid)

@@ -24,6 +24,7 @@ from apiserver.nodes.runtime import full_name
 from apiserver.real_nodes.runtimes.host import architecture
 from kvcluster.support.process.own_dir import check_own_dir, make_own_dir
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.user_dirs import find_user_dir
 from kvcluster.support.process.user_files import open_file
 
 Commands = Callable[[str, Path, Path], list[list[str]]]
@@ -75,7 +76,7 @@ WAY_OUT = "choose another directory with XDG_DATA_HOME"
 
 def default_dir() -> Path:
     """Returns $XDG_DATA_HOME/kvcluster, where images persist across clusters."""
-    return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "kvcluster"
+    return find_user_dir("XDG_DATA_HOME")
 
 
 class ImageArchives:

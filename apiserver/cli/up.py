@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import sys
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -88,21 +87,11 @@ async def _wait_failed(cluster: LocalBackend | SupervisedCluster) -> BaseExcepti
     return await cluster.wait_failed()
 
 
-def _is_free(host: str, port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-        except OSError:
-            return False
-    return True
-
-
 def _choose_port(options: UpOptions) -> int:
-    """Returns the requested port; else API_PORT if it is free and the output is not JSON; else 0 (any free port)."""
+    """Returns the requested port; else API_PORT if the output is not JSON; else 0 (any free port)."""
     if options.port is not None:
         return options.port
-    return API_PORT if not options.json and _is_free(options.server.host, API_PORT) else 0
+    return 0 if options.json else API_PORT
 
 
 def _build_cluster(
@@ -129,6 +118,7 @@ def _build_cluster(
             extra_mounts=options.runtime.extra_mounts, snapshot=options.from_snapshot, tune_gc=True,
             allow_host_namespaces=options.runtime.allow_host_namespaces,
         )  # fmt: skip
+        cluster.may_change_port = options.port is None
         cluster.name_nodes(options.node_names)
         add_extra_mounts(cluster, options.node_mounts)
         if not options.assume_success:
@@ -143,6 +133,7 @@ def _build_cluster(
         allow_host_namespaces=options.runtime.allow_host_namespaces,
         members=options.members,
         port=port,
+        may_change_port=options.port is None,
         store_port=options.store_port,
         socket_dir=directory,
         scheduler_args=None if options.is_api_server_only else arguments_of(options.scheduler),

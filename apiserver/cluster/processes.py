@@ -45,7 +45,7 @@ from kvcluster.support.process.daemon import wait_paused
 from kvcluster.support.process.file_locks import list_kept_locks
 from kvcluster.support.process.inspection import find_identity, is_paused
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S
-from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.private_dir import PrivateDir, choose_socket_dir
 from kvcluster.support.process.tasks import FirstFailure, Tasks, finish_all
 from kvcluster.support.timing import unpatched
 
@@ -123,6 +123,7 @@ class SupervisedCluster:
     Arguments that are not listed here are those of LocalBackend.
 
     Args:
+        may_change_port: Whether the API server takes any free port if it cannot bind `port`.
         socket_dir: The directory for the store's Unix sockets. It is required, because the API server uses them.
         scheduler_args: The arguments for `apiserver scheduler`; None disables the scheduler.
         server: The API server's settings; `port` overrides its port.
@@ -141,6 +142,7 @@ class SupervisedCluster:
         allow_host_namespaces: bool = False,
         members: int,
         port: int,
+        may_change_port: bool = False,
         socket_dir: Path,
         store_port: int | None = None,
         scheduler_args: Sequence[str] | None = (),
@@ -160,10 +162,11 @@ class SupervisedCluster:
         self._extra_mounts = parse_extra_mounts(extra_mounts, runtime)
         self._allow_host_namespaces = allow_host_namespaces
         self._port = port
+        self._may_change_port = may_change_port
         self._scheduler_args = scheduler_args
         self._controllers = ",".join(map(str, add_implied_controllers(controllers, nodes, runtime, server.access)))
         self._cloud = "simulated" if check_cloud(cloud, nodes, runtime) else "none"
-        self._directory = PrivateDir()
+        self._directory = PrivateDir(choose_socket_dir())
         self._data_dir = data_dir
         self._snapshot = snapshot
         access = server.access
@@ -222,19 +225,7 @@ class SupervisedCluster:
             await self._control.enter_async_context(
                 serve_control(self._socket("control"), ProcessControl(self, self._socket("nodes")))
             )
-            server = self._spawn(
-                "apiserver",
-                "serve",
-                f"--etcd-servers={','.join(sockets)}",
-                f"--port={self._port}",
-                f"--admin-kubeconfig={self.kubeconfig_path}",
-                "--allow-privileged",  # the default of ApiServerConfig, but not of `serve`
-                *(["--default-service-accounts"] if self._server.creates_default_accounts else []),
-                *arguments_of(self._server),
-                *(["--node-metrics"] if self._nodes or self._snapshot is None else []),
-                f"--control-socket={self._socket('control')}",
-            )
-            self.url = await self._wait_url(server)
+            server = await self._start_server(sockets, self._port)
             if self._data_dir:
                 record_version(self._data_dir, self._server.version)
             self._transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
@@ -258,6 +249,31 @@ class SupervisedCluster:
         except BaseException:
             await self.stop()
             raise
+
+    async def _start_server(self, sockets: Sequence[str], port: int) -> Component:
+        """Starts the API server on the store's sockets, and sets `url` once it responds."""
+        server = self._spawn(
+            "apiserver",
+            "serve",
+            f"--etcd-servers={','.join(sockets)}",
+            f"--port={port}",
+            f"--admin-kubeconfig={self.kubeconfig_path}",
+            "--allow-privileged",  # the default of ApiServerConfig, but not of `serve`
+            *(["--default-service-accounts"] if self._server.creates_default_accounts else []),
+            *arguments_of(self._server),
+            *(["--node-metrics"] if self._nodes or self._snapshot is None else []),
+            f"--control-socket={self._socket('control')}",
+        )
+        try:
+            self.url = await self._wait_url(server)
+        except ProcessFailed:
+            has_failed_to_bind = f"cannot listen on {self._server.host}:{port}:" in server.tail()
+            if not (port and self._may_change_port and has_failed_to_bind):
+                raise
+            await server.stop(GRACE_S)
+            self._children.remove(server)
+            return await self._start_server(sockets, 0)
+        return server
 
     async def _start_store(self) -> list[str]:
         """Starts the store. Returns the Unix sockets of its members, as URLs."""

@@ -8,20 +8,22 @@ store.
 
 from __future__ import annotations
 
+import hashlib
+import os
 import socket
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.host_sockets import fits_socket
 from kvcluster.support.process.own_dir import UnsafePathError, make_own_dir
-from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.private_dir import PrivateDir, choose_socket_dir
 
 MEMBER_PORTS = (0, 20_000, 30_000)
 """The offsets from the first member's port, which give 2379, 22379 and 32379, as in etcd's Procfile."""
 HOST = "127.0.0.1"
-MAX_SOCKET_PATH_BYTES = 100
-"""The maximum length of a Unix socket path. Linux allows 107 bytes, macOS 103."""
 
 
 class StoreAccess:
@@ -43,6 +45,7 @@ class StoreAccess:
         self._member_count = members
         self._port = port
         self._private: PrivateDir | None = None
+        self._reservation: socket.socket | None = None
         self.sockets = [] if socket_dir is None else self._choose_sockets(socket_dir.absolute())
         self.server_tls, self.client_tls = TlsFiles(), TlsConfig()
         if port is not None and is_secured:
@@ -62,7 +65,8 @@ class StoreAccess:
         """
         names = ["store.sock", *(f"store-{number}.sock" for number in range(2, self._member_count + 1))]
         paths = [directory / name for name in names]
-        if any(len(str(path).encode()) > MAX_SOCKET_PATH_BYTES or _has_listener(path) for path in paths):
+        are_free = all(fits_socket(path) and not _has_listener(path) for path in paths)
+        if not are_free or not self._reserve(directory):
             return [self._private_dir() / name for name in names]
         try:
             make_own_dir(directory)
@@ -70,10 +74,25 @@ class StoreAccess:
             return [self._private_dir() / name for name in names]
         return paths
 
+    def _reserve(self, directory: Path) -> bool:
+        """Reserves the sockets of a directory until `close`. Returns False if another cluster has reserved them.
+
+        A cluster that starts at the same time does not listen yet. So each binds an abstract address, which leaves no
+        file behind, even after a kill. Only Linux has such addresses.
+        """
+        if sys.platform == "linux":
+            digest = hashlib.sha256(os.fsencode(os.path.realpath(directory))).hexdigest()
+            self._reservation = socket.socket(socket.AF_UNIX)
+            try:
+                self._reservation.bind(f"\0kvcluster-{digest}")
+            except OSError:
+                return False
+        return True
+
     def _private_dir(self) -> Path:
         """Returns a temporary directory that only this user can open; `close` removes it."""
         if self._private is None:
-            self._private = PrivateDir()
+            self._private = PrivateDir(choose_socket_dir())
         return Path(self._private.name)
 
     def _make_certificates(self) -> None:
@@ -96,6 +115,8 @@ class StoreAccess:
             if path.is_socket():
                 path.unlink(missing_ok=True)
         self.sockets = []
+        if self._reservation is not None:
+            self._reservation.close()
         if self._private is not None:
             self._private.cleanup()
             self._private = None

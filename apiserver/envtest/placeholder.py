@@ -21,6 +21,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from kvcluster.support.process.guard import exit_with_parent_id
+from kvcluster.support.process.host_sockets import check_no_shadowing, fits_socket
 from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.own_dir import find_data_dir_warning, make_own_dir
 
@@ -38,8 +39,6 @@ DEFAULT_FLAGS = {
     "--unsafe-no-fsync",
 }
 LOCAL_ADDRESSES = ("http://127.0.0.1", "http://localhost")
-MAX_DATA_DIR_BYTES = 90
-"""The maximum length of the data directory's path. The path of a Unix socket may have only 103 bytes on macOS."""
 CHUNK_BYTES = 65536
 MEMBER_COMMAND = "serve"
 """The first argument of a process that has replaced a placeholder. It must still exit with envtest."""
@@ -71,6 +70,7 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
         make_own_dir(data_dir)
+        check_no_shadowing("127.0.0.1", int(port))
         listener = socket.create_server(("127.0.0.1", int(port)), backlog=socket.SOMAXCONN)
     except (OSError, OverflowError) as error:
         sys.exit(f"etcd: {error}")
@@ -84,7 +84,7 @@ def _can_hold_store(data_dir: str) -> bool:
         return False
     names = os.listdir(data_dir) if os.path.isdir(data_dir) else []
     has_member = any(name not in (SOCKET_FILE, SNAPSHOT_FILE) and not name.startswith(".") for name in names)
-    return not has_member and len(os.fsencode(data_dir)) <= MAX_DATA_DIR_BYTES
+    return not has_member and fits_socket(os.path.join(data_dir, SOCKET_FILE))
 
 
 def _exec_store_member(arguments: Sequence[str]) -> None:

@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from kvcluster.support.process.dialing import dial_socket, dial_streams
 from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.host_sockets import check_no_shadowing
 from kvcluster.support.process.listening import BACKLOG
 from kvcluster.support.process.tasks import Nursery
 
@@ -49,6 +50,8 @@ def new_local_socket(kind: int = socket.SOCK_STREAM) -> socket.socket:
 def open_port(host: str, port: int, protocol: str = "TCP", new_socket: NewSocket = new_local_socket) -> socket.socket:
     """Returns a non-blocking socket that listens for TCP connections, or is bound for UDP. Raises OSError."""
     is_tcp = protocol == "TCP"
+    if is_tcp and new_socket is new_local_socket:
+        check_no_shadowing(host, port)
     opened = new_socket(socket.SOCK_STREAM if is_tcp else socket.SOCK_DGRAM)
     try:
         if is_tcp:

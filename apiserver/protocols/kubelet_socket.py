@@ -16,7 +16,7 @@ from typing import Protocol
 from apiserver.objects.meta import Object
 from kvcluster.support.process.listening import SocketServer
 from kvcluster.support.process.local_socket import probe_local, serve_local
-from kvcluster.support.process.private_dir import PrivateDir, choose_private_path
+from kvcluster.support.process.private_dir import PrivateDir, choose_socket_dir
 
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
 HOST_ANNOTATION = "nodes.kvcluster/kubelet-host"
@@ -74,7 +74,7 @@ class KubeletSocket:
         self._build: Callable[[], ConnectionServer] | None = None
         self._server: ConnectionServer | None = None
         self._listener: SocketServer | None = None
-        self._directory_path = choose_private_path()
+        self._directory_path = choose_socket_dir()
         self._directory: PrivateDir | None = None
 
     @property

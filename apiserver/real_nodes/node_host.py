@@ -27,7 +27,7 @@ from apiserver.real_nodes.runtimes.node_network import (
     open_node,
 )
 from apiserver.real_nodes.runtimes.process import ProcessRuntime
-from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.private_dir import PrivateDir, choose_socket_dir
 from kvcluster.support.process.tasks import Nursery, finish_all
 from kvcluster.support.timing.clock import Clock, SystemClock
 
@@ -83,7 +83,7 @@ async def open_node_host(
         finally:
             await bare_node.close()
     else:
-        with lock_dir() as directory, PrivateDir() as sockets:
+        with lock_dir() as directory, PrivateDir(choose_socket_dir()) as sockets:
             try:
                 node = await open_namespace(runs_images=True)
             except NamespacesRejectedError as error:

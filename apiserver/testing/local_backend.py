@@ -310,6 +310,8 @@ class LocalBackend:
             check_config(scheduler, version=features.version)
 
         # The front: what the cluster keeps for its whole life.
+        self.may_change_port = False
+        """Whether the start takes any free port if `port` cannot be bound."""
         sockets = None if socket_dir is None else Path(socket_dir)
         self._store = ClusterStore(StoreSettings(members, store_port, sockets, snapshot, list(etcd_servers), tune_gc))
         self._server_config = server._replace(host=host, port=port, access=access)
@@ -427,7 +429,7 @@ class LocalBackend:
         except BaseException:
             await kv.close()
             raise
-        listener.bind()
+        listener.bind(may_change_port=self.may_change_port)
         await self._store_crds(self._installed, self._plane)
         await self._store_crds(self._applied, self._plane)
         await self._plane.start(logs_requests=self._virtual_clock is not None)

@@ -25,6 +25,7 @@ from kvcluster.server.driver import Driver
 from kvcluster.server.http_server import HttpServer
 from kvcluster.server.keepalive import KeepalivePolicy
 from kvcluster.server.origin_check import OriginPolicy
+from kvcluster.support.process.host_sockets import MAX_SOCKET_PATH_BYTES, fits_socket
 from kvcluster.support.process.listening import (
     BACKLOG,
     HAS_UNIX_SOCKETS,
@@ -41,8 +42,6 @@ from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake, WireLimits
 
-MAX_SOCKET_PATH_BYTES = 107
-"""Maximum length of a Unix socket's path on Linux; 103 on macOS."""
 TURN_REQUESTS = 1000
 """Limit on a connection's frames and messages per event loop iteration: some tens of milliseconds of work."""
 CONNECTION_WINDOW_BYTES = 1024 * 1024
@@ -84,7 +83,7 @@ def bind_unix(flag: str, path: str) -> socket.socket:
     """
     if not HAS_UNIX_SOCKETS:
         raise ConfigError(f"--{flag}: this system has no unix sockets; use http://127.0.0.1:PORT")
-    if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
+    if not fits_socket(path):
         raise ConfigError(f"--{flag}: the path of a unix socket must not exceed {MAX_SOCKET_PATH_BYTES} bytes: {path}")
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:

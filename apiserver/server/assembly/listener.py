@@ -22,9 +22,9 @@ from apiserver.features import is_enabled, using_features
 from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credentials, ServerIdentity
 from apiserver.server.assembly.initial_objects import ServerNetwork
-from apiserver.server.assembly.ports import Port, bind_port
+from apiserver.server.assembly.ports import Port
 from apiserver.server.http import Pipeline, PipelineSwitch
-from kvcluster.support.process.listening import SocketServer, serve_tcp
+from kvcluster.support.process.listening import SocketServer, bind_port, serve_tcp
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
@@ -99,13 +99,18 @@ class Listener:
         """The same as `url`, for a caller that only prints it and so needs no HTTP server."""
         return self._url
 
-    def bind(self) -> None:
-        """Binds the port, and loads or generates the certificates. Raises OSError or PkiError; call `close` then."""
+    def bind(self, *, may_change_port: bool = False) -> None:
+        """Binds the port, and loads or generates the certificates. Raises OSError or PkiError; call `close` then.
+
+        With `may_change_port`, it takes any free port if the configured one cannot be bound.
+        """
         config = self._config
         try:
-            self._socket = bind_port(config.host, config.port)
-        except OSError as error:
-            raise OSError(error.errno, f"cannot listen on {config.host}:{config.port}: {error.strerror}") from error
+            self._socket = _bind(config.host, config.port)
+        except OSError:
+            if not may_change_port:
+                raise
+            self._socket = _bind(config.host, 0)
         host, port = self._socket.getsockname()[:2]
         local = WILDCARDS.get(host, host)
         advertised = local if config.advertise_address in ("", *WILDCARDS) else config.advertise_address
@@ -296,6 +301,13 @@ class Listener:
         if self.web is not None:
             await self.web.shutdown(SHUTDOWN_S)
             self.web = None
+
+
+def _bind(host: str, port: int) -> socket.socket:
+    try:
+        return bind_port(host, port)
+    except OSError as error:
+        raise OSError(error.errno, f"cannot listen on {host}:{port}: {error.strerror}") from error
 
 
 async def _reload_certificates(tls: ApiServerTls) -> None:

@@ -7,24 +7,11 @@ stops listening. Linux does that on `shutdown`. Other systems reject the call, a
 from __future__ import annotations
 
 import socket
-import sys
 from collections.abc import Awaitable, Callable
 
-from kvcluster.support.process.listening import BACKLOG, SocketServer, close_servers, listen_tcp
+from kvcluster.support.process.host_sockets import CAN_REFUSE
+from kvcluster.support.process.listening import BACKLOG, SocketServer, close_servers
 from kvcluster.support.process.tasks import Tasks
-
-CAN_REFUSE = sys.platform == "linux"
-
-
-def bind_port(host: str, port: int) -> socket.socket:
-    """Returns a listening socket for a `Port`. With port 0, it picks a free one. Raises the errors of `listen_tcp`."""
-    if port or not CAN_REFUSE:
-        return listen_tcp(host, port)
-    # A socket that stops listening keeps its port only if it has asked for that number. So another socket picks the number.
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as picker:
-        picker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        picker.bind((host, 0))
-        return listen_tcp(host, picker.getsockname()[1])
 
 
 class Port:

@@ -31,6 +31,7 @@ from kvcluster.server.assembly import build_listener, build_services
 from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.server.transitions import dismiss_waiters, hold_clients_until_ready
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.host_sockets import CAN_REFUSE, new_tcp_socket
 from kvcluster.support.process.tasks import finish_all
 from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.support.timing.virtual_clock import VirtualClock
@@ -59,6 +60,7 @@ class ClientPorts:
         self.opened: list[Port] = []
         self._listeners: list[ClientListener] = []
         self._held: list[socket.socket] = []
+        self._is_reserved = False
 
     async def open(self, driver: Driver, services: RpcServices, port: Port) -> str:
         """Opens another port, and returns its URL. Raises ConfigError if it is taken."""
@@ -71,7 +73,7 @@ class ClientPorts:
 
         Raises ConfigError if another process has taken a port in spite of its reservation.
         """
-        was_released = not self._held
+        was_released = not self._is_reserved
         self.release()
         for index, port in enumerate(self.opened):
             try:
@@ -106,10 +108,13 @@ class ClientPorts:
 
     def _reserve(self) -> None:
         self.release()
+        self._is_reserved = True
+        if not CAN_REFUSE:
+            return  # Clients must fail at once. That is worth the small risk that another process takes a port.
         for port in self.opened:
             address = urlsplit(port.url)
             if address.hostname:  # not a unix socket
-                placeholder = socket.socket(socket.AF_INET6 if ":" in address.hostname else socket.AF_INET)
+                placeholder = new_tcp_socket(address.hostname)
                 self._held.append(placeholder)
                 placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 with suppress(OSError):  # another process bound it first
@@ -127,6 +132,7 @@ class ClientPorts:
                 self._listeners.remove(listener)
 
     def release(self) -> None:
+        self._is_reserved = False
         while self._held:
             self._held.pop().close()
 

@@ -17,9 +17,11 @@ callers         how a call reaches the event loop of a cluster: directly, from a
 unstarted_calls the calls that a test has forgotten to enter or to await
 thread_pool     thread pools without idle threads
 dialing         outgoing TCP connections, and TCP keepalive
+host_sockets    how systems differ in their ports and socket paths
 listening       listening sockets, and the open file limit
 local_socket    Unix sockets, or their substitute on systems without them
 paced_tls       backpressure for TLS connections
+user_dirs       the directories for state, caches and data, with or without a home directory
 own_dir         the owner check of directories, and opening their files without following symlinks
 private_dir     files and directories that only this user may read, and the paths that pods must not see
 file_locks      locks that are released when their process exits

@@ -18,6 +18,7 @@ from typing import Any
 
 from kvcluster.support.process.dialing import enable_keepalive
 from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.host_sockets import CAN_REFUSE, check_no_shadowing, new_tcp_socket
 from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.timing import unpatched
 
@@ -49,7 +50,24 @@ accepted_socket: ContextVar[socket.socket | None] = ContextVar("accepted_socket"
 
 def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.socket:
     """Returns a non-blocking socket that listens on the address. Raises OSError, and OverflowError for an invalid port."""
-    listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
+    if not reuse_port:
+        check_no_shadowing(host, port)
+    return _listen(host, port, reuse_port=reuse_port)
+
+
+def bind_port(host: str, port: int) -> socket.socket:
+    """Works like `listen_tcp`, for a socket that must keep its port while it does not listen, also with port 0."""
+    if port or not CAN_REFUSE:
+        return listen_tcp(host, port)
+    # A socket that stops listening keeps its port only if it has asked for that number. So another socket picks the number.
+    with new_tcp_socket(host) as picker:
+        picker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        picker.bind((host, 0))
+        return _listen(host, picker.getsockname()[1], reuse_port=False)
+
+
+def _listen(host: str, port: int, *, reuse_port: bool) -> socket.socket:
+    listening = new_tcp_socket(host)
     try:
         if sys.platform != "win32":  # on Windows the option would let two servers listen on one port
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

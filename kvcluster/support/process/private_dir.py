@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from kvcluster.support.process.file_locks import HAS_FLOCK, flock, is_flocked
+from kvcluster.support.process.host_sockets import fits_socket
 from kvcluster.support.process.own_dir import UnsafePathError, check_private_dir, read_own_file
 from kvcluster.support.timing import unpatched
 
@@ -42,6 +43,10 @@ directories that users create, such as a data directory named kvcluster-data.
 """
 NAME_BYTES = 6
 """The random bytes in the name of a temporary directory. They make eight characters, as in `tempfile`."""
+SHORT_TEMP_DIRS = ("/tmp", "/var/tmp", "/dev/shm")
+"""Where sockets go if TMPDIR is too long for them, as it is in the sandboxes of build systems."""
+LONGEST_SOCKET_NAME = "containerd.ttrpc"
+"""The longest name of a socket in a directory from `choose_socket_dir`."""
 TEMP_SUFFIX = ".kvcluster-draft"
 """The suffix of files that are still being written.
 
@@ -120,6 +125,17 @@ def choose_private_path() -> Path:
     return _parent_path() / secrets.token_urlsafe(NAME_BYTES)
 
 
+def choose_socket_dir() -> Path:
+    """Works like `choose_private_path`, for a directory with Unix sockets. It is outside TMPDIR if that is too long."""
+    path = choose_private_path()
+    if fits_socket(path / LONGEST_SOCKET_NAME):
+        return path
+    for directory in SHORT_TEMP_DIRS:
+        if os.access(directory, os.W_OK | os.X_OK):
+            return Path(directory, path.parent.name, path.name)
+    return path
+
+
 def _temporary_dir(directory: Path | None = None) -> Path:
     """Creates and returns the parent of this user's temporary directories. Raises PermissionError if it is not private."""
     directory = directory or _parent_path()
@@ -178,12 +194,14 @@ class PrivateDir:
     when it exits. Windows has no such locks, so those directories stay there.
 
     Args:
-        path: A result of `choose_private_path`; by default a new one.
+        path: A result of `choose_private_path` or `choose_socket_dir`; by default a new one.
     """
 
     def __init__(self, path: Path | None = None) -> None:
         path = path or choose_private_path()
         _record(path)
+        if path.parent != _parent_path():
+            hide_from_pods(path.parent)
         while True:
             with suppress(FileNotFoundError):  # another process has removed the empty directory
                 for entry in os.scandir(_temporary_dir(path.parent)):

@@ -7,7 +7,7 @@ own cluster, and a default that is loaded inside the block would still name the 
     kubernetes, kubernetes.aio and     the path of the kubeconfig, which it reads at its import; a default Configuration;
     kubernetes_asyncio                 and, in some versions, a default ApiClient
     kr8s                               the clients that `kr8s.api()` has returned; it prefers any of them to a new one
-    lightkube, pykube, kopf            nothing: they read KUBECONFIG for each new client or login
+    lightkube, pykube, kopf            nothing: they read KUBECONFIG for each new client or login (in_cluster_logins.py)
 
 No library is imported here. One that is first imported inside the block has its defaults cleared at the end. The libraries
 have no public way to read or clear these defaults, so this module uses private attributes, and tolerates their absence.
@@ -15,14 +15,16 @@ have no public way to read or clear these defaults, so this module uses private 
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from kvcluster.support.kubeconfig import extract_context
 from kvcluster.support.process.loop_thread import LoopThread
 
 GENERATED_CLIENTS = ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
@@ -89,12 +91,28 @@ def _redirecting_generated_client(package: str, kubeconfig: Path) -> Iterator[No
 
 
 def _load_default(load_kube_config: Callable[..., object], kubeconfig: Path) -> None:
-    """Calls a library's `load_kube_config`. That of an asyncio library needs an event loop, and the caller's may be running."""
+    """Calls a library's `load_kube_config`. It starts no event loop if it can, because gevent allows only one."""
+    loading = load_kube_config(config_file=str(kubeconfig), persist_config=False)
+    if not inspect.iscoroutine(loading):
+        return
+    with closing(loading):
+        if not _has_credential_plugin(kubeconfig):
+            try:
+                loading.send(None)  # it only reads files, so it finishes in one step
+            except StopIteration:
+                return
+
+    # The coroutine must wait, as for the plugin of a real cluster. The caller's loop may be running, and cannot be used.
     thread = LoopThread("load_kube_config")
     try:
         thread.run(load_kube_config, config_file=str(kubeconfig), persist_config=False)
     finally:
         thread.stop()
+
+
+def _has_credential_plugin(kubeconfig: Path) -> bool:
+    users = [entry["user"] for entry in extract_context(kubeconfig)["users"]]
+    return any("exec" in user or "auth-provider" in user for user in users)
 
 
 @contextmanager

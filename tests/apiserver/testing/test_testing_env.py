@@ -88,6 +88,17 @@ def test_the_defaults_of_a_generated_client_are_redirected(
     assert (read(), read(earlier)) == ("developer", "developer")
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize("package", ["kubernetes", "kubernetes.aio", "kubernetes_asyncio"])
+def test_the_block_starts_no_event_loop(kube: LocalCluster, package: str, monkeypatch: pytest.MonkeyPatch):
+    """Under gevent, a second loop cannot run."""
+    client = pytest.importorskip(f"{package}.client")
+    with monkeypatch.context() as patches:
+        patches.setattr(asyncio.BaseEventLoop, "__init__", lambda _: pytest.fail("an event loop was created"))
+        with kube.env():
+            assert client.Configuration.get_default_copy().host == kube.url
+
+
 def connect_kr8s() -> ReadOwner:
     import kr8s
 

@@ -23,6 +23,7 @@ from apiserver.cli.up import RunningCluster, run_cluster
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.diagnosis.assumptions import describe_assumptions, fetch_assumptions
+from apiserver.sandbox.host_token import ExposedTokenError, build_token_launcher
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.process.lifecycle import EXIT_S
@@ -40,12 +41,16 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
     """Runs `apiserver run`. Returns the command's exit code, or that of `up` if the cluster does not start."""
     if code := check_command(command, "apiserver"):
         return code
+    try:
+        launcher = build_token_launcher(command[0])
+    except ExposedTokenError as error:
+        return fail(str(error), 1)
 
     async def use(running: RunningCluster) -> int:
         async with Nursery() as nursery:
             failure = nursery.start(running.wait_failed(), "failures of the cluster", is_daemon=True)
             with PrivateDir() as run_dir:
-                code = await run_wrapped(command, _prepare_environment(running, Path(run_dir)), EXIT_S)
+                code = await run_wrapped([*launcher, *command], _prepare_environment(running, Path(run_dir)), EXIT_S)
             if failure.done():  # tests that pass without a scheduler, for example, prove nothing
                 return fail(f"the cluster failed while the command ran: {failure.result()}", code or 1)
         outcome = f"{os.path.basename(command[0])} exited with code {code}"

@@ -11,7 +11,7 @@ import json
 import socket
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -55,13 +55,14 @@ class HostPod:
         self._channel: socket.socket | None = None
         self._sockets: asyncio.Queue[socket.socket | None] = asyncio.Queue()
 
-    def spawn(self, log: Path) -> Child:
-        """Starts the guard, which then waits for its order. Its output is appended to `log`."""
+    def spawn(self, log: Path, launcher: Sequence[str] = ()) -> Child:
+        """Starts the guard through `launcher`. The guard then waits for its order. Its output is appended to `log`."""
         self._channel, inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._channel.setblocking(False)
         asyncio.get_running_loop().add_reader(self._channel, self._receive, self._channel)
         with inner:
-            return Child([*_COMMAND, str(inner.fileno()), json.dumps(self._spec)], log=log, pass_fds=[inner.fileno()])
+            command = [*launcher, *_COMMAND, str(inner.fileno()), json.dumps(self._spec)]
+            return Child(command, log=log, pass_fds=[inner.fileno()])
 
     async def new_socket(self) -> socket.socket:
         """Returns a non-blocking TCP socket of the pod's network. Raises OSError if the pod has ended."""

@@ -62,10 +62,7 @@ def main() -> int:
     host, spec = socket.socket(fileno=int(sys.argv[1])), HostPodSpec(*json.loads(sys.argv[2]))
     host.set_inheritable(False)
     try:
-        if os.getuid() == 0:
-            kernel.unshare_users()
-        else:
-            kernel.unshare_as(os.getuid(), os.getgid())
+        kernel.unshare_keeping_ids()
         kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWNET | kernel.CLONE_NEWUTS)
         socket.sethostname(spec.hostname)
         _set_up_network(spec, host)

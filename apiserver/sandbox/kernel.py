@@ -21,6 +21,7 @@ CLONE_NEWNS, CLONE_NEWUTS, CLONE_NEWIPC, CLONE_NEWUSER, CLONE_NEWPID, CLONE_NEWN
 """The namespace types (CLONE_NEW*), for `unshare` and `setns`."""
 
 MS_RDONLY, MS_NODEV, MS_REMOUNT, MS_BIND, MS_MOVE, MS_REC, MS_PRIVATE = 0x1, 0x4, 0x20, 0x1000, 0x2000, 0x4000, 0x40000
+MS_SLAVE = 0x80000
 """Flags of `mount`."""
 
 _MNT_DETACH = 2
@@ -98,6 +99,14 @@ def unshare_as(user: int, group: int) -> None:
     ):
         with open(f"/proc/self/{name}", "w") as file:
             file.write(value)
+
+
+def unshare_keeping_ids() -> None:
+    """Moves this process into a new user namespace, in which it has the same IDs and the same file permissions."""
+    if os.getuid() == 0:
+        unshare_users()
+    else:
+        unshare_as(os.getuid(), os.getgid())
 
 
 def pidfd_open(process: int) -> int:

@@ -12,6 +12,7 @@ applied           the objects of the argument `apply`, which the clusters of a p
 client_files      the kubeconfig and kubectl's cache of a fake cluster
 env_blocks        `env`: what it changes, and when it begins and ends
 client_defaults   redirects the defaults of client libraries inside `env`
+in_cluster_logins makes them ignore the token of a CI pod inside `env`
 connection_guard  blocks connections to the user's own clusters inside `env`
 session           restores the cluster of `kube_session` after each test
 fixture           the logic of the pytest fixtures `kube` and `kube_session`

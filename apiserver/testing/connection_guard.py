@@ -23,7 +23,7 @@ from kvcluster.support.kubeconfig import list_servers
 
 DEFAULT_PORTS = {"http": 80, "https": 443, "socks5": 1080}
 IN_CLUSTER_SERVER = "https://kubernetes.default.svc"
-"""The server that lightkube uses in a pod. It finds the pod's token even without the in-cluster variables."""
+"""The server that kopf uses in a pod. It finds the pod's token even without the in-cluster variables."""
 
 
 class Address(NamedTuple):

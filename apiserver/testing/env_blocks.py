@@ -24,6 +24,7 @@ from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.testing.backend import Backend, check_user
 from apiserver.testing.client_defaults import list_default_kubeconfigs, list_default_servers, redirecting_defaults
 from apiserver.testing.connection_guard import forbidding_connections, list_user_servers
+from apiserver.testing.in_cluster_logins import redirecting_logins
 from apiserver.testing.service_accounts import AccountUse, build_account_kubeconfig
 from kvcluster.support.kubeconfig import list_servers
 from kvcluster.support.process.private_dir import PrivateDir
@@ -92,6 +93,7 @@ class ClientEnvironment:
         # Libraries keep defaults, and the code under test may keep clients. Both may name the user's own cluster.
         servers = [*list_user_servers(list_default_kubeconfigs()), *list_default_servers()]
         undo.enter_context(forbidding_connections(servers, under_test=[self._backend.url, *list_servers(file)]))
+        undo.enter_context(redirecting_logins(file))  # first, because kopf imports libraries that have defaults
         undo.enter_context(redirecting_defaults(file))
 
         cache = self._backend.kubeconfig_path.with_name("kubectl-cache")

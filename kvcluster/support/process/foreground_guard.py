@@ -44,6 +44,12 @@ def list_forwarded_signals() -> list[signal.Signals]:
     return [number for number in signals if signal.getsignal(number) != signal.SIG_IGN]
 
 
+def report_start_failure(executable: str, error: OSError) -> int:
+    """Prints why a command cannot be started, and returns the exit code that a shell has."""
+    os.write(2, f"{executable} cannot be started: {error.strerror}\n".encode(errors="replace"))
+    return CANNOT_START if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
+
+
 def _guard(pipe: int, directories: Sequence[str], command: Sequence[str]) -> int:
     """Runs the command. Returns its exit code."""
     os.set_inheritable(pipe, False)
@@ -58,8 +64,7 @@ def _guard(pipe: int, directories: Sequence[str], command: Sequence[str]) -> int
         # Python ignores these two signals, and the command would inherit that.
         pid = os.posix_spawnp(command[0], list(command), os.environ, setsigdef=(signal.SIGPIPE, signal.SIGXFSZ))
     except OSError as error:
-        os.write(2, f"{command[0]} cannot be started: {error.strerror}\n".encode(errors="replace"))
-        return CANNOT_START if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
+        return report_start_failure(command[0], error)
 
     status = _wait(pid, pipe, own_signals)
     if status is not None:

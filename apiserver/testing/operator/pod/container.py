@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 
 from apiserver.client import Object, Objects, is_deleting
 from apiserver.nodes.pods import FILE_KINDS, MAX_EXPANSION, SizeLimit, expand_words
+from apiserver.sandbox.host_token import ACCOUNT_DIR
 from apiserver.testing.pod_logs import DEFAULT_CONTAINER
 
-ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
 _INTERPRETER = re.compile(r"(ba|da|a)?sh|env|python[\d.]*|node|java|ruby|dotnet|tini|dumb-init")
 """The commands whose arguments name files of the image, or another command."""
 _LEADER_ELECTION = re.compile(r"--?(leader-elect|enable-leader-election)(=true)?")

@@ -33,11 +33,11 @@ from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.protocols.forwarding import forward, new_local_socket
 from apiserver.sandbox.host_pod import HostPod, find_host_pod_obstacle
 from apiserver.sandbox.host_pod_init import HostPodSpec
+from apiserver.sandbox.host_token import ACCOUNT_DIR
 from apiserver.server.assembly.tls import SERVICE_NAMES
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import FasterClock
 from apiserver.testing.operator.pod.container import (
-    ACCOUNT_DIR,
     automounts_token,
     choose_container,
     choose_pod,

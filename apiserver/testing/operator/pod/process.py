@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from apiserver.sandbox.host_token import ExposedTokenError, build_token_launcher
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import LEFTOVERS, FasterClock
 from apiserver.testing.operator.pod.environment import build_environment
@@ -53,7 +54,7 @@ class OperatorProcess:
         ports: The port that each `{port}` has become, in order.
 
     Raises:
-        OperatorStartError: The executable cannot be started.
+        OperatorStartError: The executable cannot be started, or would see the token of the pod that the tests run in.
     """
 
     def __init__(
@@ -92,8 +93,15 @@ class OperatorProcess:
             variables |= clock.build_variables(variables, now_s)
         if (executable := shutil.which(arguments[0], path=variables.get("PATH"))) is None:
             raise OperatorStartError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
+        try:
+            launcher = build_token_launcher(executable)
+        except ExposedTokenError as error:
+            raise OperatorStartError(f"the operator cannot be started: {error}") from None
         self._cpu_waits_s: dict[str, float] = {}
-        self._guard = Child(guard.COMMAND, log=log) if namespaces is None else namespaces.spawn(log)
+        if namespaces is None:
+            self._guard = Child([*launcher, *guard.COMMAND], log=log)
+        else:
+            self._guard = namespaces.spawn(log, launcher)
         self._threads = ThreadSampler(self._guard.pid)
         self._guard.tell(guard.encode_order(executable, arguments, variables, LEFTOVERS if clock else ()))
 

@@ -28,6 +28,7 @@ from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.proxies import build_no_proxy
 from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.terminal import echo
 
@@ -78,6 +79,7 @@ def _prepare_environment(running: RunningCluster, run_dir: Path) -> dict[str, st
     (run_dir / "kubeconfig").symlink_to(os.path.abspath(running.kubeconfig))
     variables = {**os.environ, **build_client_variables(running.kubeconfig, run_dir / "kubectl-cache")}
     environment = {name: value for name, value in variables.items() if value is not None}
+    environment |= build_no_proxy(environment, [running.cluster.url, running.test_url])
     environment[RUN_DIR_VARIABLE] = str(run_dir)
     if running.test_url:
         environment["KVCLUSTER_TEST_URL"] = running.test_url

@@ -39,6 +39,10 @@ class Backend(Protocol):
         """The URL of the API server."""
 
     @property
+    def direct_urls(self) -> list[str]:
+        """The URLs that clients must reach without a proxy. A real cluster has none."""
+
+    @property
     def namespace(self) -> str:
         """The namespace of objects that do not specify one."""
 

@@ -28,6 +28,7 @@ from apiserver.testing.in_cluster_logins import redirecting_logins
 from apiserver.testing.service_accounts import AccountUse, build_account_kubeconfig
 from kvcluster.support.kubeconfig import list_servers
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.proxies import bypassing_proxy
 from kvcluster.support.process.unstarted_calls import UnstartedCalls
 from kvcluster.support.process.user_files import read_file
 
@@ -89,6 +90,7 @@ class ClientEnvironment:
             undo.callback(self._select, self.account_kubeconfig_path)
             self._select(account.kubeconfig_path)
         file = self.kubeconfig_path
+        undo.enter_context(bypassing_proxy(self._backend.direct_urls))  # the defaults below copy `no_proxy`
 
         # Libraries keep defaults, and the code under test may keep clients. Both may name the user's own cluster.
         servers = [*list_user_servers(list_default_kubeconfigs()), *list_default_servers()]

@@ -25,6 +25,7 @@ from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local import LocalCluster
 from apiserver.testing.session import FIXTURE, SessionScopes, check_arguments
+from kvcluster.support.process.proxies import bypassing_proxy
 from kvcluster.testing.fixture import SEED, read_markers
 from kvcluster.testing.reports import add_section
 from kvcluster.testing.unused_faults import check_faults_of
@@ -58,7 +59,7 @@ class KubeFixtures:
             self._real.apply(self._real.cluster, self._defaults)
             yield self._real.cluster, None
         else:
-            with LocalCluster(**_add_seed(self._defaults)) as cluster:
+            with _open_fake_cluster(_add_seed(self._defaults)) as cluster:
                 yield cluster, SessionScopes(cluster)
 
     @contextmanager
@@ -78,7 +79,7 @@ class KubeFixtures:
             add_section(request, arguments, partial(_describe, cluster))
             yield cluster
         else:
-            with LocalCluster(**arguments) as cluster:
+            with _open_fake_cluster(arguments) as cluster:
                 add_section(request, arguments, partial(_describe, cluster))
                 check_faults_of(request.node, cluster)
                 yield cluster
@@ -88,6 +89,12 @@ class KubeFixtures:
                     f"add {FIXTURE} to the arguments of the test",
                     pytrace=False,
                 )
+
+
+@contextmanager
+def _open_fake_cluster(arguments: dict[str, Any]) -> Iterator[LocalCluster]:
+    with LocalCluster(**arguments) as cluster, bypassing_proxy(backend_of(cluster).direct_urls):
+        yield cluster
 
 
 def _override(arguments: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:

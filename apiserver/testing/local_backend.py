@@ -577,6 +577,11 @@ class LocalBackend:
         return self._listener.url
 
     @property
+    def direct_urls(self) -> list[str]:
+        """The URLs that clients must reach without a proxy."""
+        return [self._listener.bound_url, *self.store_urls]
+
+    @property
     def store_urls(self) -> list[str]:
         """The URL of each member of the store; empty if the store has neither ports nor sockets."""
         return self._store.urls

@@ -36,6 +36,7 @@ from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.process.daemon import is_running
 from kvcluster.support.process.fast_exit import INTERRUPTED
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.proxies import build_no_proxy
 from kvcluster.support.terminal import echo
 
 FOLLOW_POLL_S = 0.1
@@ -305,6 +306,7 @@ def run(
                 # etcdctl exits if it gets both --endpoints and ETCDCTL_ENDPOINTS.
                 endpoints = environment.pop("ETCDCTL_ENDPOINTS")
                 environment |= dict.fromkeys(variables or ["ETCDCTL_ENDPOINTS"], endpoints)
+                environment |= build_no_proxy(environment, cluster.client_urls)
                 return await run_wrapped(command, environment, TERMINATE_S)
 
     errors = (KvClusterError, OSError, ValueError)

@@ -11,6 +11,7 @@ import pytest
 
 import kvcluster
 from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.proxies import bypassing_proxy
 from kvcluster.testing.reports import add_section
 from kvcluster.testing.unused_faults import check_faults_of
 
@@ -37,7 +38,7 @@ def read_markers(node: pytest.Item, fixture: str) -> dict[str, Any]:
 def open_etcd(request: pytest.FixtureRequest, defaults: dict[str, Any]) -> Iterator[Cluster]:
     """Yields a new cluster for a test. `defaults` are the arguments of a test without markers."""
     arguments = {"seed": SEED, **defaults, **read_markers(request.node, "etcd")}
-    with kvcluster.Cluster(**arguments) as cluster:
+    with kvcluster.Cluster(**arguments) as cluster, bypassing_proxy(cluster.urls):
         add_section(request, arguments, partial(_describe, cluster))
         check_faults_of(request.node, cluster)
         yield cluster

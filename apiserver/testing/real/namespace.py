@@ -73,6 +73,11 @@ class RealNamespace:
         return self.scope.namespace
 
     @property
+    def direct_urls(self) -> list[str]:
+        """No URL, because a real cluster may be reachable only through the user's proxy."""
+        return []
+
+    @property
     def kubeconfig_path(self) -> Path:
         return self._kubeconfig_path
 

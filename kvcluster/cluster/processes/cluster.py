@@ -17,6 +17,7 @@ Upstream: etcd's tests/framework/e2e.
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
@@ -62,6 +63,7 @@ from kvcluster.support.process.callers import DirectCaller
 from kvcluster.support.process.daemon import GRACE_S, POLL_S, is_running, terminate_processes
 from kvcluster.support.process.lifecycle import Lifecycle, finish
 from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.process.proxies import build_no_proxy, has_proxy
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing import unpatched
 
@@ -619,10 +621,15 @@ class ProcessCluster(ClusterMethods[str]):
     def environment(self, name: MemberRef = "") -> dict[str, str]:
         """Returns the environment variables that point etcdctl at this cluster.
 
+        If this process has a proxy, such as HTTP_PROXY, they include `no_proxy` and NO_PROXY with the cluster's host.
+
         Args:
             name: A single member to connect to. By default, all members.
         """
-        return etcdctl_environment(self.members if name == "" else [self.member(name)])
+        variables = etcdctl_environment(self.members if name == "" else [self.member(name)])
+        if has_proxy(os.environ):
+            variables |= build_no_proxy(os.environ, self.client_urls)
+        return variables
 
     async def lose_leader(self) -> str:
         """Forces a failover: isolates the leader until the other members have elected a new one.

@@ -18,6 +18,7 @@ unstarted_calls the calls that a test has forgotten to enter or to await
 thread_pool     thread pools without idle threads
 dialing         outgoing TCP connections, and TCP keepalive
 host_sockets    how systems differ in their ports and socket paths
+proxies         `no_proxy` for the clients of a local cluster
 listening       listening sockets, and the open file limit
 local_socket    Unix sockets, or their substitute on systems without them
 paced_tls       backpressure for TLS connections

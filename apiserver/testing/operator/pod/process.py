@@ -22,6 +22,7 @@ from kvcluster.support.process import guard
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.inspection import read_usage
 from kvcluster.support.process.listening import listen_tcp
+from kvcluster.support.process.proxies import build_no_proxy
 
 if TYPE_CHECKING:
     from apiserver.sandbox.host_pod import HostPod
@@ -89,6 +90,9 @@ class OperatorProcess:
 
             arguments = [fill(argument) for argument in command]
             variables |= {name: fill(value) for name, value in env.items()}
+        if namespaces is None:
+            servers = [entry["cluster"]["server"] for entry in kubeconfig.get("clusters", ())]
+            variables |= build_no_proxy(variables, servers)
         if clock is not None:
             variables |= clock.build_variables(variables, now_s)
         if (executable := shutil.which(arguments[0], path=variables.get("PATH"))) is None:

@@ -22,7 +22,7 @@ from kvcluster.cli.running import run_command
 from kvcluster.cluster import ClusterError
 from kvcluster.support.process.daemon import is_running
 from kvcluster.support.process.own_dir import check_own_dir, read_own_file
-from kvcluster.support.process.private_dir import is_locked
+from kvcluster.support.process.reserved_files import is_reserved
 from kvcluster.support.terminal import echo
 
 KUBECONFIG = Path(".kvcluster/kubeconfig")
@@ -45,7 +45,7 @@ def find_kubeconfig(explicit: Path | None = None) -> Path:
         return Path(find_addresses(None).kubeconfig)
     # A kubeconfig can name a command to run.
     check_own_dir(KUBECONFIG.parent, way_out="name a kubeconfig with --kubeconfig")
-    running = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_locked(path)]
+    running = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_reserved(path)]
     if len(running) > 1:
         raise ClusterError(
             f"{len(running)} clusters run in this directory; name one with --kubeconfig: {', '.join(map(str, running))}"

@@ -51,7 +51,7 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
             with usage_errors():
                 server = await stack.enter_async_context(_serving(options, kv, store, clock or "real"))
             if options.admin_kubeconfig is not None:
-                _write_admin_kubeconfig(options.admin_kubeconfig, server)
+                _write_admin_kubeconfig(options.admin_kubeconfig, server, stack)
             if store is None:  # a hosted store has a tuner already
                 GcTuner().start()  # otherwise collections keep visiting the decoded objects of the watch caches
             gc.freeze()
@@ -140,10 +140,10 @@ def _build_control(options: ServeOptions, server: ApiServer, kv: KvClient) -> Ex
     return Records(server.registry, kv, lambda: Client(server.in_process_transport())).with_fallback(control)
 
 
-def _write_admin_kubeconfig(path: Path, server: ApiServer) -> None:
+def _write_admin_kubeconfig(path: Path, server: ApiServer, stack: AsyncExitStack) -> None:
     from apiserver.cluster.kubeconfig import write_kubeconfig
 
     try:
-        write_kubeconfig(path, server.url, server.credentials, lock=True)
+        write_kubeconfig(path, server.url, server.credentials, reserve_until=stack)
     except ValueError as cause:
         raise UsageError(f"--admin-kubeconfig: {cause}") from cause

@@ -49,7 +49,8 @@ from kvcluster.support.process.guard import exit_with_stdin
 from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.listening import is_loopback
 from kvcluster.support.process.own_dir import check_not_link, make_own_dir
-from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods, is_locked, try_lock, write_private_file
+from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods, write_private_file
+from kvcluster.support.process.reserved_files import is_reserved, reserving_file
 from kvcluster.support.process.user_files import read_text_file
 from kvcluster.support.terminal import echo
 from kvcluster.support.timing.virtual_clock import VirtualClock
@@ -210,7 +211,7 @@ async def _bring_up(
             await stack.enter_async_context(cluster)
         # The components start meanwhile: with TLS, the administrator's RSA key takes a tenth of a second.
         credentials = await asyncio.to_thread(lambda: cluster.credentials)
-        write_kubeconfig(kubeconfig, cluster.url, credentials, lock=True)
+        write_kubeconfig(kubeconfig, cluster.url, credentials, reserve_until=stack)
         stack.callback(kubeconfig.unlink, missing_ok=True)
         name_lock.close()
         client, names = cluster.client(), options.node_names
@@ -257,9 +258,9 @@ async def _serve(running: RunningCluster, options: UpOptions) -> int:
         )
         if options.ready_file is not None:
             _remove_stale_ready_file(options.ready_file)  # another cluster may have taken it during the start
+            stack.enter_context(reserving_file(options.ready_file))
             stack.callback(options.ready_file.unlink, missing_ok=True)
             write_private_file(options.ready_file, addresses.to_json() + "\n")
-            try_lock(options.ready_file)  # held until this process exits
         if options.json:
             echo(addresses.to_json(), flush=True)
         else:
@@ -272,10 +273,10 @@ async def _serve(running: RunningCluster, options: UpOptions) -> int:
 
 def _remove_stale_ready_file(path: Path) -> None:
     """Removes an empty file, or the ready file of a killed run. Raises UsageError for any other file."""
+    if is_reserved(path):
+        raise UsageError(f"--ready-file {path}: a cluster that is running uses it; choose a different file")
     if not path.exists():
         return
-    if is_locked(path):
-        raise UsageError(f"--ready-file {path}: a cluster that is running uses it; choose a different file")
     try:
         if content := read_text_file(path).strip():
             parse_addresses(content)

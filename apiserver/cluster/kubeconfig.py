@@ -5,15 +5,22 @@ from __future__ import annotations
 import base64
 import itertools
 import os
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
 from apiserver.server import Credentials
-from kvcluster.support.process.private_dir import is_locked, try_lock, write_private_file
+from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.process.reserved_files import is_reserved, reserving_file
 from kvcluster.support.process.user_dirs import find_home
 from kvcluster.support.process.user_files import read_file
 
 NAME = "kvcluster"
+PLACEHOLDER_TOKEN = "placeholder"
+"""The token for a server without access control, because the .NET client rejects a user without credentials.
+
+It grants nothing, since no server knows it: that server ignores an unknown token, and any other responds with 401.
+"""
 IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
 """The in-cluster variables. If they are set, clients assume that they run in a pod, and use that pod's cluster."""
 PATH_VARIABLES = ("KUBECONFIG", "KUBE_CONFIG_PATH", "K8S_AUTH_KUBECONFIG")
@@ -50,6 +57,8 @@ def build_kubeconfig(url: str, credentials: Credentials = Credentials(), namespa
         user["client-key-data"] = _encode(credentials.key)
     if credentials.token:
         user["token"] = credentials.token
+    if not user and url.startswith("http://"):  # a server with TLS always authenticates
+        user["token"] = PLACEHOLDER_TOKEN
     return {
         "apiVersion": "v1",
         "kind": "Config",
@@ -64,11 +73,13 @@ def _encode(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credentials(), *, lock: bool = False) -> None:
-    """Writes the file with mode 0600. With `lock`, the file stays locked until this process exits.
+def write_kubeconfig(
+    path: Path, url: str, credentials: Credentials = Credentials(), *, reserve_until: AsyncExitStack | None = None
+) -> None:
+    """Writes the file with mode 0600. No other cluster can replace it until the stack `reserve_until` closes.
 
     Raises ValueError for ~/.kube/config, for an existing file that is neither empty nor the kubeconfig of a local
-    cluster, and for a file that another cluster has locked.
+    cluster, and for a file that another cluster has reserved.
     """
     import yaml  # noqa: PLC0415 - PyYAML is slow to load
 
@@ -76,15 +87,18 @@ def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credential
     home = find_home()
     if home is not None and path == (home / ".kube" / "config").resolve():
         raise ValueError(f"{path} is your own kubeconfig; choose a different file")
-    if path.exists():
-        if not _may_replace(read_file(path)):
-            raise ValueError(f"{path} exists and is not a kubeconfig of a local cluster; choose a different file")
-        if is_locked(path):
-            raise ValueError(f"{path} is the kubeconfig of a cluster that is running; choose a different file")
+    if path.exists() and not _may_replace(read_file(path)):
+        raise ValueError(f"{path} exists and is not a kubeconfig of a local cluster; choose a different file")
+    in_use = f"{path} is the kubeconfig of a cluster that is running; choose a different file"
     path.parent.mkdir(parents=True, exist_ok=True)
+    if reserve_until is not None:
+        try:
+            reserve_until.enter_context(reserving_file(path))
+        except BlockingIOError:
+            raise ValueError(in_use) from None
+    elif is_reserved(path):
+        raise ValueError(in_use)
     write_private_file(path, yaml.safe_dump(build_kubeconfig(url, credentials), sort_keys=False))
-    if lock:
-        try_lock(path)
 
 
 def _may_replace(content: bytes) -> bool:
@@ -104,6 +118,6 @@ def _may_replace(content: bytes) -> bool:
 
 
 def find_free_kubeconfig(path: Path) -> Path:
-    """Returns the first of PATH, PATH-2, PATH-3, … that no running cluster has locked."""
+    """Returns the first of PATH, PATH-2, PATH-3, … that no running cluster has reserved."""
     names = itertools.chain([path], (path.with_name(f"{path.name}-{number}") for number in itertools.count(2)))
-    return next(name for name in names if not is_locked(name))
+    return next(name for name in names if not is_reserved(name))

@@ -699,7 +699,7 @@ class LocalBackend:
         if groups:
             impersonation["as-groups"] = list(groups)
         document = build_kubeconfig(self.url)
-        document["users"][0]["user"] = impersonation
+        document["users"][0]["user"] |= impersonation
         return document
 
     def connect(self, kubeconfig: Path) -> Transport:

@@ -172,7 +172,7 @@ def _read_certificate(der: bytes) -> User | None:
 def find_bearer_token(headers: Mapping[str, str]) -> str:
     """Returns the bearer token of a request; "" if there is none. Raises Unauthorized for a malformed subprotocol."""
     if "authorization" not in headers and "sec-websocket-protocol" not in headers:
-        return ""  # hot path: the clients of a fake cluster send no token
+        return ""  # hot path: most clients of a fake cluster send no token
     return find_header_token(headers) or _find_websocket_token(headers)
 
 

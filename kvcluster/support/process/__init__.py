@@ -26,6 +26,7 @@ user_dirs       the directories for state, caches and data, with or without a ho
 own_dir         the owner check of directories, and opening their files without following symlinks
 private_dir     files and directories that only this user may read, and the paths that pods must not see
 file_locks      locks that are released when their process exits
+reserved_files  marks the files that a running cluster hands out
 user_files      reading user-supplied paths without blocking
 fake_files      detects pyfakefs
 gc_tuning       tuning of Python's garbage collector

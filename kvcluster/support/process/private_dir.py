@@ -24,11 +24,11 @@ import sys
 import tempfile
 import weakref
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from kvcluster.support.process.file_locks import HAS_FLOCK, flock, is_flocked
+from kvcluster.support.process.file_locks import HAS_FLOCK, flock, is_flocked, unlock
 from kvcluster.support.process.host_sockets import fits_socket
 from kvcluster.support.process.own_dir import UnsafePathError, check_private_dir, read_own_file
 from kvcluster.support.timing import unpatched
@@ -160,17 +160,18 @@ def open_private_file(path: Path) -> Iterator[BinaryIO]:
     for abandoned in find_temp_files(path):
         _remove_abandoned(abandoned)
     descriptor, name = tempfile.mkstemp(TEMP_SUFFIX, f".{path.name}.", path.parent)
-    lock = try_lock(name)
     try:
-        with open(descriptor, "w+b") as file:
+        # The lock ends before the file gets its name, because .NET cannot read a locked file.
+        with ExitStack() as locked, open(descriptor, "w+b") as file:
+            if (lock := try_lock(name)) is not None:
+                locked.callback(os.close, lock)
+                locked.callback(unlock, lock)  # a child that was forked meanwhile has a copy
             yield file
+            os.utime(name)  # from here on, MIN_AGE_S protects it
         os.replace(name, path)
     except BaseException:
         Path(name).unlink(missing_ok=True)
         raise
-    finally:
-        if lock is not None:
-            os.close(lock)
 
 
 def write_private_file(path: Path, data: bytes | str) -> None:

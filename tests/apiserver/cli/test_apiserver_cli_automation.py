@@ -23,6 +23,7 @@ from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from apiserver.objects.kinds.core.pod_row import pod_status
 from kvcluster.client import TlsConfig
+from kvcluster.support.process.private_dir import is_locked
 from tests.apiserver.cli.processes import ROOT, build_environment, invoke, run, spawn, start
 from tests.open_watch import End, OpenWatch
 from tests.waiting import WAIT_S
@@ -33,7 +34,8 @@ taken = []
 def take(event, arguments):
     if event == "tempfile.mkstemp" and "kubeconfig" in arguments[0] and not taken:
         taken.append(open(os.environ["HOME"] + "/ready.json", "w"))
-        fcntl.flock(taken[0], fcntl.LOCK_EX)
+        taken.append(open(os.environ["HOME"] + "/.ready.json.in-use", "w"))
+        fcntl.flock(taken[1], fcntl.LOCK_EX)
         print("theirs", end="", file=taken[0], flush=True)
 sys.addaudithook(take)
 """
@@ -78,6 +80,7 @@ def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
         second = invoke(tmp_path, "up", "--json", "--nodes", "0", "--ready-file", str(ready_file))
         assert "a cluster that is running uses it" in second.stderr
         assert json.loads(ready_file.read_text()) == found
+        assert not is_locked(ready_file) and not is_locked(Path(found["kubeconfig"])), ".NET could not read them"
         assert ready_nodes(found["kubeconfig"]) == ["node-0", "node-1"]
         watch = OpenWatch(found["store_urls"][0])
         process.send_signal(signal.SIGTERM)
@@ -85,7 +88,7 @@ def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
         out, err = process.stdout.read(), process.stderr.read()  # `communicate` would skip what is buffered
         assert (process.wait(), out, err) == (0, "", "")
     assert not has_files(found)
-    assert not ready_file.exists()
+    assert not list(tmp_path.glob("*ready.json*"))
 
 
 @pytest.mark.integration

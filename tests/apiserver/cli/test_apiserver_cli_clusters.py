@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,7 +10,7 @@ import pytest
 
 from apiserver.cli.clusters import find_kubeconfig
 from kvcluster.cluster import ClusterError
-from kvcluster.support.process.private_dir import try_lock
+from kvcluster.support.process.reserved_files import reserving_file
 
 
 @pytest.fixture(autouse=True)
@@ -31,11 +30,9 @@ def running() -> Iterator[ExitStack]:
 
 
 def run(kubeconfig: Path, running: ExitStack) -> Path:
-    """Writes a kubeconfig and locks it, as a running cluster does."""
+    """Writes a kubeconfig and reserves it, as a running cluster does."""
     kubeconfig.touch()
-    lock = try_lock(kubeconfig)
-    assert lock is not None
-    running.callback(os.close, lock)
+    running.enter_context(reserving_file(kubeconfig))
     return kubeconfig
 
 

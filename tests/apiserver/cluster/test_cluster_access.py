@@ -55,7 +55,7 @@ async def test_kubeconfigs_are_for_the_administrator_or_a_named_user(tmp_path):
 async def test_without_access_control_a_kubeconfig_impersonates_the_user():
     async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         document = cluster.kubeconfig("ada", ["dev"])
-        assert document["users"][0]["user"] == {"as": "ada", "as-groups": ["dev"]}
+        assert document["users"][0]["user"] == {"token": "placeholder", "as": "ada", "as-groups": ["dev"]}
 
 
 async def test_with_a_given_certificate_the_administrator_has_a_token(tmp_path):

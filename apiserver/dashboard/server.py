@@ -12,7 +12,7 @@ from typing import Any
 
 from apiserver.client import Client
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
-from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.listening import BACKLOG, listen_tcp
 
 SHUTDOWN_S = 0.2
 """How long a stop waits for requests.
@@ -41,7 +41,9 @@ class DashboardServer:
         self.url = ""
 
     async def start(self) -> None:
-        self._listener = await asyncio.get_running_loop().create_server(self._connect, HOST, 0, backlog=BACKLOG)
+        self._listener = await asyncio.get_running_loop().create_server(
+            self._connect, sock=listen_tcp(HOST, 0), backlog=BACKLOG
+        )
         self.url = f"{self._address.url(self._listener.sockets[0].getsockname()[1])}/"
 
     async def stop(self) -> None:

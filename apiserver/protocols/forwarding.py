@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from kvcluster.support.process.dialing import dial_socket, dial_streams
 from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.forks import keep_from_forks
 from kvcluster.support.process.host_sockets import check_no_shadowing
 from kvcluster.support.process.listening import BACKLOG
 from kvcluster.support.process.tasks import Nursery
@@ -62,6 +63,8 @@ def open_port(host: str, port: int, protocol: str = "TCP", new_socket: NewSocket
     except OSError:
         opened.close()
         raise
+    if new_socket is new_local_socket:  # an address in a pod's network may equal that of a socket of the user
+        keep_from_forks(opened)
     return opened
 
 

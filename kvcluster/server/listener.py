@@ -25,6 +25,7 @@ from kvcluster.server.driver import Driver
 from kvcluster.server.http_server import HttpServer
 from kvcluster.server.keepalive import KeepalivePolicy
 from kvcluster.server.origin_check import OriginPolicy
+from kvcluster.support.process.forks import keep_from_forks
 from kvcluster.support.process.host_sockets import MAX_SOCKET_PATH_BYTES, fits_socket
 from kvcluster.support.process.listening import (
     BACKLOG,
@@ -95,6 +96,7 @@ def bind_unix(flag: str, path: str) -> socket.socket:
     except OSError as error:
         listening.close()
         raise ConfigError(f"--{flag}: cannot listen on {path}: {error.strerror or error}") from error
+    keep_from_forks(listening)
     return listening
 
 

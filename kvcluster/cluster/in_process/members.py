@@ -31,6 +31,7 @@ from kvcluster.server.assembly import build_listener, build_services
 from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.server.transitions import dismiss_waiters, hold_clients_until_ready
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.forks import keep_from_forks
 from kvcluster.support.process.host_sockets import CAN_REFUSE, new_tcp_socket
 from kvcluster.support.process.tasks import finish_all
 from kvcluster.support.security.tls import ReloadingTls
@@ -119,6 +120,8 @@ class ClientPorts:
                 placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 with suppress(OSError):  # another process bound it first
                     placeholder.bind((address.hostname, address.port))
+                    placeholder.setblocking(False)
+                    keep_from_forks(placeholder)
 
     def abort_connections(self) -> None:
         for listener in self._listeners:

@@ -20,6 +20,7 @@ dialing         outgoing TCP connections, and TCP keepalive
 host_sockets    how systems differ in their ports and socket paths
 proxies         `no_proxy` for the clients of a local cluster
 listening       listening sockets, and the open file limit
+forks           takes the sockets of servers away from forked children
 local_socket    Unix sockets, or their substitute on systems without them
 paced_tls       backpressure for TLS connections
 user_dirs       the directories for state, caches and data, with or without a home directory

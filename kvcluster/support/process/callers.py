@@ -132,7 +132,7 @@ class ThreadCaller:
     def follow(self, future: asyncio.Future[R]) -> asyncio.Future[R]:
         if self.is_in_loop or future.done():  # a future that is done can be awaited in any loop
             return future
-        outcome: Future[R] = Future()
+        outcome: Future[R] = self.thread.create_future()
         self.thread.submit(future.add_done_callback, functools.partial(copy_outcome, outcome))
         return asyncio.wrap_future(outcome)
 

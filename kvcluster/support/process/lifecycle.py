@@ -20,6 +20,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
+import os
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from typing import Any, TypeVar
@@ -90,6 +91,7 @@ class Lifecycle:
         self.name = name
         self.steps = list(steps)
         self.timeout_s = timeout_s
+        self._pid = 0  # of the process that called `start`
         self._starting: asyncio.Task[None] | None = None
         self._stopping: asyncio.Task[None] | None = None
         self._waiting: set[asyncio.Task[Any]] = set()  # the tasks that await the stop
@@ -121,6 +123,7 @@ class Lifecycle:
             RuntimeError: The object has been started before, or another task has stopped it during the start.
         """
         self.check_new()
+        self._pid = os.getpid()
         starting = self._starting = asyncio.create_task(begin(), name=f"start {self.name}")
         try:
             await asyncio.wait([starting])
@@ -139,6 +142,8 @@ class Lifecycle:
             TimeoutError: The deadline has passed. The remaining steps have run nevertheless.
             Exception: The first error of a step. The other steps have run nevertheless.
         """
+        if self.was_started and self._pid != os.getpid():
+            return  # a forked child leaves the `async with` block, but the files and processes are its parent's
         # `asyncio.run` cancels all tasks at its end. A task that had not begun by then has done nothing.
         if self._stopping is None or self._stopping.cancelled():
             steps = [self._cancel_start, *self.steps]

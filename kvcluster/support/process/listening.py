@@ -18,6 +18,7 @@ from typing import Any
 
 from kvcluster.support.process.dialing import enable_keepalive
 from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.forks import keep_from_forks
 from kvcluster.support.process.host_sockets import CAN_REFUSE, check_no_shadowing, new_tcp_socket
 from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.timing import unpatched
@@ -82,6 +83,7 @@ def _listen(host: str, port: int, *, reuse_port: bool) -> socket.socket:
     except BaseException:
         listening.close()
         raise
+    keep_from_forks(listening)
     return listening
 
 

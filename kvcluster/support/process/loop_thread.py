@@ -47,13 +47,13 @@ LastCall = Callable[[], Awaitable[object]]
 class LoopThread:
     """A daemon thread that runs an event loop. The first call starts it.
 
-    It cannot be used in a process that was forked after its start.
+    It cannot be used in a process that was forked after its start. If the thread dies, all calls raise RuntimeError.
 
     Args:
         name: The name of the thread, which also appears in error messages.
         loop_factory: Creates the event loop.
         stop_timeout_s: The deadline of `stop`, in seconds. A call raises TimeoutError if a callback blocks the loop that long.
-        on_blocked: Called in the stopping thread if the loop is blocked at that deadline, to release what it can.
+        on_blocked: Called in the stopping thread if the loop is blocked at that deadline or has died, to release what it can.
         before_call: Awaited in the loop before each call.
 
     Attributes:
@@ -81,6 +81,8 @@ class LoopThread:
         self._thread: threading.Thread | None = None
         self._pid = 0
         self._calls: dict[asyncio.Task[Any], Exception | None] = {}  # those in progress, with the error of `interrupt`
+        self._outcomes: set[Future[Any]] = set()  # what other threads wait for
+        self._fatal_error: BaseException | None = None  # why the thread died
         self._probed_s: float | None = None  # when a probe was sent that the loop has not answered
 
         self._lock = threading.Lock()  # so that each accepted call reaches the loop before the stop does
@@ -110,6 +112,8 @@ class LoopThread:
             self._thread.start()
         elif self._pid != os.getpid():
             raise RuntimeError(f"{self.name} was started before this process was forked; start another one here")
+        elif self._fatal_error is not None:
+            raise self._build_death_error()
         elif not self.is_running:
             raise RuntimeError(f"{self.name} was stopped; start another one")
         return self.loop
@@ -124,14 +128,45 @@ class LoopThread:
                 loop.run_forever()
             except (SystemExit, KeyboardInterrupt) as error:
                 loop.call_exception_handler({"message": "a callback tried to exit", "exception": error})
+            except BaseException as error:
+                self._report_death(error)
+                break
         loop.close()
 
+    def _report_death(self, error: BaseException) -> None:
+        """Ends all waits for a loop that cannot run: those of calls, of the stop, and of connected clients."""
+        with self._lock:
+            self._fatal_error = error
+            self._stopped = self._stopped or Future()
+        if isinstance(self.loop, unpatched.EventLoop):
+            self.loop.shut_down_sockets()
+        for outcome in self._outcomes.copy():
+            with suppress(concurrent.futures.InvalidStateError):  # its caller has just cancelled it
+                outcome.set_exception(self._build_death_error())
+        if not self._stopped.done():
+            self._stopped.set_result(self._build_death_error())
+
+    def _build_death_error(self) -> RuntimeError:
+        error = RuntimeError(f"the thread of {self.name} died: {self._fatal_error!r}")
+        error.__cause__ = self._fatal_error
+        monkey = sys.modules.get("gevent.monkey")
+        if monkey is not None and monkey.is_module_patched("threading"):
+            error.add_note("gevent has patched threading, so only one cluster or blocking client can run at a time")
+        return error
+
     # -- calls ----------------------------------------------------------------------------------------------------------
+
+    def create_future(self) -> Future[Any]:
+        """Returns a future that the loop is to complete, and that fails if the thread dies first."""
+        outcome: Future[Any] = Future()
+        self._outcomes.add(outcome)
+        outcome.add_done_callback(self._outcomes.discard)
+        return outcome
 
     def submit(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
         """Calls a function or coroutine function in the loop."""
         loop = self.start()
-        outcome: Future[Any] = Future()
+        outcome = self.create_future()
 
         async def call() -> Any:
             task = asyncio.current_task()
@@ -249,6 +284,7 @@ class LoopThread:
 
         Raises:
             TimeoutError: A callback is still running at the deadline. The thread exits when that callback has returned.
+            RuntimeError: The thread died.
             Exception: The error of `last_call`.
         """
         if (stopped := self._begin_stop(last_call)) is not None:
@@ -332,6 +368,8 @@ class LoopThread:
             raise build_stop_timeout(self.name, self.stop_timeout_s, callbacks, "its event loop is blocked")
         if not self._is_abandoned:
             self._thread.join()  # it only has to close its loop
+        if self._fatal_error is not None:
+            self._on_blocked()
         if (error := stopped.result()) is not None:
             raise error
 

@@ -212,7 +212,7 @@ class PrivateDir:
                 os.mkdir(path, 0o700)
                 break
         _held_dirs.add(self.name)
-        self._finalizer = weakref.finalize(self, _release_dir, self.name, try_lock(self.name))
+        self._finalizer = weakref.finalize(self, _release_dir, self.name, try_lock(self.name), os.getpid())
 
     def __enter__(self) -> str:
         return self.name
@@ -274,7 +274,9 @@ def _is_private_dir(path: Path) -> bool:
         return False
 
 
-def _release_dir(path: str, lock: int | None) -> None:
+def _release_dir(path: str, lock: int | None, owner_pid: int) -> None:
+    if os.getpid() != owner_pid:  # a forked child runs the finalizers of its parent
+        return
     remove_private_dir(path)
     if os.path.lexists(path):
         log.warning("the temporary directory %s cannot be removed completely", path)

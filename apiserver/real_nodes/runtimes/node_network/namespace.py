@@ -363,7 +363,9 @@ class NodeNamespace:
         reply = json.loads(message)
         if isinstance(reply, dict):
             for process, exit_code in reply["exited"]:
-                self._exit_future(process).set_result(exit_code)
+                exit_future = self._exit_future(process)
+                if not exit_future.done():  # it is cancelled together with a task that awaits it
+                    exit_future.set_result(exit_code)
             return
         result, *rest = reply
         waiting = self._results.popleft()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import signal
 import socket
 import subprocess
 from ipaddress import IPv4Network
@@ -187,6 +188,15 @@ async def test_commands_run_in_the_node(node):
     assert (failure.value.returncode, failure.value.stderr) == (3, b"why\n")
     with pytest.raises(FileNotFoundError):
         await node.run("no-such-binary")
+
+
+async def test_a_process_may_exit_after_the_wait_for_it_was_cancelled(node, processes, caplog):
+    abandoned, output = await processes.start("sleep", "600")
+    abandoned.exited.cancel()  # as the cancellation of a task that awaits it does
+    await node.send_signal(abandoned.process, signal.SIGKILL)
+    await output.read()
+    assert await node.run("echo", "later") == b"later\n"
+    assert "InvalidStateError" not in caplog.text
 
 
 async def test_the_address_of_a_removed_pod_is_reused(node):

@@ -13,16 +13,20 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Sequence
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 
 BIN = Path(sys.executable).parent
 DIR = BIN.parent / "binaries"
 """The download directory. BIN gets symlinks to its binaries."""
+IS_CONDA = Path(sys.prefix, "conda-meta").is_dir()
 OLDEST = {"kubectl": (1, 34), "etcdctl": (3, 5), "helm": (3, 17)}
 PACKAGES = {
     "kubectl": "kubernetes-client",
@@ -92,26 +96,46 @@ def fetch_copy(name: str) -> Path | None:
 def fetch_package(package: str) -> bool:
     directory, hashes = DIR / package, Path(__file__).with_name(f"{package}.txt")
     shutil.rmtree(directory, ignore_errors=True)
-    pip = (sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
-    return run(*pip, "--no-deps", "--require-hashes", "--target", directory, "-r", hashes)
+    arguments = ("install", "--quiet", "--no-deps", "--require-hashes", "--target", directory, "-r", hashes)
+    pip = ("-m", "pip", "--disable-pip-version-check")
+    if find_spec("pip"):
+        return run(sys.executable, *pip, *arguments)
+
+    # The environments of uv have no pip. `uv run` sets the variable UV to its own path.
+    if uv := shutil.which(os.environ.get("UV", "uv")):
+        return run(uv, "pip", *arguments, "--python", sys.executable)
+    with tempfile.TemporaryDirectory() as temporary:
+        if run(sys.executable, "-m", "venv", temporary):
+            return run(Path(temporary, "bin", "python"), *pip, *arguments)
+    print(f"The download of {package} needs pip in this environment, or uv on the PATH.", file=sys.stderr)
+    return False
 
 
 def install(names: Sequence[str]) -> list[str]:
     """Links the binaries into BIN, and prints their sources. Returns the names that were not found."""
     missing = []
     for name in names:
-        (BIN / name).unlink(missing_ok=True)
+        link = BIN / name
+        if IS_CONDA and link.exists() and not link.is_symlink():  # the file belongs to a package of the user
+            if name in OLDEST and version_of(str(link)) >= OLDEST[name]:
+                print(f"{name}: {link}")
+            else:
+                print(f"{link} may have the wrong version, and is not replaced. Remove its package.", file=sys.stderr)
+                missing.append(name)
+            continue
+        link.unlink(missing_ok=True)
         binary = find_installed(name) or fetch_from_conda(name) or fetch_copy(name)
         if binary is None:
             missing.append(name)
         else:
-            (BIN / name).symlink_to(binary)
+            link.symlink_to(binary)
             print(f"{name}: {binary}")
     return missing
 
 
 if __name__ == "__main__":
-    if sys.prefix == sys.base_prefix:
-        sys.exit("Run this with the Python of a virtual environment: the binaries are installed there.")
+    if sys.prefix == sys.base_prefix and not IS_CONDA:
+        sys.exit("Run this with the Python of a virtual or conda environment: the binaries are installed there.")
     if missing := install(sys.argv[1:]):
-        sys.exit(f"{' and '.join(missing)} could not be installed. To try again: {sys.executable} {' '.join(sys.argv)}")
+        command = shlex.join([sys.executable, *sys.argv])  # kvcluster may not be installed yet
+        sys.exit(f"{' and '.join(missing)} could not be installed. To try again: {command}")

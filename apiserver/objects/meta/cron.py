@@ -25,8 +25,8 @@ from calendar import monthrange
 from datetime import MAXYEAR, UTC, datetime, timedelta, tzinfo
 from enum import IntEnum
 from typing import NamedTuple
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+from apiserver.objects.meta.time_zones import find_zone
 from apiserver.objects.meta.times import UNITS_NS, parse_duration
 
 MAX_YEARS = 5
@@ -229,10 +229,10 @@ def parse_schedule(text: str, time_zone: str = "") -> Schedule:
 
 
 def _zone(name: str) -> tzinfo:
-    try:
-        return UTC if name in ("UTC", "Etc/UTC") else ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError) as error:
-        raise CronError(f"provided bad location {name}: unknown time zone {name}") from error
+    zone = UTC if name in ("UTC", "Etc/UTC") else find_zone(name)
+    if zone is None:
+        raise CronError(f"provided bad location {name}: unknown time zone {name}")
+    return zone
 
 
 def _parse_field(text: str, low: int, high: int, names: dict[str, int]) -> tuple[frozenset[int], bool]:

@@ -6,7 +6,6 @@ Upstream: pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation, pkg/registry
 from __future__ import annotations
 
 import re
-from zoneinfo import ZoneInfo
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.batch.job_spec import default_job_spec, validate_job_spec, warnings_for_job_spec
@@ -18,6 +17,7 @@ from apiserver.objects.kinds.strategy import empty_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, nested, table_of, workload_columns
 from apiserver.objects.meta import Column, Object, age, invalid, missing
 from apiserver.objects.meta.cron import CronError, parse_schedule
+from apiserver.objects.meta.time_zones import find_zone
 
 _MAX_NAME = 52  # the names of its Jobs are 11 characters longer
 _ZONE_SEGMENT = re.compile(r"[A-Za-z.\-_0-9+]{1,14}")
@@ -78,9 +78,7 @@ def _validate_time_zone(zone: str, path: str) -> list[Cause]:
     if zone.lower() == "local":
         why = "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones"
         return [invalid(path, zone, why)]
-    try:
-        ZoneInfo(zone)
-    except (KeyError, ValueError, OSError):
+    if find_zone(zone) is None:
         return unknown
     return []
 

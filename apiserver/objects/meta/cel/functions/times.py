@@ -10,10 +10,11 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import lru_cache
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfo
 
 from apiserver.objects.meta.cel.functions.declaring import declare
 from apiserver.objects.meta.cel.values import Duration, Evaluation, Timestamp
+from apiserver.objects.meta.time_zones import find_zone
 from apiserver.objects.meta.times import UNITS_NS
 
 ZONE_WORK = 2_000
@@ -77,10 +78,10 @@ def _calendar(seconds: int) -> tuple[int, datetime]:
 def _load_zone(name: str) -> ZoneInfo:
     if ".." in name or name.startswith(("/", "\\")):
         raise ValueError("time: invalid location name")
-    try:
-        return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise ValueError(f"unknown time zone {name}") from None
+    zone = find_zone(name)
+    if zone is None:
+        raise ValueError(f"unknown time zone {name}")
+    return zone
 
 
 def _zone_offset_s(run: Evaluation, zone: str, seconds: int) -> int:

@@ -117,9 +117,9 @@ fast:  ## Compile the packages with most of the work, and install all in build/f
 # In the copy, the compiled modules lie beside their sources, and Python prefers them. So the processes that tests start use them too.
 test-fast: fast $(INTEGRATION_STAMP)  ## Run the tests on the compiled packages (ARGS='tests/kvcluster' for a part)
 	$(call copy_checkout,build/fast/checkout)
-	cd build/fast/lib/python3*/site-packages && cp -R apiserver kvcluster kvcluster__mypyc.* $(CURDIR)/build/fast/checkout
+	cd build/fast/lib/python3*/site-packages && cp -R apiserver kvcluster kvcluster__mypyc.* "$(CURDIR)/build/fast/checkout"
 	cd build/fast/checkout && PATH="$(CURDIR)/$(BIN):$$PATH" PYTHONPATH="$$PWD" \
-	  $(CURDIR)/$(BIN)/python -m pytest $(CI_ARGS) -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
+	  "$(CURDIR)/$(BIN)/python" -m pytest $(CI_ARGS) -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
 
 slow: $(INTEGRATION_STAMP)  ## Run the slow tests: more seeds and larger sizes of the tests that CI runs
 	$(PYTEST) -m '(slow or hypothesis) and not third_party' --hypothesis-profile slow $(or $(ARGS),-n auto --dist worksteal)
@@ -132,7 +132,7 @@ real-images: $(INTEGRATION_STAMP)  ## Test real images as root and as an ordinar
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/real_images.py $(ARGS)
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
-	cd examples && $(CURDIR)/$(BIN)/python -m pytest $(CI_ARGS) faulty_operators website_operator -m '' $(or $(ARGS),-n auto)
+	cd examples && "$(CURDIR)/$(BIN)/python" -m pytest $(CI_ARGS) faulty_operators website_operator -m '' $(or $(ARGS),-n auto)
 
 explore-recordings: $(INTEGRATION_STAMP)  ## Record the explorations that tests replay (ARGS='-k drift' for some)
 	PATH="$(CURDIR)/$(BIN):$$PATH" RECORD_EXPLORATIONS=1 $(BIN)/python -m pytest tests/apiserver/explore -m recorded -n auto --dist worksteal $(ARGS)

@@ -576,7 +576,7 @@ def envtest(
 ) -> None:
     """Write etcd, kube-apiserver and kubectl for envtest. Their directory is printed.
 
-    Use it as in: export KUBEBUILDER_ASSETS=$(apiserver envtest). All other flags of `apiserver serve` can be given too.
+    Use it as in: export KUBEBUILDER_ASSETS="$(apiserver envtest)". All other flags of `apiserver serve` can be given too.
     """
     from apiserver.cli.envtest import run_envtest
 

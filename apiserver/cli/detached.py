@@ -20,6 +20,7 @@ from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
 from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.private_dir import RECORD_VARIABLE
+from kvcluster.support.shell import format_command
 from kvcluster.support.terminal import echo
 
 
@@ -62,9 +63,10 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             addresses = parse_addresses(line)
             async with connect(addresses.kubeconfig, OWN_AGENT) as client:
                 await show_overview(client, addresses)
-            state_dir_flag = "" if state_dir is None else f" --state-dir {state_dir}"
-            data_warning = "" if data_dir else "; the data is in memory only"
-            echo(f"  apiserver down{state_dir_flag}   # stops it{data_warning}")
+            flags = [] if state_dir is None else ["--state-dir", str(state_dir)]
+            data_warning = "" if data_dir else " (the data is in memory only)"
+            echo(f"To stop it{data_warning}:")
+            echo("  " + format_command("apiserver", "down", *flags))
         return 0
 
     return run_command(command, *KNOWN_ERRORS, prog="apiserver", stop_s=STOP_S)

@@ -14,6 +14,7 @@ from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, is_mirror, is_ready
 from apiserver.diagnosis.health import fetch_health
 from apiserver.objects.kinds.core.pod_row import pod_status
+from kvcluster.support.shell import format_command, format_export
 from kvcluster.support.terminal import echo, new_console
 
 
@@ -67,18 +68,34 @@ def _is_real(node: dict[str, Any]) -> bool:
     return bool(runtime) and not runtime.startswith("simulated:")
 
 
-def _client_tools_hint() -> str:
-    """Returns a hint on how to get kubectl and etcdctl in another terminal; "" if they are on the PATH."""
+def _print_usage(addresses: Addresses) -> None:
+    """Prints commands for another terminal. They are meant for copying, so they have no wrapping or colors."""
+    commands = []
     directory = Path(sys.executable).parent
-    if sys.prefix != sys.base_prefix and (directory / "kubectl").exists():
-        return f"  export PATH={directory}:$PATH   # kubectl and etcdctl\n"
-    return "" if shutil.which("kubectl") else "  # kubectl is missing: https://kubernetes.io/docs/tasks/tools/\n"
+    is_environment = sys.prefix != sys.base_prefix or Path(sys.prefix, "conda-meta").is_dir()
+    if is_environment and (directory / "kubectl").exists():
+        commands.append(format_export("PATH", directory) + ':"$PATH"')
+    elif not shutil.which("kubectl"):
+        echo("To install kubectl, see https://kubernetes.io/docs/tasks/tools/")
+    commands.append(format_export("KUBECONFIG", addresses.kubeconfig))
+    commands.append("kubectl get pods -o wide")
+    if addresses.test_url:
+        commands.append(format_command("curl", "-X", "POST", f"{addresses.test_url}/reset"))
+    flags = ["--endpoints", ",".join(addresses.store_urls)]
+    tls = addresses.store_tls
+    if tls.cert_file:
+        flags += ["--cacert", tls.ca_file, "--cert", tls.cert_file, "--key", tls.key_file]
+    commands.append(format_command("etcdctl", *flags, "get", "/registry/", "--prefix", "--keys-only"))
+
+    echo("To use it from another terminal:")
+    for command in commands:
+        echo(f"  {command}", flush=True)
 
 
 async def show_overview(client: Client, addresses: Addresses) -> None:
     """Prints the members and problems of the store, the nodes and pods, and how to use the cluster."""
     health = await fetch_health(client)
-    console, tls = new_console(), addresses.store_tls
+    console = new_console()
     console.print(_members_table(health.store.get("members", []), addresses.store_urls))
     for problem in health.problems:
         echo(problem, flush=True)
@@ -93,11 +110,4 @@ async def show_overview(client: Client, addresses: Addresses) -> None:
         )
     if addresses.dashboard_url:
         echo(f"To see the cluster, open {addresses.dashboard_url}")
-    console.print("To use it from another terminal:")
-    # These lines are meant for copying, so they are printed without wrapping or colors.
-    echo(f"{_client_tools_hint()}  export KUBECONFIG={addresses.kubeconfig}")
-    echo("  kubectl get pods -o wide")
-    files = f" --cacert {tls.ca_file} --cert {tls.cert_file} --key {tls.key_file}" if tls.cert_file else ""
-    if addresses.test_url:
-        echo(f"  curl -X POST {addresses.test_url}/reset")
-    echo(f"  etcdctl --endpoints {','.join(addresses.store_urls)}{files} get /registry/ --prefix --keys-only")
+    _print_usage(addresses)

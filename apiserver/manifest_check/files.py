@@ -19,6 +19,7 @@ from apiserver.client import (
     read_manifest,
 )
 from apiserver.diagnosis.verdicts import name_of
+from kvcluster.support.shell import format_command
 
 HELM_HOOK = "helm.sh/hook"
 HELM_TESTS = frozenset(("test", "test-success", "test-failure"))
@@ -133,7 +134,9 @@ def _read(file: Path, *, is_named: bool) -> Iterator[LocatedObject | ManifestErr
     """Yields a file's objects and errors. If the user named the file directly (`is_named`), errors are raised."""
     try:
         if _is_chart(file):
-            raise ManifestError(f"{file}: this is a Helm chart; try `helm template {file} | apiserver try -`")
+            raise ManifestError(
+                f"{file}: this is a Helm chart; try `helm template {format_command(file)} | apiserver try -`"
+            )
         yield from read_manifest(file)
     except ManifestError as error:
         if is_named:

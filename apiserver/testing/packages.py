@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import shutil
 import subprocess
 import sys
@@ -11,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.client import ManifestError, Manifests, Object, load_manifests
+from kvcluster.support.shell import format_command
 
 RELEASE = "operator"
 """The name of the release. Most charts begin the names of their objects with it."""
@@ -73,7 +73,7 @@ def _is_chart(source: object) -> bool:
 
 
 def _render(chart: str, namespace: str, version: str) -> list[Object]:
-    by_hand = f"`helm template {RELEASE} {shlex.quote(chart)} --include-crds --skip-tests --values FILE`"
+    by_hand = f"`helm template {RELEASE} {format_command(chart)} --include-crds --skip-tests --values FILE`"
     helm = shutil.which("helm") or shutil.which("helm", path=os.path.dirname(sys.executable))
     if helm is None:
         raise ManifestError(

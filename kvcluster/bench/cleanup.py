@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from itertools import groupby
 
 from kvcluster.bench.connections import LoadError
@@ -10,6 +9,7 @@ from kvcluster.bench.ownership import connect_client, is_marked, read_pages
 from kvcluster.bench.plan import Plan
 from kvcluster.client import Compare, DeleteOp, DeleteResult, RemoteClient, prefix_end
 from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.shell import format_command
 
 MAX_ATTEMPTS = 5
 """How often the prefix is read and deleted. If another test keeps writing the same keys, no attempt can succeed."""
@@ -74,6 +74,6 @@ def describe_removal(plan: Plan) -> str | None:
     # `etcdctl del` would delete by name. This is the shortest run, of the one workload that can overwrite nothing.
     command = ["kvcluster", "bench", "txn", f"--endpoints={','.join(plan.endpoints)}", f"--prefix={plan.prefix}"]
     command += ["--total=1", "--warm-up=0", "--delete"]
-    return (
-        f"The keys of the test are still in the store. This command deletes them, and no others: {shlex.join(command)}"
+    return "The keys of the test are still in the store. This command deletes them, and no others: " + format_command(
+        *command
     )

@@ -12,7 +12,6 @@ import functools
 import json as jsonlib
 import os
 import re
-import shlex
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
@@ -37,6 +36,7 @@ from kvcluster.support.process.daemon import is_running
 from kvcluster.support.process.fast_exit import INTERRUPTED
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.proxies import build_no_proxy
+from kvcluster.support.shell import format_command, format_export
 from kvcluster.support.terminal import echo
 
 FOLLOW_POLL_S = 0.1
@@ -336,17 +336,18 @@ def _read_serve_flags(arguments: Sequence[str]) -> dict[str, str]:
 
 def _print_usage(cluster: ProcessCluster, state_dir: Path | None) -> None:
     """Prints how to connect to the cluster, whether it can be partitioned, and how to stop it."""
-    state_dir_flag = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
+    flags = [] if state_dir is None else ["--state-dir", str(state_dir)]
     lost = ""
     if cluster.data_dir is None:
-        lost = "; the data is in memory only"
+        lost = " (the data is in memory only)"
     elif cluster.data_dir == _open_dir(state_dir).restored_dir.absolute():
-        lost = "; changes are lost, and the snapshot is not modified"
+        lost = " (changes are lost, and the snapshot is not modified)"
     echo(_to_shell(cluster.environment()))
     if cluster.faults.links is None and len(cluster.members) > 1:
         outcome = "loses all writes unless you use --data-dir" if lost else "keeps the data"
-        echo(f"# partition, delay and drop need `up --faults`; that restart {outcome}")
-    echo(f"kvcluster down{state_dir_flag}   # stops it{lost}")
+        echo(f"The commands partition, delay and drop need `up --faults`; that restart {outcome}.")
+    echo(f"To stop the cluster{lost}:")
+    echo(format_command("kvcluster", "down", *flags))
 
 
 def _should_resume(directory: StateDir, *, names_data_dir: bool) -> bool:
@@ -426,7 +427,7 @@ async def env(cluster: ProcessCluster, name: str) -> Done:
 
 
 def _to_shell(variables: Mapping[str, str]) -> str:
-    return "\n".join(f"export {name}={shlex.quote(value)}" for name, value in variables.items())
+    return "\n".join(format_export(name, value) for name, value in variables.items())
 
 
 @clusters.command()

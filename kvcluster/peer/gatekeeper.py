@@ -26,6 +26,7 @@ from kvcluster.peer.identity import (
     follow_membership,
 )
 from kvcluster.peer.protocol import VERSIONS, Announcement, Hello, Versions
+from kvcluster.support.shell import format_command
 
 log = logging.getLogger(__name__)
 
@@ -79,9 +80,10 @@ def explain_lost_log(id: int, name: str, peer_urls: str, *, can_have_quorum: boo
     find_data = "If its data still exists, start it with that --data-dir"
     if not can_have_quorum:
         return f"{find_data}. If not, the quorum is gone for good: {_FORCE_NEW_CLUSTER}"
+    add_member = format_command("etcdctl", "member", "add", name, f"--peer-urls={peer_urls}")
     return (
         f"{find_data}. If not, or if it is rejected again, replace it: run "
-        f"`etcdctl member remove {id:x}` and `etcdctl member add {name} --peer-urls={peer_urls}`, "
+        f"`etcdctl member remove {id:x}` and `{add_member}`, "
         "and start it with an empty data directory and --initial-cluster-state=existing. "
         f"That needs a quorum; if the quorum is gone for good, {_FORCE_NEW_CLUSTER}"
     )

@@ -21,6 +21,7 @@ from kvcluster.member import MemberConfig, MemberRecord
 from kvcluster.peer.identity import Identity, identity_from_json, identity_to_json
 from kvcluster.server.assembly import common_fields
 from kvcluster.support.process.own_dir import find_data_dir_warning, read_own_file
+from kvcluster.support.shell import format_command
 from kvcluster.wal import LOCK_FILE, DirFiles, DiskStorage
 
 log = logging.getLogger(__name__)
@@ -51,12 +52,14 @@ class DataDir:
         database = directory / "member" / "snap" / "db"
         if database.exists():
             raise ConfigError(
-                f"--data-dir: {directory} contains etcd data; `kvcluster snapshot restore --skip-hash-check {database}` "
+                f"--data-dir: {directory} contains etcd data; "
+                f"`kvcluster snapshot restore --skip-hash-check {format_command(database)}` "
                 "restores it into another directory"
             )
         if (directory / "members.json").exists() and not (directory / MEMBER_FILE).exists():
             raise ConfigError(
-                f"--data-dir: {directory} contains a cluster's data; start it with `kvcluster up --data-dir {directory}`, "
+                f"--data-dir: {directory} contains a cluster's data; "
+                f"start it with `kvcluster up --data-dir {format_command(directory)}`, "
                 "or name the directory of one member in it"
             )
         self._files = DirFiles(directory, is_synced=not config.unsafe_no_fsync)

@@ -57,7 +57,7 @@ def run_ci(
             echo "Python of make: $PYTHON"
             touch {tmp_path}/make-started
             case " $* " in *" {failing} "*) exit 2;; esac
-            case "$1" in --keep-going) exec {shutil.which("make")} --dry-run --directory {ROOT} "$@";; esac
+            case "$1" in --keep-going) exec {shutil.which("make")} --dry-run --directory "{ROOT}" "$@";; esac
         """,
     }
     for name, script in stubs.items():

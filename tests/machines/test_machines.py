@@ -107,7 +107,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     try:
         machine.until(directory / "init")
         (line,) = re.findall(r"^apiserver (up .*)$", PAGE.read_text(), re.M)
-        values = {"--detach": "", "192.168.1.10": ADDRESS, "$KUBECONFIG": str(machine.kubeconfig)}
+        values = {"--detach": "", "192.168.1.10": ADDRESS, '"$KUBECONFIG"': str(machine.kubeconfig)}
         for written, value in values.items():
             line = line.replace(written, value)
         apiserver = Path(sys.executable).with_name("apiserver")

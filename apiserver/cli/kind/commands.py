@@ -34,6 +34,7 @@ from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.support.process.private_dir import PrivateDir, write_private_file
 from kvcluster.support.process.user_files import read_file
+from kvcluster.support.shell import format_command
 from kvcluster.support.terminal import echo
 
 VERSION = "0.31.0+kvcluster"
@@ -165,12 +166,13 @@ def create_cluster(clusters: Clusters, name: str, config: str, image: str, wait:
             raise
 
     context = kubeconfigs.context_name(name)
-    flag = f" --kubeconfig {shlex.quote(kubeconfig)}" if kubeconfig else ""
+    flags = ["--kubeconfig", kubeconfig] if kubeconfig else []
+    cluster_info = format_command("kubectl", "cluster-info", "--context", context, *flags)
     _say(f" • This is kvcluster's stand-in for kind, with the API of Kubernetes {cluster.release}.")
     if cluster.runtime in NO_IMAGES:
         _say(f" • {NO_IMAGES[cluster.runtime]}")
     _say(f'Set kubectl context to "{context}"')
-    _say(f"You can now use your cluster with:\n\nkubectl cluster-info --context {context}{flag}")
+    _say(f"You can now use your cluster with:\n\n{cluster_info}")
 
 
 def _read_config_file(name: str) -> bytes | None:

@@ -6,7 +6,6 @@ the coverage, the claims, notes and a summary.
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
@@ -18,6 +17,7 @@ from apiserver.explore.reporting.layout import indent, limit, pluralize, section
 from apiserver.explore.reporting.matrix import format_matrix
 from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
 from apiserver.explore.tolerances import OPAQUE_ANNOTATION, TOLERANCES, UNUSED_ENTRY
+from kvcluster.support.shell import format_command
 from kvcluster.support.terminal import align, sanitize
 
 MAX_SYMPTOMS = 10
@@ -46,7 +46,7 @@ def replay_in_python(run_id: str, is_warning: bool) -> str:
 
 
 def replay_in_shell(run_id: str, is_warning: bool) -> str:
-    return f"--only {shlex.quote(run_id)}" + (" --strict" if is_warning else "")
+    return format_command("--only", run_id) + (" --strict" if is_warning else "")
 
 
 def format_report(exploration: Exploration, replay: Replay = replay_in_python) -> str:
@@ -121,7 +121,7 @@ def _format_silencing(alarm: Alarm) -> list[str]:
         if not is_complete or not kinds or not kinds <= {"field", "order"}:
             is_about_fields = False
     if is_about_fields and len(masks) <= MAX_MASKS:
-        return section("If this is intended, add these masks:", [f"--mask {shlex.quote(mask)}" for mask in masks])
+        return section("If this is intended, add these masks:", [format_command("--mask", mask) for mask in masks])
     return section("If this is intended, add this entry to the accepted alarms:", suggest_entry(alarm))
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shlex
 import sys
 import time
 from collections.abc import Sequence
@@ -27,6 +26,7 @@ from apiserver.load.driver.requests import (
 from apiserver.load.driver.servers import MAX_RETRIES, RequestError, Servers
 from kvcluster.bench import LoadError, Readers, Watchers, Writers
 from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone, make_tasks
+from kvcluster.support.shell import format_command
 from kvcluster.support.terminal import echo
 
 METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"
@@ -382,9 +382,9 @@ class KubernetesDriver:
         elif self._namespaces:
             words.append("--all-namespaces")
         words += ["--selector", self._run_selector]
-        command = shlex.join(words)
+        command = format_command(*words)
         if plan.token_file:
-            command += f' --token "$(cat {shlex.quote(plan.token_file)})"'
+            command += f' --token "$(cat {format_command(plan.token_file)})"'
         return command
 
     async def close(self) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-import shlex
 import signal
 import threading
 from collections.abc import Generator, Sequence
@@ -20,6 +19,7 @@ from apiserver.testing.real.transport import USER_AGENT, KubeconfigTransport, sa
 from kvcluster.support.kubeconfig import ContextDocument, KubeconfigError
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.shell import format_command
 
 MAX_NAMES = 10
 """The number of leftovers of one run that the summary names. The printed command removes all of them."""
@@ -123,7 +123,7 @@ class RunHooks:
         return [
             f"The run {leftovers.run_id} of {leftovers.started} left {', '.join(names)}.",
             "Unless it is still running, remove them:",
-            f"  {shlex.join([*kubectl, 'delete', *arguments])}",
+            f"  {format_command(*kubectl, 'delete', *arguments)}",
         ]
 
     def _print(self, config: pytest.Config) -> None:

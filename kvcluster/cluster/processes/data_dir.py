@@ -20,6 +20,7 @@ from kvcluster.cluster.processes.state import ClusterError, try_lock_dir, unlock
 from kvcluster.config import MEMBER_FILE
 from kvcluster.support.process.own_dir import find_data_dir_warning, make_data_dir, read_own_file
 from kvcluster.support.process.private_dir import open_private_file
+from kvcluster.support.shell import format_command
 
 log = logging.getLogger(__name__)
 
@@ -103,7 +104,7 @@ def find_members(data_dir: Path) -> dict[str, str]:
     if databases := [*data_dir.glob("member/snap/db"), *data_dir.glob("*/member/snap/db")]:
         raise ClusterError(
             f"{data_dir} contains etcd data: use --from-snapshot with a snapshot of it and another directory, or "
-            f"restore one member with `kvcluster snapshot restore --skip-hash-check {databases[0]}`"
+            f"restore one member with `kvcluster snapshot restore --skip-hash-check {format_command(databases[0])}`"
         )
     names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
     return {name: url for name in names if (url := find_peer_url(member_data_dir(data_dir, name)))}

@@ -20,7 +20,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import shlex
 import shutil
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
@@ -56,6 +55,7 @@ from kvcluster.support.process.private_dir import (
     write_private_file,
 )
 from kvcluster.support.process.user_dirs import find_user_dir
+from kvcluster.support.shell import format_command
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -276,7 +276,7 @@ class StateDir:
             shutil.rmtree(self.restored_dir, ignore_errors=True)
         elif data_dir is None or data_dir.resolve() != recorded.resolve():
             raise ClusterError(
-                f"{problem}. Start it again with `{self._up} --data-dir {shlex.quote(str(recorded))}` and its other "
+                f"{problem}. Start it again with `{self._up} --data-dir {format_command(recorded)}` and its other "
                 f"flags. For a new cluster, first run `{self._down}`, which keeps that directory"
             )
         else:

@@ -16,6 +16,8 @@ import errno
 import os
 import stat
 
+from kvcluster.support.shell import format_command
+
 NOFOLLOW = getattr(os, "O_NOFOLLOW", 0)
 """The flag of `os.open` that rejects a symlink."""
 ROOT = 0
@@ -215,7 +217,7 @@ def _suggest_chmod(directory: str) -> str:
     is_own = status.st_uid == os.lstat(directory).st_uid == os.geteuid()
     if not is_own or status.st_mode & stat.S_ISVTX:  # a directory such as /tmp is meant to be shared
         return ""
-    return f"run `chmod go-w {directory}`, or "
+    return f"run `chmod go-w {format_command(directory)}`, or "
 
 
 def _suggest_trust(directory: str) -> str:

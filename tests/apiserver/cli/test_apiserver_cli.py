@@ -6,6 +6,7 @@ import asyncio
 import base64
 import os
 import re
+import shlex
 import signal
 import socket
 import sys
@@ -23,6 +24,7 @@ from apiserver.cli.app import app
 from apiserver.server.auth.credentials import find_certificate_user
 from kvcluster.support.process.inspection import is_alive
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
+from kvcluster.support.shell import format_export
 from tests.apiserver.cli.processes import ROOT, invoke, start
 from tests.ports import free_ports
 from tests.processes import find_binary
@@ -54,7 +56,7 @@ async def up(directory: Path, *arguments: str) -> AsyncIterator[tuple[asyncio.su
 
 async def run_printed_etcdctl(lines: list[str]) -> str:
     """Runs the etcdctl command that `up` has printed, and returns its output."""
-    ((_, *arguments),) = [line.split() for line in lines if line.strip().startswith("etcdctl")]
+    ((_, *arguments),) = [shlex.split(line) for line in lines if line.strip().startswith("etcdctl")]
     environment = {"PATH": os.environ["PATH"], "ETCDCTL_DIAL_TIMEOUT": "60s", "ETCDCTL_COMMAND_TIMEOUT": "60s"}
     process = await asyncio.create_subprocess_exec(
         find_binary("etcdctl") or "etcdctl", *arguments, env=environment,
@@ -76,7 +78,7 @@ async def test_up_prints_the_cluster_and_deletes_its_files_at_the_end(tmp_path: 
         assert text.count("follower") == (2 if "--replicas" in arguments else 0)
         kubeconfig = tmp_path / "kubeconfig"
         assert f"export KUBECONFIG={kubeconfig}" in text
-        assert f"export PATH={Path(sys.executable).parent}:$PATH   # kubectl and etcdctl" in text
+        assert format_export("PATH", Path(sys.executable).parent) + ':"$PATH"' in text
         assert f"--endpoints unix://{tmp_path}/store.sock" in text
         assert "pods/default/web" in await run_printed_etcdctl(lines)
         assert kubeconfig.stat().st_mode & 0o077 == 0

@@ -144,7 +144,7 @@ def test_web(kube, number):
 def test_print():
     print("growth:", (sizes[1] - sizes[0]) // {count // 2})
 """
-    report = run_pytest(project, suite, "-s", "-o", f"pythonpath={ROOT}")
+    report = run_pytest(project, suite, "-s", "-o", f'pythonpath="{ROOT}"')
     assert f"{count + 1} passed" in report, report
     return int(re.findall(r"growth: (\S+)", report)[0])
 

@@ -26,6 +26,7 @@ from kvcluster.support.process.own_dir import check_own_dir, make_own_dir
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.user_dirs import find_user_dir
 from kvcluster.support.process.user_files import open_file
+from kvcluster.support.shell import format_command
 
 Commands = Callable[[str, Path, Path], list[list[str]]]
 """A function that returns the build commands for an image name, a Dockerfile's directory and an archive path."""
@@ -144,7 +145,9 @@ def read_names(file: Path) -> list[str]:
     else:
         names = [name for manifest in listed["manifests"] if (name := _find_name(manifest))]
     if not names:
-        raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
+        raise ArchiveError(
+            f"{file}: the image has no name; save it by name, as in `docker save -o {format_command(file)} web:1`"
+        )
     return names
 
 

@@ -308,3 +308,14 @@ async def test_addresses_of_removed_pods_are_reused(node):
         addresses.append(await node.add_pod("other", ""))
         await node.remove_pod("other")
     assert second in addresses and first not in addresses
+
+
+@pytest.mark.skipif(not kernel.can_restrict_writing(), reason="the host forbids Landlock")
+async def test_a_workload_cannot_read_the_token_of_a_host_that_is_a_pod(pods, tmp_path, monkeypatch):
+    token = tmp_path / "account" / "token"
+    token.parent.mkdir()
+    token.write_text("dummy\n")
+    monkeypatch.setattr("apiserver.sandbox.host_token.TOKEN_FILE", str(token))
+    monkeypatch.setattr(f"{BareNode.__module__}.ACCOUNT_DIR", str(token.parent))
+    await pods.open()
+    assert await pods.output("sh", "-c", f"cat {token} 2>/dev/null || echo denied") == ["denied"]

@@ -37,6 +37,7 @@ OTHERS = {
     "kvcluster/support/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
     "kvcluster/support/process/private_dir.py _record": "paths, which it appends to a file with mode 0600",
     "kvcluster/support/process/private_dir.py open_private_file": "what all others use",
+    "kvcluster/support/process/reserved_files.py reserving_file": "nothing: the file stays empty",
 }
 """The functions and packages that create files without `open_private_file`, and what these files contain."""
 

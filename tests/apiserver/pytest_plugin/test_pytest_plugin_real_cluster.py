@@ -275,6 +275,17 @@ def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_
         assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kvcluster-context=kvcluster")
 
 
+def test_a_real_cluster_stays_behind_the_proxy(kube, tmp_path: Path):
+    suite = """
+import os
+os.environ["no_proxy"] = ".corp"
+def test_env(kube):
+    with kube.env():
+        assert os.environ["no_proxy"] == ".corp"
+"""
+    assert "1 passed" in run_pytest(tmp_path, suite, f"--kvcluster-kubeconfig={kube.kubeconfig_path}")
+
+
 def test_an_expired_token_is_renewed(kube, tmp_path: Path):
     """The paths in the kubeconfig are relative, and the file changes during the run."""
     kubeconfig = kube.kubeconfig()

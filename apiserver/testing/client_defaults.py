@@ -68,7 +68,8 @@ def redirecting_defaults(kubeconfig: Path) -> Iterator[None]:
 
 @contextmanager
 def _redirecting_generated_client(package: str, kubeconfig: Path) -> Iterator[None]:
-    is_imported = bool(_find_default_holders(package))
+    # A failed import leaves submodules behind. That of kubernetes_asyncio fails for a user without a home directory.
+    is_imported = package in sys.modules and bool(_find_default_holders(package))
     config = import_module(f"{package}.config") if is_imported else None
     defaults = {holder: holder._default for holder in _find_default_holders(package)}
     locations = {module: getattr(module, LOCATION) for module in _find_config_modules(package)}

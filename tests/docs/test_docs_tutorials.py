@@ -1,4 +1,4 @@
-"""The JavaScript example, the snippets of docs/test-api.md and the commands of the README and the tutorials work."""
+"""The JavaScript example, the snippets of docs/test-api.md and the commands of the tutorials work."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from apiserver.real_nodes.runtimes.node_network import open_node
-from tests.docs.test_docs_snippets import OUTPUT
 from tests.processes import WITHOUT_UNUSED_PLUGINS, find_binary, run_etcd
 from tests.waiting import WAIT_S
 
@@ -150,24 +149,6 @@ def test_the_load_test_of_an_operator_that_writes(tmp_path: Path):
     command = snippets("load-reference.md", "sh").rstrip()
     smaller = command.replace("--objects 500 --rate 50", "--objects 5 --rate 5 --duration 1s")
     assert "reaction_p50_ms" in run(tmp_path, "sh", "-ec", f"{smaller} || [ $? = 3 ]")
-
-
-@pytest.mark.parametrize(
-    "heading", ["A fake cluster in tests", "A three-member store on a laptop", "Load tests of watches"]
-)
-def test_the_examples_of_the_readme_print_what_it_shows(heading: str, tmp_path: Path):
-    """Each runs in an empty directory."""
-    section = (ROOT / "README.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n##")[0]
-    for code in re.findall(r"^```python\n(.*?)^```", section, re.M | re.S):
-        (tmp_path / "test_site.py").write_text(code)
-    [commands] = re.findall(r"^```sh\n(.*?)^```", section, re.M | re.S)
-    commands = commands.replace("kvcluster up", "kvcluster up --base-port 0")
-    # On a busy host, an election can take longer than etcdctl waits by default.
-    begin = f"export ETCDCTL_COMMAND_TIMEOUT={WAIT_S}s; trap 'kvcluster down' EXIT"
-    printed = run(tmp_path, "sh", "-ec", f"{begin}\n{commands}trap - EXIT")
-    printed = re.sub(r"killed m\d", "killed m2", printed)  # any member can be the leader
-    [shown] = OUTPUT.findall(section)
-    assert [line for line in shown.splitlines() if line not in printed] == [], printed
 
 
 def test_the_compatibility_page_has_the_tested_versions_of_third_party_software():

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.test_docs_snippets import PAGES, list_test_files
+from tests.shells import paste
 
 ROOT = Path(__file__).resolve().parents[2]
 FENCED = re.compile(r"^```.*?^```", re.M | re.S)
@@ -72,7 +73,7 @@ def check_cluster_of_the_readme(clone: Path, environment: dict[str, str]) -> Non
         try:
             assert cluster.stdout is not None
             assert any(line.startswith("Ctrl-C") for line in cluster.stdout), "make up has failed"
-            printed = subprocess.check_output(["sh", "-ec", in_another_terminal], cwd=clone, env=environment, text=True)
+            printed = paste("zsh", in_another_terminal, clone, environment)
         finally:
             os.killpg(cluster.pid, signal.SIGINT)
     assert printed.count("Running") == printed.count("/registry/pods/default/web-") == 3
@@ -81,7 +82,7 @@ def check_cluster_of_the_readme(clone: Path, environment: dict[str, str]) -> Non
 @pytest.mark.integration
 def test_the_cluster_of_the_readme_works(tmp_path_factory: pytest.TempPathFactory):
     """With the environment of this test run, so that `make up` has nothing to install."""
-    clone = tmp_path_factory.mktemp("new")  # short: the README's command needs the store's Unix socket in the clone
+    clone = tmp_path_factory.mktemp("a b")  # short: the README's command needs the store's Unix socket in the clone
     for name in ("Makefile", "pyproject.toml", "constraints.txt", "examples"):
         (clone / name).symlink_to(ROOT / name)
     (clone / ".venv").mkdir()

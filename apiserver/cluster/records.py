@@ -57,28 +57,35 @@ class Records:
     async def history(self, reference: str = "", namespace: str = "default", since: float | None = None) -> History:
         """Returns the history of an object such as "pods/web-0"; with "", of all objects but Events and Leases.
 
-        Raises ValueError for an unknown resource, and IncompleteRecordError if changes could be missing.
+        If changes could be missing, the result can only be printed. Raises ValueError for an unknown resource.
         """
+        from apiserver.diagnosis.history import IncompleteHistory  # noqa: PLC0415 - few tests ask for it
+
         check_since(since, self._registry.clock)
         after = self._begin if since is None else self._find_revision_before(since)
+        if after is None:
+            history = await self.kept_history(reference, namespace)
+            loss = "the times of the earlier changes are no longer known"
+            history.gap = f"{loss}; these are all changes that the store still has"
+            return IncompleteHistory(history, build_gap_error(loss, self._index.incomplete_until_s, "omit since="))
         history, gap = await self._read(reference, namespace, after)
         if history.gap:
-            raise build_gap_error(f"{history.gap} of {reference or 'objects'}", gap.until_s, KEEP_HISTORY)
+            error = build_gap_error(f"{history.gap} of {reference or 'objects'}", gap.until_s, KEEP_HISTORY)
+            return IncompleteHistory(history, error)
         return history
 
     async def kept_history(self, reference: str = "", namespace: str = "default") -> History:
-        """Like `history`, but for a report: the result shows its gap."""
+        """Like `history`, but for a report: the result can be read despite a gap."""
         history, _ = await self._read(reference, namespace, self._begin)
         return history
 
-    def _find_revision_before(self, since: float) -> int:
-        """Returns the revision of the last change before a time. Raises IncompleteRecordError if it is unknown."""
+    def _find_revision_before(self, since: float) -> int | None:
+        """Returns the revision of the last change before a time, or None if it is unknown."""
         if since <= self._begin_s:
             return self._begin
         revision = self._index.find_revision_before(since)
         if revision is None:
-            loss = "the times of the earlier changes are no longer known"
-            raise build_gap_error(loss, self._index.incomplete_until_s, "omit since=")
+            return None
         # The index learns of a write a moment after its author does, who may have read the clock in between.
         for written, (written_s, _) in self._registry.writers.writes_after(revision):
             if written_s < since:

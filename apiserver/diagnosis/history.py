@@ -20,7 +20,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 
 from apiserver.client import Client as ApiClient
 from apiserver.client import Object, ResourceName, find_condition
@@ -32,7 +32,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_local_time, parse_time
 from apiserver.server.registry import Writers, convert_stored
 from kvcluster.client import Client, Event
-from kvcluster.errors import CompactedError
+from kvcluster.errors import CompactedError, IncompleteRecordError
 
 HIGH_CHURN_RESOURCES = ("events", "leases")
 """Resources that a history of all objects omits, because they change constantly."""
@@ -88,7 +88,7 @@ class History(list[HistoryEntry]):
     """
 
     gap = ""
-    """Says which changes are missing. It is empty in a result of `kube.history`, which raises instead."""
+    """Says which changes are missing. A result of `kube.history` that has a gap can only be printed."""
 
     def __str__(self) -> str:
         return self._join([line for lines in self._by_object().values() for line in lines])
@@ -134,6 +134,38 @@ class History(list[HistoryEntry]):
             block = blocks[name]
             lines += block if len(block) <= allowed else [name, "  …", *block[2 - allowed :]]
         return self._join(lines)
+
+
+class IncompleteHistory(History):
+    """A history with a gap. It can be printed, but reading it as a list raises, because an assertion could pass wrongly.
+
+    Args:
+        kept: The changes that are left, with their `gap`.
+        error: What a read raises.
+    """
+
+    def __init__(self, kept: History, error: IncompleteRecordError) -> None:
+        super().__init__(kept)
+        self.gap = kept.gap
+        self._kept = kept
+        self._error = error
+
+    def __repr__(self) -> str:
+        return str(self)
+
+    def _by_object(self) -> dict[str, list[str]]:
+        return self._kept._by_object()
+
+    def check_complete(self) -> NoReturn:
+        raise self._error.with_traceback(None)
+
+    def _refuse(self, *_: object) -> NoReturn:
+        self.check_complete()
+
+    __len__ = __iter__ = __reversed__ = __getitem__ = __contains__ = _refuse
+    __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = _refuse
+    __add__ = __radd__ = __mul__ = __rmul__ = _refuse
+    copy = count = index = pop = _refuse
 
 
 def _find_mention(change_object: str, text: str) -> int:

@@ -38,6 +38,7 @@ from typing import Any
 from aiohttp import web
 
 from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.diagnosis.history import IncompleteHistory
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
@@ -230,6 +231,8 @@ class ApiHandler:
             return {name: self._encode(value) for name, value in result._asdict().items()}
         if isinstance(result, LoggedRequest):
             return _describe_request(result)
+        if isinstance(result, IncompleteHistory):  # the client gets only text, on which it may assert
+            result.check_complete()
         if type(result) is list:  # not a subclass: a History is returned as a string
             return [self._encode(element) for element in result]
         return result if result is None or isinstance(result, dict | str | int | float) else str(result)

@@ -239,11 +239,24 @@ def test_only_a_history_that_lost_changes_raises(kube):
         with pytest.raises(
             IncompleteRecordError, match=rf"dropped {lost} of the earlier changes.*compaction_interval_s=0"
         ):
-            kube.history(reference)
+            list(kube.history(reference))
     assert [change.action for change in kube.history("configmap/later")] == ["created"]
     assert not kube.history("namespace/default")
     kube.reset()
     assert not kube.history()
+
+
+def test_a_history_with_a_gap_can_only_be_printed(kube):
+    write(kube, "a", "1")
+    compact(kube)
+    write(kube, "a", "2")
+    history = kube.history("configmap/a")
+    for text in (str(history), repr(history)):
+        assert "dropped 1 of the earlier changes" in text
+        assert "data.key: 1 → 2" in text
+    for read in (bool, len, tuple, sorted, reversed, lambda changes: changes[0], lambda changes: changes == []):
+        with pytest.raises(IncompleteRecordError):
+            read(history)
 
 
 def test_a_namespace_needs_a_reference(kube):
@@ -256,7 +269,7 @@ def test_a_compaction_of_the_only_change_is_noticed(kube):
     write(kube, "a")
     compact(kube)
     with pytest.raises(IncompleteRecordError):
-        kube.history("configmap/a")
+        list(kube.history("configmap/a"))
 
 
 def test_since_selects_the_later_changes(kube):
@@ -270,7 +283,7 @@ def test_since_selects_the_later_changes(kube):
     write(kube, "a", "3")
     assert [change.differences for change in kube.history("configmap/a", since=second)] == [["data.key: 2 → 3"]]
     with pytest.raises(IncompleteRecordError):
-        kube.history("configmap/a", since=first)
+        list(kube.history("configmap/a", since=first))
 
 
 def test_a_compaction_beyond_the_index_affects_every_object(kube, monkeypatch):
@@ -280,7 +293,7 @@ def test_a_compaction_beyond_the_index_affects_every_object(kube, monkeypatch):
     assert len(kube.history()) == 2
     compact(kube)
     with pytest.raises(IncompleteRecordError, match="may have dropped"):
-        kube.history("configmap/a")
+        list(kube.history("configmap/a"))
     assert not kube.history("configmap/a", since=step(kube))
 
 

@@ -61,6 +61,7 @@ if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
     from kvcluster.server.server import Server
     from kvcluster.support.configuration.tls_files import TlsFiles
     from kvcluster.support.faults.handles import AsyncFault, Fault
+    from kvcluster.testing.unittest_case import ClusterTestCase
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -120,6 +121,7 @@ else:
             "kvcluster.server.server": ["Server"],
             "kvcluster.support.configuration.tls_files": ["TlsFiles"],
             "kvcluster.support.faults.handles": ["AsyncFault", "Fault"],
+            "kvcluster.testing.unittest_case": ["ClusterTestCase"],
         },
     )
 
@@ -143,6 +145,7 @@ __all__ = [
     "ClientClosedError",
     "Cluster",
     "ClusterError",
+    "ClusterTestCase",
     "Compare",
     "DeleteOp",
     "DeleteResult",

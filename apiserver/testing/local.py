@@ -145,10 +145,10 @@ class LocalCluster(KubeCluster):
             since: Selects the changes at this time or later. Get it from `now_s`.
 
         Returns:
-            The changes, oldest first. Printing the result shows a diff for each change.
+            The changes, oldest first. Printing the result shows a diff for each change. If a compaction of the store
+            dropped some of them, printing shows the gap, and any other use raises `IncompleteRecordError`.
 
         Raises:
-            IncompleteRecordError: A compaction of the store dropped some of these changes.
             ValueError: The resource is unknown, `namespace` comes without a reference, or `since` is in the future.
         """
         return self._caller.call(self.aio.history, reference, namespace=namespace, since=since)
@@ -228,7 +228,7 @@ class LocalCluster(KubeCluster):
         Use it to test retries, backoff and the handling of conflicts.
 
         Args:
-            status: The HTTP status code, such as 409 or 503.
+            status: The HTTP status code, from 400 to 599.
             reason: The reason in the Status object. By default, the one that Kubernetes sends.
             message: The message in the Status object. By default, the one that Kubernetes sends.
             retry_after: The Retry-After header, in seconds.
@@ -254,7 +254,7 @@ class LocalCluster(KubeCluster):
         Use it to test a client against a slow server.
 
         Args:
-            seconds: The delay, in seconds of the cluster's clock. A delay that the clock skips is no hit.
+            seconds: The delay, in seconds of the cluster's clock. A delay that the clock skips is no hit; 0 needs none.
             **requests: The `FaultMatch` fields, which select the requests.
 
         Returns:
@@ -479,7 +479,7 @@ class LocalCluster(KubeCluster):
         at once.
 
         Args:
-            seconds: The delay, in seconds of the cluster's clock. A delay that the clock skips is no hit.
+            seconds: The delay, in seconds of the cluster's clock. A delay that the clock skips is no hit; 0 needs none.
             **watches: The `WatchMatch` fields, which select the watches.
 
         Returns:

@@ -58,7 +58,7 @@ from apiserver.config import (
 from apiserver.controllers import Controller, choose_controllers
 from apiserver.errors import ORDINARY_ERRORS, not_found
 from apiserver.features import KubernetesVersion
-from apiserver.features.delays import OBSERVER_TIMEOUT_S, Delays
+from apiserver.features.delays import OBSERVER_TIMEOUT_S, REALISTIC, Delays
 from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.protocols.kubelet_socket import KubeletSocket
@@ -87,6 +87,7 @@ from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
 from kvcluster.support.process.tasks import finish_all
 from kvcluster.support.reprs import format_repr
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
 
 if TYPE_CHECKING:
@@ -107,6 +108,8 @@ T = TypeVar("T")
 
 READY_S = 30.0
 """How long `wait_ready` waits for the next node: the default timeout of `kubectl wait`. Then it raises TimeoutError."""
+SKIP_TIMEOUT_S = 4.0
+"""The real time that skipping one delay may take. All skips of the ledger must fit into the deadline of a stop."""
 SETTLE_S = 2.0
 """The maximum real time that controllers get to process the objects of `apply` before the start returns.
 
@@ -331,7 +334,7 @@ class LocalBackend:
         timers = self._clock if self._virtual_clock is None else self._virtual_clock.deferred_timers
         self.renewed_tokens = RenewedTokens(timers, lambda: self.api_server.account_tokens)
         self.lifecycle = Lifecycle("the cluster", self._list_stop_steps(), stop_timeout_s)
-        self.ledger = Ledger(is_strict=strict_simulation)
+        self.ledger = Ledger(is_strict=strict_simulation, skip_delays=self._skip_pod_delay)
         """The faults that have had no effect yet, and the failures of the simulation."""
         self.baseline: ClusterSnapshot | None = None
         """The state that `reset` restores."""
@@ -887,6 +890,17 @@ class LocalBackend:
         if self._virtual_clock is not None:
             with suppress(TimeoutError):
                 await self._virtual_clock.settle(timeout_s=SETTLE_S)
+
+    async def _skip_pod_delay(self) -> None:
+        """Lets the longest delay of a pod's start pass, if there are delays. An advance also ends waits for the observer."""
+        if self._plane is None or self._plane.server.config.delays == "fast":
+            return
+        if self._virtual_clock is None or self._virtual_clock.is_advancing:
+            await unpatched.sleep(REALISTIC.pod_start_s)
+            return
+        with suppress(TimeoutError):  # a busy cluster is never idle
+            async with asyncio.timeout(SKIP_TIMEOUT_S):
+                await self._virtual_clock.advance(REALISTIC.pod_start_s)
 
     async def wait_ready(self, timeout_s: float = READY_S) -> None:
         """Waits until every simulated node is Ready, accepts pods, and has published its devices.

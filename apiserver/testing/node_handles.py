@@ -76,6 +76,7 @@ class Rule(RuleHandle):
 
     Use it to make a failure temporary. The rule lasts until its `with` block exits, or until `end` is called.
     A rule that ends without having affected a pod raises `UnusedFaultError`, unless it is optional.
+    `finish` and `keep_running` only set a test up, and never raise it.
 
     Example:
 
@@ -249,7 +250,7 @@ class Pods:
     With `times`, only that many pods take a rule: the first on which it can still act, and for which no newer rule hides
     it. Pods that are on nodes already come first, by age and then by name. `handle_term`, `on_logs` and `on_exec` go to
     the first pods that get SIGTERM or a request. A pod keeps the rule until the rule ends, and its deletion frees no
-    place. Any `times` but None or a whole number from 1 on raises `ValueError` or `TypeError`.
+    place. With `times=0`, a rule does nothing, and is optional. A negative number raises `ValueError`.
 
     Example:
 
@@ -274,7 +275,7 @@ class Pods:
             reason: With "FailedMount", the mount of each pod's first volume fails. With "FailedCreatePodSandBox", the
                 creation of its sandbox fails. As in Kubernetes, only a repeated Warning Event with this reason says so.
             message: The cause at the end of that Event's message. By default, it is a timeout or a lack of addresses.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no pod is held. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -296,8 +297,8 @@ class Pods:
 
         Args:
             seconds: The delay, in seconds of cluster time. It shows in timestamps even if `time="auto"` skips it.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
-            optional: Whether to allow that no start is delayed. Otherwise that raises `UnusedFaultError`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
+            optional: Whether to allow that no start is delayed, as 0 seconds do. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -314,7 +315,7 @@ class Pods:
 
         Args:
             message: The registry's error. By default, the image is not found.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no pull fails. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -330,8 +331,8 @@ class Pods:
         Use it to observe a Job in progress, whose pods otherwise complete after a second.
 
         Args:
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
-            optional: Whether to allow that no container runs under it. Otherwise that raises `UnusedFaultError`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
+            optional: Whether to allow that it matches no pod. Otherwise that gives a warning, unless a fixture added it.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -346,7 +347,7 @@ class Pods:
         As under `keep_running`, neither their commands nor their liveness probes end them. A newer `fail` or `finish` does.
 
         Args:
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no running container is unready by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -363,7 +364,7 @@ class Pods:
 
         Args:
             exit_code: The exit code of the containers, from 0 to 255.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -380,7 +381,7 @@ class Pods:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
 
         Args:
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -400,7 +401,7 @@ class Pods:
         Args:
             exit_code: The exit code of the containers, from 1 to 255.
             seconds: How long each container runs, from its start. One that has already run for longer exits at once.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -418,8 +419,8 @@ class Pods:
 
         Args:
             seconds: How long each container runs, from its start. One that has already run for longer exits at once.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
-            optional: Whether to allow that no container runs under it. Otherwise that raises `UnusedFaultError`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
+            optional: Whether to allow that it matches no pod. Otherwise that gives a warning, unless a fixture added it.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -441,7 +442,7 @@ class Pods:
         Args:
             exit_code: The exit code after SIGTERM, from 0 to 255.
             seconds: The time from SIGTERM to the exit, in seconds of cluster time.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no container gets SIGTERM. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -478,7 +479,7 @@ class Pods:
             seconds: How long a container must have run, in seconds of cluster time. An init container counts only if
                 the selection names it with `container`.
             grace_period_s: The limit of the pod's grace period. The default is that of a hard eviction threshold.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether the rule may evict no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -512,8 +513,8 @@ class Pods:
             memory: A quantity such as "64Mi". With "", the memory usage is unchanged.
             together: Treats the values as totals and splits them evenly among the containers, as behind a load
                 balancer. Only Running pods count, so the first pod to start gets the totals, and may be killed.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
-            optional: Whether to allow that it shows in no metrics and kills nothing. Otherwise that raises `UnusedFaultError`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
+            optional: Whether to allow that no pod takes it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -545,7 +546,7 @@ class Pods:
                 lines, `kubectl logs -f` shows each one at once, and the generator is closed when the container has
                 exited. If it raises before its first line, requests fail with 500. A failed `assert` in it, or a result of
                 another type, fails the test.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -576,7 +577,7 @@ class Pods:
                 dialogue: `stdin` is a text file from which it reads while the client writes. It yields stdout, or a
                 tuple of stdout and stderr, and may return an exit code. Exit codes range from 0 to 255. A failed `assert`
                 in either, or any other result, fails the test.
-            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
+            times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:

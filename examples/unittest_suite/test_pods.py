@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import unittest
-
 from apiserver import LocalCluster
+from kvcluster import ClusterTestCase
 
 POD = {
     "apiVersion": "v1",
@@ -14,15 +13,9 @@ POD = {
 }
 
 
-class PodTests(unittest.TestCase):
-    kube: LocalCluster
-
-    @classmethod
-    def setUpClass(cls) -> None:
-        cls.kube = cls.enterClassContext(LocalCluster(time="auto"))
-
+class PodTests(ClusterTestCase):
     def setUp(self) -> None:
-        self.kube.reset()
+        self.kube = self.enter_cluster(LocalCluster(time="auto"))
 
     def test_a_pod_runs(self) -> None:
         self.kube.apply(POD)

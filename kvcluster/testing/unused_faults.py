@@ -17,8 +17,7 @@ from contextlib import suppress
 
 import pytest
 
-from kvcluster.support.errors import SimulationError, UnusedFaultError
-from kvcluster.support.faults.checks import Checks, find_checks
+from kvcluster.support.faults.checks import Checks, find_checks, judge_test
 
 CHECKS = pytest.StashKey[list[Checks]]()
 """The stash key for the checks of the clusters that our fixtures have given to a test."""
@@ -59,26 +58,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
         for checks in _list_checks(item):
             checks.add_notes_to(error)
         raise
-    for checks in _list_checks(item):
-        checks.failed_checks.check()
-
-    messages = []
-    for checks in _list_checks(item):
-        messages += checks.unstarted_calls.take_messages()
-        try:
-            checks.check_simulation()
-        except SimulationError as error:
-            messages.append(str(error))
-    for checks in item.stash.get(CHECKS, ()):
-        try:
-            checks.check_faults()
-        except UnusedFaultError as error:
-            messages.append(str(error))
-    if messages:
-        pytest.fail("\n".join(messages), pytrace=False)  # no line of the test has raised it
-
-    for checks in _list_checks(item):
-        checks.issue_warnings()
+    if failure := judge_test(_list_checks(item), item.stash.get(CHECKS, [])):
+        pytest.fail(failure, pytrace=False)  # no line of the test has raised it
 
 
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:

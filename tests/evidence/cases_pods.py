@@ -18,6 +18,8 @@ ALWAYS_ACT: dict[Callable[..., object], str] = {
     Node.drain: "it cordons the Node at once, and raises unless the pods are gone",
     Node.fail: "it stops the kubelet at once, whichever controllers run",
     Node.remove: "it deletes the Node at once",
+    Pods.finish: "it only sets a test up",
+    Pods.keep_running: "it only sets a test up",
 }
 """The faults that need no case without an effect, each with the reason."""
 NOT_FAULTS: set[Callable[..., object]] = {Device.recover, Node.device, Node.recover, Node.uncordon}
@@ -79,6 +81,12 @@ def the_rule_ends_as_soon_as_the_pod_is_pending(kube):
     kube.wait("pod/task", "Running")
 
 
+@with_effect(Pods.hold, **ONE_NODE)
+def the_test_ends_before_the_sandbox_fails(kube):
+    kube.pods().hold("FailedCreatePodSandBox")
+    create_without_waiting(kube)
+
+
 @with_effect(Pods.slow_start)
 def the_test_ends_as_soon_as_the_pod_is_pending(kube):
     kube.pods().slow_start(30)
@@ -92,7 +100,7 @@ def a_reset_comes_before_the_container_runs(kube):
     kube.reset()
 
 
-@without_effect(Pods.hold, "would have started without it", **REALISTIC)
+@with_effect(Pods.hold, **REALISTIC)
 def the_pod_would_still_be_starting(kube):
     kube.pods().hold()
     launch(kube, seconds=0.1)  # the clock would skip the last second of the start by itself
@@ -105,7 +113,7 @@ def the_pod_waits_for_something_else(kube):
     kube.advance(5)
 
 
-@without_effect(Pods.hold, "would have started without it", **ONE_NODE)
+@with_effect(Pods.hold, **ONE_NODE)
 def a_volume_is_missing_anyway(kube):
     kube.pods().hold()
     launch(kube, volumes=[{"name": "keys", "secret": {"secretName": "missing"}}])
@@ -143,7 +151,7 @@ def no_delay_releases_a_held_pod(kube):
     assert "running" in read_state(kube)
 
 
-@without_effect(Pods.slow_start, "would have started earlier", **REALISTIC)
+@with_effect(Pods.slow_start, **REALISTIC)
 def the_usual_start_takes_longer(kube):
     kube.pods().slow_start(1)
     launch(kube)
@@ -180,7 +188,7 @@ def the_container_is_running_already(kube):
     assert "running" in read_state(kube)
 
 
-@without_effect(Pods.keep_running, "CreateContainerConfigError", **ONE_NODE)
+@with_effect(Pods.keep_running, **ONE_NODE)
 def no_container_starts(kube):
     kube.pods().keep_running()
     launch(kube, containers=[NEEDS_A_SECRET])
@@ -225,7 +233,7 @@ def a_sidecar_is_measured(kube):
     }
 
 
-@without_effect(Pods.use, "a request for metrics", **ONE_NODE)
+@with_effect(Pods.use, **ONE_NODE)
 def nobody_reads_the_metrics(kube):
     kube.pods().use(cpu="1")
     launch(kube)
@@ -239,7 +247,7 @@ def a_newer_usage_hides_it(kube):
     read_usage(kube)
 
 
-@without_effect(Pods.keep_running, "The rule use for all pods killed the container", **ONE_NODE)
+@with_effect(Pods.keep_running, **ONE_NODE)
 def an_older_usage_exceeds_the_limit(kube):
     kube.pods().use(memory="1Gi")
     kube.pods().keep_running()
@@ -275,7 +283,7 @@ def it_takes_over_from_a_newer_rule(kube):
     assert read_state(kube)["terminated"]["exitCode"] == 0
 
 
-@without_effect(Pods.finish, "The newer rule keep_running for all pods hid it", **ONE_NODE)
+@with_effect(Pods.finish, **ONE_NODE)
 def a_newer_rule_keeps_the_container_running(kube):
     kube.pods().finish()
     kube.pods().keep_running()

@@ -116,7 +116,8 @@ def the_crd_comes_later(kube: LocalCluster) -> None:
     kube.fail(503, resource="widgets/status", optional=True)
     kube.apply(WIDGET_CRD)
     statuses = [send(kube, path="/apis/example.com/v1/widgets")[0] for _ in range(5)]
-    assert statuses == [503, 503, 503, 503, 200]
+    assert statuses[:4] == [503, 503, 503, 503]
+    assert statuses[4] in (200, 429)  # with delays, the watch cache of a new resource is not ready at first
 
 
 @without_effect(LocalCluster.fail, "even if it is optional: .* Did you mean widgets.example.com", **BARE)

@@ -433,8 +433,8 @@ class Fleet:
                 self._pod_changed(pod)
 
     def _offer_rules(self, pod: Object) -> None:
-        """Offers the rules with `times` to a pod, unless no working node will run it."""
-        if self.rules.has_room and self._is_simulated(pod) and self._find_rejection(pod) is None:
+        """Offers the rules to a pod, unless no working node will run it."""
+        if self.rules.has_offers and self._is_simulated(pod) and self._find_rejection(pod) is None:
             self.rules.offer(pod)
 
     def _pod_added(self, pod: Object) -> None:

@@ -12,7 +12,7 @@ other backoff or timer. The pod annotation nodes.kvcluster/simulate has the same
 annotations, images and commands determine the behavior (behaviors.py).
 
 In a test, a rule that affects no pod raises UnusedFaultError, as every other fault does (kvcluster/support/faults/ledger.py).
-A match is not enough: rule_effects.py says what counts for each rule.
+rule_effects.py says what counts for each rule. `finish` and `keep_running` are no faults, and cause at most a warning.
 
 With `times`, a rule applies only to the pods that have taken it. The fleet offers it to each pod before the pod is
 simulated (`PodRules.offer`), in the one event loop, so no further pod can slip in.
@@ -54,12 +54,14 @@ from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
 from apiserver.nodes.simulated.container_logs import container_names
 from apiserver.nodes.simulated.evictions import HARD_GRACE_S, Eviction, check_resource, is_critical
 from apiserver.nodes.simulated.rule_effects import (
+    HELD_PULL,
     NEEDS,
     SETUP_FAILURE,
     SLOW_PULL,
     Chance,
     Effect,
     Need,
+    Proof,
     describe_containers,
     has_chance,
 )
@@ -75,8 +77,8 @@ RULES = (
     "crash_loop", "evict", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready",
     "out_of_memory", "slow_start", "use",
 )  # fmt: skip
-WITH_GRACE = ("finish", "hold", "keep_running", "slow_start")
-"""The rules whose hit a test need not wait for: a pod looks the same before it, or the rule only sets the test up."""
+WITH_GRACE = ("hold", "slow_start", "use")
+"""The rules whose hit a test need not wait for, because a pod looks the same before it."""
 HANDLERS = ("on_exec", "on_logs")
 """The rules that have an effect only when a client's request calls their callback."""
 SELECTION = ("selector", "namespace", "name", "container")
@@ -126,9 +128,10 @@ class PodRule:
     def need(self) -> Need:
         """What counts as its effect."""
         if isinstance(self.action, Override):
-            for need in (SETUP_FAILURE, SLOW_PULL):
-                if need.field in self.action.fields:
-                    return need
+            if SETUP_FAILURE.field in self.action.fields:
+                return SETUP_FAILURE
+            if SLOW_PULL.field in self.action.fields:
+                return HELD_PULL if self.method == "hold" else SLOW_PULL
         return NEEDS[self.method]
 
     def end(self) -> None:
@@ -141,7 +144,7 @@ class PodRule:
         self.owner.check_used(self)
 
     async def wait_for_hit(self) -> None:
-        """Gives a new pod a moment to reach its node, if this rule is one of WITH_GRACE. Call it before `end`."""
+        """Gives a new pod a moment to reach its node, if the ledger grants this rule that. Call it before `end`."""
         await self.owner.wait_for_hit(self)
 
     def stop(self) -> None:
@@ -154,6 +157,8 @@ class PodRule:
         """Says that the rule has affected no pod, what it needs, and what the nearest pods do instead."""
         if self.method in HANDLERS:
             headline = f"the handler of {self.method} for {self.pods} was never called."
+        elif self.need.proof is Proof.MATCH:
+            headline = f"the rule {self.method} for {self.pods} matched no pod."
         else:
             headline = f"the rule {self.method} for {self.pods} affected no pod."
         lines = [f"{headline} It needs {self.need.description}."]
@@ -257,7 +262,7 @@ class PodSelection:
     def slow_start(self, seconds: float, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Delays the start of the pods. See `Pods.slow_start`."""
         _check_seconds(seconds)
-        return self._rules.add("slow_start", self, self._delay(seconds), times=times, optional=optional)
+        return self._rules.add("slow_start", self, self._delay(seconds), times=times, optional=optional or seconds == 0)
 
     def _delay(self, seconds: float) -> Override:
         """Returns a delay of the selected container's pull, or else of the whole pod. Neither hides the other."""
@@ -414,6 +419,7 @@ class PodRules:
         self._loads: dict[PodRule, SharedLoad] = {}  # for the rules whose total exceeds a memory limit
         self._victims: dict[PodRule, set[str]] = {}  # after a rule's first eviction: the UIDs of the pods that are left
         self._takers: dict[PodRule, set[str]] = {}  # the UIDs of the pods that have taken each rule with `times`
+        self._unproven: dict[PodRule, None] = {}  # the rules that `offer` can give their first hit
 
     def add(
         self,
@@ -425,14 +431,19 @@ class PodRules:
         optional: bool,
     ) -> PodRule:
         """Adds a rule that overrides the behavior of containers, or has a callback. `method` is that of PodSelection."""
-        check_count("times", times)
+        check_count("times", times, minimum=0)
         self._check()
         rule = PodRule(method, pods, action, times, self)
         if times is not None:
             self._takers[rule] = set()
         self._list_of(rule).append(rule)
-        if not optional:
-            self._ledger.expect_hit(rule, has_grace=method in WITH_GRACE)
+        if not optional and times != 0:
+            if rule.need.proof is not Proof.EFFECT:
+                self._unproven[rule] = None
+            if rule.need.proof is Proof.MATCH:
+                self._ledger.expect_match(rule)
+            else:
+                self._ledger.expect_hit(rule, has_grace=method in WITH_GRACE)
         self._on_change(rule)
         return rule
 
@@ -441,21 +452,31 @@ class PodRules:
         self._victims.pop(rule, None)
         self._loads.pop(rule, None)
         self._takers.pop(rule, None)
+        self._unproven.pop(rule, None)
         self._on_change(rule)
 
     def _list_of(self, rule: PodRule) -> list[PodRule]:
         return self._rules if isinstance(rule.action, Override) else self._callbacks
 
     @property
-    def has_room(self) -> bool:
-        """Whether any rule with `times` can still be taken."""
-        return any(map(self._has_room, self._takers))
+    def has_offers(self) -> bool:
+        """Whether any rule waits for `offer`."""
+        return bool(self._unproven) or any(map(self._has_room, self._takers))
 
     def offer(self, pod: Object) -> None:
-        """Lets a pod on a working node take the rules with `times` that can still act on it. Call it for each change."""
+        """Lets a pod on a working node take the rules that can still act on it. Call it for each change."""
         for rule in reversed(self._takers):  # the newest first, because it may hide an older one
             if self._may_take(rule, pod) and _can_act_on(rule, pod):
                 self._take(rule, pod)
+        for rule in list(self._unproven):
+            if self._is_proven_by(rule, pod):
+                del self._unproven[rule]
+                self._record_hit(rule)
+
+    def _is_proven_by(self, rule: PodRule, pod: Object) -> bool:
+        if rule.need.proof is Proof.MATCH:
+            return _matches(rule, pod)
+        return self.applies(rule, pod) and _can_act_on(rule, pod) and not self._note_if_hidden(rule, pod)
 
     def offer_on_demand(self, method: str, pod: Object, container: str) -> bool:
         """Lets a pod take a rule with `times`, because a container needs a rule of this method. Returns whether it has."""
@@ -479,6 +500,12 @@ class PodRules:
 
     def _take(self, rule: PodRule, pod: Object) -> None:
         """Gives a rule to a pod, unless newer rules hide it there. Two rules with times=1 thus go to two pods."""
+        if not self._note_if_hidden(rule, pod):
+            self._takers[rule].add(pod["metadata"]["uid"])
+            rule.last_match = key_of(pod)
+
+    def _note_if_hidden(self, rule: PodRule, pod: Object) -> bool:
+        """Returns whether newer rules decide all that a rule would for this pod. If so, it sets `hidden_by`."""
         visible = _list_subjects(rule, pod)
         rules = self._list_of(rule)
         for newer in rules[rules.index(rule) + 1 :]:
@@ -486,9 +513,8 @@ class PodRules:
                 visible -= _list_subjects(newer, pod)
                 if not visible:
                     rule.hidden_by = newer
-                    return
-        self._takers[rule].add(pod["metadata"]["uid"])
-        rule.last_match = key_of(pod)
+                    return True
+        return False
 
     def record_effect(self, effect: Effect, behavior: Behavior) -> None:
         """Gives a hit to the rule that has caused an effect on a container with this behavior, if there is one."""
@@ -551,6 +577,8 @@ class PodRules:
             self._list_of(rule).append(rule)
             if rule.times is not None:
                 self._takers[rule] = set(takers)
+            if rule.need.proof is not Proof.EFFECT:
+                self._unproven[rule] = None
             rule.is_over = False
             rule.owner = self
 

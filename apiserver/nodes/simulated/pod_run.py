@@ -388,11 +388,6 @@ class PodRun:
         return max(self._context.delays.pod_start_s, *(behavior.start_s for behavior in self._behaviors.values()))
 
     @property
-    def _usual_start_s(self) -> float:
-        """The time at which the containers would be created without rules and annotations."""
-        return self.state_machine.started_s + self._context.delays.pod_start_s
-
-    @property
     def _shows_every_state(self) -> bool:
         """Whether the pod has all states of a real one. Otherwise it only shows that containers run and exit."""
         return self._context.delays.pod_state_s > 0
@@ -448,7 +443,7 @@ class PodRun:
         if self._mount is not None and (machine.is_deleted or now_s >= machine.started_s + self._start_delay_s):
             mount, self._mount = self._mount, None
             self._prepare(mount, now_s)
-        elif self._mount is not None and now_s >= self._usual_start_s:
+        elif self._mount is not None:
             self._report_waiting()
         actions = machine.advance(now_s)
         for action in actions:
@@ -458,20 +453,25 @@ class PodRun:
     def _report_waiting(self) -> None:
         """Reports the containers that keep the pod from starting. A shorter delay of another container has no effect.
 
-        Neither has any delay while the pod could not start anyway, because an image or an object that it needs is missing.
+        Neither has a finite delay while the pod could not start anyway, because an image or an object that it needs is missing.
+        The cluster's usual delay is left out, so that a verdict does not depend on `delays`.
         """
-        delay_s = self._start_delay_s
+        delay_s = max(behavior.start_s for behavior in self._behaviors.values())
         waiting = [each for each in self._behaviors.values() if each.start_s == delay_s and "start_s" in each.set_by]
-        if not waiting:
+        if not waiting or delay_s == 0:
+            return
+
+        def report() -> None:
+            for behavior in waiting:
+                self._context.on_effect(Effect.WAITS, behavior)
+
+        if delay_s == inf:  # `hold` counts once a pod has taken it
+            report()
             return
         for name in self.state_machine.trackers:
             # A pull that a rule makes fail is the next step of the test, and no obstacle.
             if "pull_failure" not in self._behaviors[name].set_by and self._find_image_failure(name) is not None:
                 return
-
-        def report() -> None:
-            for behavior in waiting:
-                self._context.on_effect(Effect.WAITS, behavior)
 
         async def check() -> None:
             try:
@@ -522,8 +522,6 @@ class PodRun:
             return
         if self._mount is not None:
             yield Due(machine.started_s + self._start_delay_s)
-            if now_s < self._usual_start_s:  # A longer delay has an effect only from then on.
-                yield Due(self._usual_start_s)
         if self._slow_pull is not None:
             yield Due(self._end_of(self._slow_pull))
         for at_s, _, _ in self._hooks:
@@ -681,7 +679,6 @@ class PodRun:
         for name, tracker in self.state_machine.trackers.items():
             if tracker.is_running and tracker.current is not None:
                 self._record_running(name)
-                self._context.on_effect(Effect.RUNS, self._behaviors[name])
                 stages = self._stages.get(tracker.current.id, ())
                 is_started = Stage.NOT_STARTED not in stages
                 if stages and self._exits_before_ready(name):

@@ -170,7 +170,6 @@ class PodRuns:
                 return False
         # A steady pod has no PodRun that could report the rules which keep it as it is.
         for behavior in running:
-            self._context.on_effect(Effect.RUNS, behavior)
             if not behavior.is_ready:
                 self._context.on_effect(Effect.IS_UNREADY, behavior)
         return True

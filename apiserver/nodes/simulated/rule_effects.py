@@ -4,6 +4,7 @@
 
 A rule that matches a pod has not acted yet. The simulation reports an Effect at the moment when it happens, and the hit
 goes to the newest rule that has set that part of the Behavior. Rules with a callback count when a request needs them.
+Rules that describe a pod instead of breaking it need less: see `Proof`.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ class Effect(Enum):
     """Something that happens to a container because of its Behavior."""
 
     WAITS = auto()
-    """Nothing else keeps it from being created by now, but its `start_s` has not passed."""
+    """Its pod is held. Or its `start_s` has not passed, and only the usual delay also keeps it from being created."""
     IS_RELEASED = auto()
     """Its pod gets a sandbox after its own `start_s`, instead of the delay of an older rule."""
     PULL_WAITS = auto()
@@ -30,7 +31,6 @@ class Effect(Enum):
     SETUP_FAILS = auto()
     """The mount of its pod's volumes fails, or the creation of the sandbox."""
     PULL_FAILS = auto()
-    RUNS = auto()
     IS_UNREADY = auto()
     EXITS = auto()
     """It exits as its `end` says, and not because it was stopped."""
@@ -51,6 +51,17 @@ class Chance(Enum):
     """When a container gets SIGTERM or a request. Until then, the rule makes no difference."""
 
 
+class Proof(Enum):
+    """What shows that a test has used a rule."""
+
+    EFFECT = auto()
+    """Only one of its effects does."""
+    TAKEN = auto()
+    """A pod takes it: the rule can still act on that pod, and no newer rule hides it."""
+    MATCH = auto()
+    """A pod matches. The rule only sets a test up, so even without a match, the test passes."""
+
+
 class Need(NamedTuple):
     """What a rule needs for a hit.
 
@@ -59,17 +70,18 @@ class Need(NamedTuple):
         effects: Each of them is a hit.
         description: Completes the sentence "It needs …".
         chance: When a pod can take the rule, if only some may.
+        proof: Whether less than an effect is enough.
     """
 
     field: str
     effects: tuple[Effect, ...]
     description: str
     chance: Chance = Chance.BEFORE_END
+    proof: Proof = Proof.EFFECT
 
 
 _EXIT = Need("end", (Effect.EXITS,), "a container that exits by it")
-# These rules only set a test up. The test may be about the time in which the container runs.
-_SETUP = Need("end", (Effect.RUNS,), "a container that runs under it")
+_SETUP = Need("end", (), "a matching pod on a working node", proof=Proof.MATCH)
 NEEDS = {
     "crash_loop": _EXIT,
     "evict": Need(
@@ -101,12 +113,7 @@ NEEDS = {
         "a new pod that would have started earlier without it",
         Chance.BEFORE_SANDBOX,
     ),
-    "use": Need(
-        "end",
-        (Effect.EXITS,),
-        "a request for metrics while the pod is Running, as from `kubectl top` or a HorizontalPodAutoscaler, "
-        "or a container that exceeds its memory limit by it",
-    ),
+    "use": Need("end", (Effect.EXITS,), "a pod whose containers have not ended", proof=Proof.TAKEN),
 }
 """The need of each rule, by the name of its method."""
 SETUP_FAILURE = Need(
@@ -122,7 +129,9 @@ SLOW_PULL = Need(
     "a new pod that gets as far as the pull of this container's image",
     Chance.BEFORE_CREATION,
 )
-"""The need of `hold` and `slow_start` for one container."""
+"""The need of `slow_start` for one container."""
+HELD_PULL = SLOW_PULL._replace(description="a pod in which this container is still to be created", proof=Proof.TAKEN)
+"""The need of `hold` for one container."""
 
 
 def has_chance(chance: Chance, pod: Object, container: str) -> bool:

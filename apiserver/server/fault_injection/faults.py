@@ -28,7 +28,7 @@ from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.storage import PastCaches
 from kvcluster.support.faults.request_log import LogEntry
-from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
+from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, prepare_delay, split_frequency
 from kvcluster.support.timing.timers import TimerClock
 
 FaultAction = Callable[["ApiRule", Request, Serve], Awaitable[Response]]
@@ -156,7 +156,7 @@ class ApiFaults:
     @recorded
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Delays matching requests before they are served, at most until the rule ends. See `LocalCluster.delay`."""
-        check_delay(seconds)
+        requests = prepare_delay(seconds, requests)
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             await rule.delay(self._clock, seconds, is_on_clock=request.is_from_component)
@@ -279,8 +279,10 @@ class ApiFaults:
     @recorded
     def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Delays each event of matching watches. See `LocalCluster.delay_watches`."""
-        check_delay(seconds)
-        return self.watches.hold(self.watches.add(f"delay_watches {seconds:g}", NO_EVENT, watches), seconds)
+        rule = self.watches.add(f"delay_watches {seconds:g}", NO_EVENT, prepare_delay(seconds, watches))
+        if seconds == 0:  # only the oldest rule holds a watch, so this one would hide the others
+            return rule
+        return self.watches.hold(rule, seconds)
 
     @recorded
     def hold_events(

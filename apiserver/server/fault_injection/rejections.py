@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Literal
 
 from apiserver.errors import (
@@ -83,6 +84,15 @@ def _too_large_version(request: Request, catalog: Catalog) -> StatusError:
     return too_large_resource_version(requested, requested - 1)
 
 
+def _generic(status: int, request: Request, catalog: Catalog) -> StatusError:
+    """Returns what client-go makes of any other status, such as a load balancer's 502 (NewGenericServerResponse)."""
+    if status >= 500:
+        message = f'an error on the server ("{INJECTED}") has prevented the request from succeeding'
+        return StatusError(status, "InternalError", message)
+    message = f"the server responded with the status code {status} but did not return more information"
+    return StatusError(status, "", message)
+
+
 _TIMEOUT = "Timeout: request did not complete within requested timeout - context deadline exceeded"
 
 MakeError = Callable[[Request, Catalog], StatusError]
@@ -93,9 +103,11 @@ ERRORS: dict[int, MakeError] = {
     403: _forbidden,
     404: _not_found,
     405: lambda request, catalog: method_not_allowed(),
+    406: lambda request, catalog: StatusError(406, "NotAcceptable", INJECTED),
     409: _conflict,
     410: _expired,
     413: lambda request, catalog: too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}"),
+    415: lambda request, catalog: StatusError(415, "UnsupportedMediaType", INJECTED),
     422: _invalid,
     429: lambda request, catalog: StatusError(429, "TooManyRequests", "Too many requests, please try again later."),
     500: lambda request, catalog: internal_error(INJECTED),
@@ -112,11 +124,11 @@ def build_rejection(
     An empty `reason` or `message` means the one that Kubernetes sends. `retry_after_s` is the Retry-After header, which
     a 429 always has.
     """
-    if status not in ERRORS:
-        raise ValueError(f"status {status!r}: it must be one of {', '.join(map(str, ERRORS))}")
+    if not isinstance(status, int) or not 400 <= status <= 599:
+        raise ValueError(f"status {status!r}: it must be from 400 to 599")
     if retry_after_s is not None and (not isinstance(retry_after_s, int) or retry_after_s < 1):
         raise ValueError(f"retry_after {retry_after_s!r}: it must be in whole seconds, at least 1")
-    make_error = ERRORS[status]
+    make_error = ERRORS.get(status, partial(_generic, status))
     if cause is not None:
         if (status, cause) != (504, "ResourceVersionTooLarge"):
             raise ValueError(f"cause {cause!r} with status {status}: only 504 has a cause, 'ResourceVersionTooLarge'")

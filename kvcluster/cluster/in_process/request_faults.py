@@ -39,7 +39,7 @@ from kvcluster.cluster.roles import MemberRef
 from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.faults.ledger import Ledger
-from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
+from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, prepare_delay, split_frequency
 from kvcluster.support.timing.timers import TimerClock
 from kvcluster.wire import codes
 
@@ -102,7 +102,7 @@ class RequestFaults:
 
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Delays matching requests before they are served, at most until the rule ends. See `Cluster.delay`."""
-        check_delay(seconds)
+        requests = prepare_delay(seconds, requests)
 
         async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
             await rule.delay(self._clock, seconds)

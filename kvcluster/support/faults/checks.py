@@ -1,15 +1,16 @@
 """What the end of a test, or of a cluster's `with` block, checks: its ledger, forgotten calls and failed callbacks.
 
-kvcluster/testing/unused_faults.py has the pytest hooks that use it.
+kvcluster/testing/unused_faults.py has the pytest hooks that use it, and unittest_case.py beside it the class for unittest.
 """
 
 from __future__ import annotations
 
 import os
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from kvcluster.support.errors import SimulationError, UnusedFaultError
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.process.failed_checks import FailedChecks
 from kvcluster.support.process.lifecycle import Lifecycle
@@ -56,9 +57,11 @@ class Checks:
             self.failed_checks.collect_bugs()
 
     def begin_test(self) -> None:
-        """Ends the effect of `waive`, because the next test begins."""
+        """Ends the effect of `waive`, because the next test begins. It gets no warning about the rules of its setup."""
         self.failed_checks.expect()
         self._ledger.expect_failures()
+        if self._ledger.may_warn:
+            self._run_in_loop(self._ledger.take_warnings)
 
     def check_faults(self) -> None:
         """Raises UnusedFaultError if a fault has had no effect so far."""
@@ -83,10 +86,15 @@ class Checks:
 
     def issue_warnings(self) -> None:
         """Issues the warnings for a test that has passed."""
+        if self._ledger.may_warn and self.thread is not None and self.thread.is_running:
+            self.thread.run(self._ledger.wait_for_matches)
         found: list[Warning] = []
-        self._run_in_loop(lambda: found.extend(self._take_warnings()))
+        self._run_in_loop(lambda: found.extend(self._take_all_warnings()))
         for warning in found:
             warnings.warn(warning, stacklevel=1)
+
+    def _take_all_warnings(self) -> list[Warning]:
+        return [*self._ledger.take_warnings(), *self._take_warnings()]
 
     def waive(self) -> None:
         """Forgets everything that would be reported, because the test has failed or was skipped."""
@@ -94,7 +102,7 @@ class Checks:
         self.failed_checks.waive()
         self._ledger.waive_failures()
         self.waive_faults()
-        self._run_in_loop(self._take_warnings)
+        self._run_in_loop(self._take_all_warnings)
 
     def _run_in_loop(self, function: Callable[[], object]) -> None:
         """Calls a function in the cluster's thread, or in this thread if there is none or it has stopped.
@@ -152,6 +160,38 @@ class Checks:
         # The pytest plugin handles the clusters of fixtures, whose blocks end in the teardown.
         if os.environ.get("PYTEST_CURRENT_TEST", "").endswith("(call)"):
             self.issue_warnings()
+
+
+def judge_test(used: Sequence[Checks], owned: Sequence[Checks]) -> str:
+    """Returns why a test fails although its body has passed. If it does not, issues its warnings and returns "".
+
+    Args:
+        used: The checks of all clusters of the test.
+        owned: Those of the clusters whose faults end with the test.
+
+    Raises:
+        AssertionError: A check has failed in a callback.
+    """
+    for checks in used:
+        checks.failed_checks.check()
+
+    messages = []
+    for checks in used:
+        messages += checks.unstarted_calls.take_messages()
+        try:
+            checks.check_simulation()
+        except SimulationError as error:
+            messages.append(str(error))
+    for checks in owned:
+        try:
+            checks.check_faults()
+        except UnusedFaultError as error:
+            messages.append(str(error))
+
+    if not messages:
+        for checks in used:
+            checks.issue_warnings()
+    return "\n".join(messages)
 
 
 def find_checks(value: object) -> Checks | None:

@@ -6,6 +6,8 @@ simulation is a warning (checks.py). The ledger keeps the other two cases until 
     a fault that could act, but has not      expect_hit … settle      UnusedFaultError, when the fault ends
     a failure of the simulation              record_failure           SimulationError, when the test ends
 
+A rule that only sets a test up is no fault. If it matches nothing (`expect_match`), that is only a warning.
+
 Each error is raised once. The ledger outlives a restore, so that a restore hides no failure of the simulation.
 """
 
@@ -13,7 +15,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Container, Iterator, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Protocol
 
@@ -27,6 +30,8 @@ MAX_KEPT_FAILURES = 1_000
 """The different failures that a ledger keeps, in about 1 MB. A further one is counted and logged each time it happens."""
 GRACE_S = 1.0
 """The real time that a rule with `has_grace` gets for its hit. It is an estimate, with room for a busy host."""
+MAX_SKIPS = 4
+"""The delays that a rule with `has_grace` may skip: enough for a pod to start, and to run an init container."""
 ADVICE = "Pass strict_simulation=False to the cluster, or to the marker kube, to allow this."
 
 
@@ -44,16 +49,20 @@ class Ledger:
 
     Args:
         is_strict: Whether a failure of the simulation fails the test. Otherwise it is only logged.
+        skip_delays: Moves new pods past one of the cluster's `delays`, if it has any. See `wait_for_hits`.
 
     Attributes:
         unchecked: The rules that still need a hit, oldest first, whether they have ended or not.
         are_optional: Whether all new rules are optional.
     """
 
-    def __init__(self, *, is_strict: bool = True) -> None:
+    def __init__(self, *, is_strict: bool = True, skip_delays: Callable[[], Awaitable[None]] | None = None) -> None:
         self.unchecked: dict[CheckedRule, None] = {}
         self.are_optional = False
         self._with_grace: dict[CheckedRule, asyncio.Event] = {}  # each event is set by the rule's hit
+        self._skip_delays = skip_delays
+        self._unmatched: dict[CheckedRule, None] = {}
+        self._warnings: deque[str] = deque(maxlen=MAX_FAILURES)  # outside a test, nobody takes them
         self._is_strict = is_strict
         self._are_failures_waived = False
         self._failures: dict[str, None] = {}
@@ -76,22 +85,35 @@ class Ledger:
     def settle(self, rule: CheckedRule) -> None:
         """Notes that a rule has had its effect, or needs none. Call it where the effect happens, and not on a match."""
         self.unchecked.pop(rule, None)
+        self._unmatched.pop(rule, None)
         if (was_hit := self._with_grace.pop(rule, None)) is not None:
             was_hit.set()
 
     def waive(self, except_for: Container[CheckedRule] = ()) -> None:
         """Makes the present rules optional, for example because their test has failed for another reason."""
-        for rule in list(self.unchecked):
+        for rule in [*self.unchecked, *self._unmatched]:
             if rule not in except_for:
                 self.settle(rule)
 
     async def wait_for_hits(self, only: CheckedRule | None = None) -> None:
-        """Gives the active rules with `has_grace`, or `only` this one, up to GRACE_S for a hit. Call it before a check."""
+        """Gives the active rules with `has_grace`, or `only` this one, up to GRACE_S for a hit. Call it before a check.
+
+        A verdict must not depend on the cluster's `delays`, so those are then skipped if a rule still lacks its hit.
+        """
+        await self._wait_for([rule for rule in self._with_grace if only in (None, rule)])
+
+    async def _wait_for(self, rules: Sequence[CheckedRule]) -> None:
+        hits = {rule: self._with_grace[rule] for rule in rules if not rule.is_over}
         with suppress(TimeoutError):
             async with asyncio.timeout(GRACE_S):
-                for rule, was_hit in list(self._with_grace.items()):
-                    if only in (None, rule) and not rule.is_over:
-                        await was_hit.wait()
+                for was_hit in hits.values():
+                    await was_hit.wait()
+        if self._skip_delays is None or all(was_hit.is_set() for was_hit in hits.values()):
+            return
+        for _ in range(MAX_SKIPS):
+            await self._skip_delays()
+            if not any(rule in self.unchecked for rule in hits):  # for a mere match, the first skip is enough
+                return
 
     def check_rule(self, rule: CheckedRule) -> None:
         """Raises UnusedFaultError if this rule still needs a hit."""
@@ -105,11 +127,13 @@ class Ledger:
 
     def check_rules(self) -> None:
         """Raises UnusedFaultError if a rule has had no hit so far. Afterward, the present rules need none."""
+        self._explain_unmatched()
         _raise_unused(self._take_messages(list(self.unchecked)))
 
     @contextmanager
     def checking_rules(self) -> Iterator[None]:
         """Like `check_rules`, but raises the error after the block, which may end the rules and clear the request log."""
+        self._explain_unmatched()
         messages = self._take_messages(list(self.unchecked))
         yield
         _raise_unused(messages)
@@ -118,6 +142,34 @@ class Ledger:
         for rule in rules:
             self.settle(rule)
         return [rule.explain() for rule in rules]
+
+    # -- rules that only set a test up ----------------------------------------------------------------------------------
+
+    def expect_match(self, rule: CheckedRule) -> None:
+        """Like `expect_hit` with `has_grace`, but a rule that is not settled only causes a warning."""
+        if not self.are_optional:
+            self._unmatched[rule] = None
+            self._with_grace[rule] = asyncio.Event()
+
+    @property
+    def may_warn(self) -> bool:
+        """Whether `take_warnings` would return any now. Any thread may read it."""
+        return bool(self._unmatched or self._warnings)
+
+    async def wait_for_matches(self) -> None:
+        """Like `wait_for_hits`, but only for the rules of `expect_match`."""
+        await self._wait_for(list(self._unmatched))
+
+    def take_warnings(self) -> list[Warning]:
+        """Returns a warning for each of these rules that has matched nothing, and forgets the rules."""
+        self._explain_unmatched()
+        found: list[Warning] = [UserWarning(message) for message in self._warnings]
+        self._warnings.clear()
+        return found
+
+    def _explain_unmatched(self) -> None:
+        """Writes the warnings while the pods that they name exist. A restore or a stop may come next."""
+        self._warnings.extend(self._take_messages(list(self._unmatched)))
 
     # -- failures of the simulation -------------------------------------------------------------------------------------
 

@@ -16,6 +16,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from copy import copy
 from random import Random
 from typing import Any, Generic, Self, TypedDict, TypeVar
 
@@ -36,6 +37,7 @@ SKIPPED = (
 
 Selection = TypeVar("Selection", bound=Matcher[Any], covariant=True)
 Action = TypeVar("Action")
+Options = TypeVar("Options", bound="FaultOptions")
 
 
 class FaultOptions(TypedDict, total=False):
@@ -51,7 +53,7 @@ class FaultFrequency(FaultOptions, total=False):
     nth: int
     """Applies the fault only to the nth matching request; 1 is the first."""
     times: int
-    """Applies the fault to this many requests, and then ends the rule."""
+    """Applies the fault to this many requests, and then ends the rule. With 0, the fault does nothing, and is optional."""
     probability: float
     """Applies the fault to each matching request with this probability, above 0 and up to 1. A request must match."""
 
@@ -305,13 +307,13 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
         probability: float | None = None,
         optional: bool = False,
     ) -> None:
-        check_count("nth", nth)
-        check_count("times", times)
+        check_count("nth", nth, minimum=1)
+        check_count("times", times, minimum=0)
         if nth is not None and times is not None:
             raise ValueError("nth selects a single request: omit times")
         if probability is not None and not 0 < probability <= 1:
             raise ValueError(f"probability {probability!r}: it must be above 0 and at most 1")
-        super().__init__(rules, title, matcher, on_end, optional=optional)
+        super().__init__(rules, title, matcher, on_end, optional=optional or times == 0)
         self.action = action
         self._nth = nth
         self._limit = 1 if nth is not None else times
@@ -359,6 +361,8 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
         also notices a delay that is skipped.
         """
         self.confirm()
+        if seconds == 0:
+            return
         meter = SkipMeter(clock, seconds)
         await self.hold(clock, seconds)
         if meter.is_skipped and not is_on_clock:
@@ -404,9 +408,17 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
         return f"it matches, but an older fault took it: {', '.join(entry.faults)}"
 
 
-def check_delay(seconds: float) -> None:
-    if not seconds > 0:
-        raise ValueError(f"seconds {seconds!r}: the delay must be positive")
+def prepare_delay(seconds: float, options: Options) -> Options:
+    """Returns the options for a fault with this delay. Raises ValueError if the delay is negative.
+
+    A delay of 0 is optional: it is the control row of a parametrized test, and is meant to have no effect.
+    """
+    if not seconds >= 0:  # NaN fails every comparison.
+        raise ValueError(f"seconds {seconds!r}: the delay must not be negative")
+    prepared = copy(options)
+    if seconds == 0:
+        prepared["optional"] = True
+    return prepared
 
 
 def split_frequency(arguments: Any) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -420,7 +432,7 @@ def _release(future: asyncio.Future[None]) -> None:
         future.set_result(None)
 
 
-def check_count(argument: str, number: int | None) -> None:
-    """Raises ValueError unless an argument such as `times` is None, or a whole number from 1 on."""
-    if number is not None and (type(number) is not int or number < 1):
-        raise ValueError(f"{argument} {number!r}: it must be a whole number, at least 1")
+def check_count(argument: str, number: int | None, *, minimum: int) -> None:
+    """Raises ValueError unless an argument such as `times` is None, or a whole number from `minimum` on."""
+    if number is not None and (type(number) is not int or number < minimum):
+        raise ValueError(f"{argument} {number!r}: it must be a whole number, at least {minimum}")

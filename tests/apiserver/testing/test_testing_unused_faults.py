@@ -117,6 +117,14 @@ def test_every_kind_of_fault_is_checked_unless_it_is_optional(kube: LocalCluster
     kube.end_faults()  # each has been reported once
 
 
+def test_any_error_status_can_be_injected(kube: LocalCluster):
+    for status in (402, 415, 499, 502, 599):
+        with kube.fail(status), pytest.raises(HTTPError) as caught:
+            urlopen(f"{kube.url}{PATH}")
+        with caught.value as response:
+            assert response.code == json.load(response)["code"] == status
+
+
 def test_a_watch_without_events_does_not_use_a_hold(kube: LocalCluster):
     with urlopen(f"{kube.url}/api/v1/secrets?watch=1"):
         assert "held back no event" in explain(kube.hold_events(resource="secrets"))

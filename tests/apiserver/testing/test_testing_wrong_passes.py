@@ -101,7 +101,7 @@ def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
     kube.create(pod("web"))
     kube.wait("pod/web", "Ready")
     for method, arguments in RULES.items():
-        if method in HANDLERS:
+        if method in (*HANDLERS, "finish", "keep_running"):
             continue
         misspelled = getattr(kube.pods(name="misspelled"), method)(**arguments)
         getattr(kube.pods(name="other"), method)(**arguments, optional=True).end()

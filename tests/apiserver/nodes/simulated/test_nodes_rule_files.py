@@ -48,7 +48,7 @@ async def test_a_rule_in_a_file_takes_times(fleet, client, pod, eventually, sett
         ("hold: {selector: 3}", "hold: selector: a string is required"),
         ("hold: {selector: a in}", "hold: label selector 'a in'"),
         ("crash_loop: {exit_code: 300}", "crash_loop: exit_code 300: it must be between 0 and 255"),
-        ("fail: {times: '1'}", "fail: times '1': it must be a whole number, at least 1"),
+        ("fail: {times: '1'}", "fail: times '1': it must be a whole number, at least 0"),
         ("crash_loop: {code: 3}", "crash_loop: PodSelection.crash_loop() got an unexpected keyword argument 'code'"),
     ],
 )

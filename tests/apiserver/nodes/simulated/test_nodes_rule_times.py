@@ -179,7 +179,7 @@ def test_a_rule_whose_pod_was_deleted_too_early_is_unused(kube):
         rule.end()
 
 
-@pytest.mark.parametrize("times", [0, -1, 1.5, True, "1"])
+@pytest.mark.parametrize("times", [-1, 1.5, True, "1"])
 def test_an_invalid_count_is_rejected(kube, times):
     with pytest.raises((ValueError, TypeError), match="times"):
         kube.pods().hold(times=times)

@@ -160,7 +160,7 @@ def test_the_delay_of_a_pod_and_that_of_a_pull_add_up(kube, is_pull_newer):
 
 
 def test_the_delay_of_a_pod_is_no_effect_of_a_rule_for_a_pull(kube):
-    rule = kube.pods(container="main").hold()
+    rule = kube.pods(container="main").slow_start(60)
     kube.pods().hold()
     launch(kube)
     with pytest.raises(UnusedFaultError, match="as far as the pull"):
@@ -215,7 +215,7 @@ def test_a_deadline_ends_a_pull(kube):
 
 
 def test_a_pull_that_never_begins_is_no_effect(kube):
-    rule = kube.pods(container="main").hold()
+    rule = kube.pods(container="main").slow_start(60)
     launch(kube, initContainers=[container("init", "busybox", command=["sleep", "infinity"])])
     with pytest.raises(UnusedFaultError, match="container main is waiting"):
         rule.end()

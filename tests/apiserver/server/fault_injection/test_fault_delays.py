@@ -93,9 +93,9 @@ async def test_the_client_reports_a_cut_response_as_an_unreachable_server(
         await reader.list("pods")
 
 
-@pytest.mark.parametrize("seconds", [0, -1])
-async def test_a_delay_must_be_positive(faults: ApiFaults, seconds: Any):
-    with pytest.raises(ValueError, match="the delay must be positive"):
+@pytest.mark.parametrize("seconds", [float("nan"), -1])
+async def test_a_delay_must_not_be_negative(faults: ApiFaults, seconds: Any):
+    with pytest.raises(ValueError, match="the delay must not be negative"):
         faults.delay(seconds)
 
 

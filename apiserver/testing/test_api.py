@@ -53,7 +53,7 @@ from kvcluster.support.errors import IncompleteRecordError, SimulationError, Unu
 from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.rules import FaultRule
 from kvcluster.support.process.callers import DirectCaller
-from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.listening import BACKLOG, listen_tcp
 from kvcluster.support.process.tasks import Tasks
 
 SHUTDOWN_S = 0.2
@@ -277,7 +277,7 @@ async def serve_test_api(cluster: LocalBackend) -> AsyncIterator[str]:
     _ = cluster.fault_injector  # without a virtual clock, the request log would begin only with its first query
     methods = ApiHandler(cluster)
     server = web.Server(methods.handle, access_log=None, handler_cancellation=True)
-    listener = await asyncio.get_running_loop().create_server(server, HOST, 0, backlog=BACKLOG)
+    listener = await asyncio.get_running_loop().create_server(server, sock=listen_tcp(HOST, 0), backlog=BACKLOG)
     try:
         yield methods.address.url(listener.sockets[0].getsockname()[1])
     finally:

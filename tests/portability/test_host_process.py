@@ -9,12 +9,14 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from urllib.parse import urlsplit
 
 import pytest
 
 from apiserver import LocalCluster
+from apiserver.testing.local_backend import LocalBackend
+from apiserver.testing.test_api import serve_test_api
 from kvcluster import Cluster
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing import unpatched
@@ -32,6 +34,23 @@ with LocalCluster(nodes=0) as kube:
     assert os.wait()[1] == 0
     assert kubeconfig.exists()
 assert not kubeconfig.exists()
+"""
+
+CHILD_IS_HELD = """
+import os
+from kvcluster.support.process import forks, listening
+forks.CHILD_TIMEOUT_S = 1
+reading, writing = os.pipe()
+def hold():
+    os.close(writing)
+    os.read(reading, 1)
+    os._exit(0 if server.getsockname() == address else 1)
+os.register_at_fork(after_in_child=hold)
+server = listening.listen_tcp("127.0.0.1", 0)
+address = server.getsockname()
+os.fork()
+os.close(writing)
+assert os.wait()[1] == 0, "our hook ran first, so the import has registered it"
 """
 
 
@@ -82,6 +101,20 @@ def test_a_forked_child_can_use_the_connection_of_a_client():
 @pytest.mark.integration
 def test_the_exit_of_a_forked_child_removes_no_file():
     subprocess.run([sys.executable, "-c", CHILD_EXITS], check=True, timeout=WAIT_S)
+
+
+@pytest.mark.integration
+def test_a_fork_returns_while_another_hook_holds_the_child():
+    subprocess.run([sys.executable, "-c", CHILD_IS_HELD], check=True, timeout=WAIT_S)
+
+
+async def test_a_forked_child_does_not_keep_the_port_of_the_test_api():
+    with ExitStack() as stack:
+        async with LocalBackend(nodes=0) as cluster, serve_test_api(cluster) as url:
+            stack.enter_context(forked_child())
+            connection = stack.enter_context(connect(url))  # in the backlog, which lasts as long as the port
+        with suppress(ConnectionResetError):
+            assert connection.recv(1) == b""
 
 
 def test_calls_fail_if_the_thread_dies():

@@ -1,18 +1,22 @@
 """Takes the sockets of our servers away from a forked child, such as a worker of `multiprocessing`.
 
 A socket lives until its last copy is closed. With a copy in a child, a killed member would keep its port, and its clients would
-never see their connections end. Linux has no flag that closes a descriptor on `fork`, so hooks do it. They do nothing while no
-server runs, and `subprocess` calls them only for a `preexec_fn`.
+never see their connections end. Linux has no flag that closes a descriptor on `fork`, so hooks do it. The first server registers
+them. They do nothing while no server runs, and `subprocess` calls them only for a `preexec_fn`.
 """
 
 from __future__ import annotations
 
 import os
 import socket
+import struct
 import threading
 import weakref
 from contextlib import suppress
 from typing import NamedTuple
+
+CHILD_TIMEOUT_S = 10
+"""How long a fork waits for its child, which needs milliseconds unless a debugger or another library's hook holds it."""
 
 
 class _Address(NamedTuple):
@@ -31,10 +35,13 @@ class _Fork(threading.local):
 
 _bound_sockets: set[weakref.ref[socket.socket]] = set()  # unlike a WeakSet, it can be copied while a thread adds to it
 _fork = _Fork()
+_registration = threading.Lock()  # never released, because hooks cannot be unregistered
 
 
 def keep_from_forks(bound: socket.socket) -> None:
     """Makes forked children drop a non-blocking socket, its duplicates and its accepted connections, while it is open."""
+    if hasattr(os, "register_at_fork") and _registration.acquire(blocking=False):
+        os.register_at_fork(before=_prepare_fork, after_in_parent=_wait_for_child, after_in_child=_drop_sockets)
     _bound_sockets.add(weakref.ref(bound, _bound_sockets.discard))
 
 
@@ -70,8 +77,13 @@ def _is_bound_to(descriptor: int, addresses: set[_Address]) -> bool:
 
 def _prepare_fork() -> None:
     _fork.pipe = None
-    if _list_bound_addresses():
-        _fork.pipe = os.pipe()
+    if not _list_bound_addresses():
+        return
+    # The kernel keeps the deadline. With `select`, gevent would run its loop inside `fork`, and could miss the child's exit.
+    reading, writing = socket.socketpair()
+    reading.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", CHILD_TIMEOUT_S, 0))
+    os.set_blocking(reading.fileno(), True)
+    _fork.pipe = reading.detach(), writing.detach()
 
 
 def _wait_for_child() -> None:
@@ -82,6 +94,8 @@ def _wait_for_child() -> None:
     os.close(writing)
     try:
         os.read(reading, 1)  # it also returns if the fork failed, or the child was killed
+    except BlockingIOError:
+        pass  # the deadline has passed; the child drops the sockets when it continues
     finally:
         os.close(reading)
 
@@ -103,7 +117,3 @@ def _drop_sockets() -> None:
         os.write(writing, b"\0")
         os.close(writing)
         os.close(reading)
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_prepare_fork, after_in_parent=_wait_for_child, after_in_child=_drop_sockets)

@@ -81,11 +81,12 @@ def _print_usage(addresses: Addresses) -> None:
     commands.append("kubectl get pods -o wide")
     if addresses.test_url:
         commands.append(format_command("curl", "-X", "POST", f"{addresses.test_url}/reset"))
-    flags = ["--endpoints", ",".join(addresses.store_urls)]
+    # etcdctl rejects a flag whose variable is set, as it is after `kvcluster env`.
+    variables = [f"ETCDCTL_ENDPOINTS={','.join(addresses.store_urls)}"]
     tls = addresses.store_tls
     if tls.cert_file:
-        flags += ["--cacert", tls.ca_file, "--cert", tls.cert_file, "--key", tls.key_file]
-    commands.append(format_command("etcdctl", *flags, "get", "/registry/", "--prefix", "--keys-only"))
+        variables += [f"ETCDCTL_CACERT={tls.ca_file}", f"ETCDCTL_CERT={tls.cert_file}", f"ETCDCTL_KEY={tls.key_file}"]
+    commands.append(format_command("env", *variables, "etcdctl", "get", "/registry/", "--prefix", "--keys-only"))
 
     echo("To use it from another terminal:")
     for command in commands:

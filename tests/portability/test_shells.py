@@ -18,7 +18,7 @@ from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 PATH = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
-COMMAND = re.compile(r" *(\.|apiserver|curl|etcdctl|export|helm|kubectl|kvcluster|make|pip|pytest|python3?) ")
+COMMAND = re.compile(r" *(\.|apiserver|curl|env|etcdctl|export|helm|kubectl|kvcluster|make|pip|pytest|python3?) ")
 
 
 @pytest.mark.parametrize("shell", SHELLS)
@@ -67,6 +67,7 @@ def test_documented_commands_have_no_comments_and_quote_variables_and_brackets()
 def test_the_commands_that_up_prints_work(up: str, expected: str, tmp_path_factory: pytest.TempPathFactory):
     directory = tmp_path_factory.mktemp("Pat's files")
     environment = {"PATH": PATH, "HOME": str(directory), "ETCDCTL_COMMAND_TIMEOUT": f"{WAIT_S}s"}
+    environment["ETCDCTL_ENDPOINTS"] = "http://127.0.0.1:9"  # from an earlier cluster
     try:
         printed = paste("zsh", f'{up} --state-dir "$PWD/state"', directory, environment)
         commands = [line for line in printed.splitlines() if COMMAND.match(line)]

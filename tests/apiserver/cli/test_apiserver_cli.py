@@ -56,12 +56,12 @@ async def up(directory: Path, *arguments: str) -> AsyncIterator[tuple[asyncio.su
 
 async def run_printed_etcdctl(lines: list[str]) -> str:
     """Runs the etcdctl command that `up` has printed, and returns its output."""
-    ((_, *arguments),) = [shlex.split(line) for line in lines if line.strip().startswith("etcdctl")]
+    (command,) = [shlex.split(line) for line in lines if " etcdctl get " in line]
+    command[command.index("etcdctl")] = find_binary("etcdctl") or "etcdctl"
     environment = {"PATH": os.environ["PATH"], "ETCDCTL_DIAL_TIMEOUT": "60s", "ETCDCTL_COMMAND_TIMEOUT": "60s"}
     process = await asyncio.create_subprocess_exec(
-        find_binary("etcdctl") or "etcdctl", *arguments, env=environment,
-        stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
-    )  # fmt: skip
+        *command, env=environment, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
+    )
     printed, _ = await process.communicate()
     return printed.decode()
 
@@ -79,7 +79,7 @@ async def test_up_prints_the_cluster_and_deletes_its_files_at_the_end(tmp_path: 
         kubeconfig = tmp_path / "kubeconfig"
         assert f"export KUBECONFIG={kubeconfig}" in text
         assert format_export("PATH", Path(sys.executable).parent) + ':"$PATH"' in text
-        assert f"--endpoints unix://{tmp_path}/store.sock" in text
+        assert f"ETCDCTL_ENDPOINTS=unix://{tmp_path}/store.sock" in text
         assert "pods/default/web" in await run_printed_etcdctl(lines)
         assert kubeconfig.stat().st_mode & 0o077 == 0
         cluster = yaml.safe_load(kubeconfig.read_text())["clusters"][0]["cluster"]
@@ -168,7 +168,7 @@ async def check_secure(directory: Path, lines: list[str]) -> None:
     assert document["clusters"][0]["cluster"]["server"].startswith("https://127.0.0.1:")
     assert "client-key-data" in document["users"][0]["user"]
     assert "pods/default/web" in await run_printed_etcdctl(lines)
-    assert any("--endpoints https://127.0.0.1:" in line and "--cert" in line for line in lines)
+    assert any("ETCDCTL_ENDPOINTS=https://127.0.0.1:" in line and "ETCDCTL_CERT=" in line for line in lines)
 
 
 @pytest.mark.integration

@@ -1,6 +1,7 @@
 """Runs a command for which one directory is empty. Start it with an isolated `python_command`.
 
-The command replaces this process. It keeps the network, the UID, the terminal and all other files.
+The command replaces this process. It keeps the network, the UID, the terminal and all other files. An unprivileged process
+needs a user namespace for that, in which setuid programs such as `sudo` fail.
 """
 
 from __future__ import annotations

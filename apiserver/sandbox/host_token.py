@@ -19,6 +19,10 @@ OVERRIDE_VARIABLE = "KVCLUSTER_ALLOW_POD_TOKEN"
 """If this variable is "1", every program starts even if the token cannot be hidden."""
 KUBECONFIG_CLIENTS = ("kubectl", "helm")
 """The programs that are known to prefer KUBECONFIG to the token."""
+REMEDIES = (
+    "Set `automountServiceAccountToken: false` in the pod's spec, "
+    f"or set {OVERRIDE_VARIABLE}=1 if the program obeys KUBECONFIG"
+)
 
 _LAUNCHER = python_command("apiserver.sandbox.hidden_dir", ACCOUNT_DIR, is_isolated=True)
 
@@ -30,6 +34,11 @@ class ExposedTokenError(Exception):
 def has_host_token() -> bool:
     """Returns whether this process sees the token of a pod."""
     return os.access(TOKEN_FILE, os.F_OK)  # not os.path.exists, which tests often mock to imitate a pod
+
+
+def is_token_allowed() -> bool:
+    """Returns whether the user accepts that programs see a token that cannot be hidden."""
+    return os.environ.get(OVERRIDE_VARIABLE) == "1"
 
 
 def build_token_launcher(executable: str) -> list[str]:
@@ -49,12 +58,11 @@ def build_token_launcher(executable: str) -> list[str]:
     if not obstacle:
         return list(_LAUNCHER)
     name = os.path.basename(executable)
-    if name in KUBECONFIG_CLIENTS or os.environ.get(OVERRIDE_VARIABLE) == "1":
+    if name in KUBECONFIG_CLIENTS or is_token_allowed():
         return []
     raise ExposedTokenError(
         f"{name} could reach the real cluster of this pod with the token in {ACCOUNT_DIR}, which cannot be hidden "
-        f"without user namespaces ({obstacle}). Set `automountServiceAccountToken: false` in the pod's spec, "
-        f"or set {OVERRIDE_VARIABLE}=1 if the program obeys KUBECONFIG"
+        f"without user namespaces ({obstacle}). {REMEDIES}"
     )
 
 

@@ -15,7 +15,14 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from apiserver.sandbox.host_token import ACCOUNT_DIR, TOKEN_FILE, has_host_token
+from apiserver.sandbox.host_token import (
+    ACCOUNT_DIR,
+    REMEDIES,
+    TOKEN_FILE,
+    ExposedTokenError,
+    has_host_token,
+    is_token_allowed,
+)
 from kvcluster.support.kubeconfig import extract_context
 
 MISSING_DIR = f"{ACCOUNT_DIR}/hidden-by-kube-env"
@@ -60,14 +67,26 @@ def _redirect_kopf(undo: ExitStack) -> None:
 
     kopf registers its logins when the first handler is declared, often before the block. Without a kubeconfig at that time,
     the login with the token is the only one. The registries hold the function itself, so its code is replaced, not its name.
+    See docs/decisions/0040-documented-interfaces.md.
+
+    Raises:
+        ExposedTokenError: The code cannot be replaced. The connection guard is no substitute, because kopf may use uvloop.
     """
-    with_token = _import_name("kopf", "login_with_service_account")
-    with_kubeconfig = _import_name("kopf", "login_with_kubeconfig")
-    if not inspect.isfunction(with_token) or not inspect.isfunction(with_kubeconfig):
+    login = _import_name("kopf", "login_with_service_account")
+    if not getattr(login, "__module__", "").startswith("kopf."):  # kopf is missing, or the test has mocked it
         return
-    if with_token.__globals__ is with_kubeconfig.__globals__:  # otherwise, the connection guard rejects the login
-        undo.callback(setattr, with_token, "__code__", with_token.__code__)
-        with_token.__code__ = with_kubeconfig.__code__
+    try:
+        undo.callback(setattr, login, "__code__", login.__code__)
+        login.__code__ = _login_with_kubeconfig.__code__
+    except (AttributeError, ValueError) as error:  # it is no plain function
+        if not is_token_allowed():
+            raise ExposedTokenError(f"kube.env() cannot hide the pod's token from this kopf. {REMEDIES}") from error
+
+
+def _login_with_kubeconfig(**arguments: Any) -> object:
+    from importlib import import_module  # noqa: PLC0415 - this code runs with kopf's globals
+
+    return import_module("kopf").login_with_kubeconfig(**arguments)
 
 
 def _import_name(library: str, name: str) -> Any:

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import threading
+from functools import wraps
 from pathlib import Path
 from unittest.mock import patch
 
@@ -15,6 +16,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.sandbox import kernel, netlink
+from apiserver.sandbox.host_token import ExposedTokenError
 from tests.builders import config_map
 from tests.waiting import WAIT_S
 
@@ -104,6 +106,15 @@ def check_libraries(kube: LocalCluster) -> None:
         assert pykube.ConfigMap.objects(api).get(name="fake")
         kopf.run(clusterwide=True, standalone=True, stop_flag=has_event)
         assert has_event.is_set()
+
+    # The code of a closure cannot be replaced, as if a later kopf decorated its login.
+    login = kopf.login_with_service_account
+    with patch.object(kopf, "login_with_service_account", wraps(login)(lambda settings: login(settings=settings))):
+        with pytest.raises(ExposedTokenError, match=".*".join(REMEDIES)), kube.env():
+            pass
+        assert "KUBECONFIG" not in os.environ
+    with patch.object(kopf, "login_with_service_account"), kube.env():
+        pass
 
     # A test against the pod's own cluster still gets the credentials.
     assert lightkube.KubeConfig.from_env().get().user.token == "dummy"

@@ -17,9 +17,8 @@ from kvcluster.support.process.private_dir import is_locked
 
 def _find_marker(path: Path) -> Path:
     path = Path(os.path.realpath(path))
-    return (
-        path.parent / f".{path.name}.in-use"
-    )  # kubectl creates NAME.lock, and in a state directory *.lock are processes
+    # The suffix is not .lock: kubectl creates NAME.lock, and in a state directory such files stand for processes.
+    return path.parent / f".{path.name}.in-use"
 
 
 @contextmanager
@@ -42,9 +41,8 @@ def reserving_file(path: Path) -> Iterator[None]:
             try:
                 yield
             finally:
-                if os.fstat(
-                    file.fileno()
-                ).st_nlink:  # otherwise the user removed it, and the name may have a new holder
+                # If the user has removed the marker, its name may have a new holder.
+                if os.fstat(file.fileno()).st_nlink:
                     marker.unlink(missing_ok=True)
             return
 

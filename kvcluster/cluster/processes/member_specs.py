@@ -237,7 +237,9 @@ class MemberPlanner:
                     raise
                 await unpatched.sleep(POLL_S)
 
-    def _find_ports(self, wanted: Sequence[int], hint: str = "choose others with --base-port") -> list[int]:
+    def _find_ports(
+        self, wanted: Sequence[int], hint: str = "choose others with --base-port (0 means any free ports)"
+    ) -> list[int]:
         """Checks that the ports are free, and picks a free port for each 0. Raises ClusterError, with `hint`, if one is
         in use.
         """

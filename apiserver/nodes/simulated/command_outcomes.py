@@ -13,6 +13,7 @@ one budget of work among all commands of a pod: those of its containers, probes 
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
@@ -62,6 +63,10 @@ HOOKS = ("postStart", "preStop")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _CONDITIONS = ("test ", "[", "((", "case ", "grep ", "pgrep ", "cmp ")
 """The commands that ask a question, so that a failure is as normal as a success. All other programs succeed."""
+_STANDARD_DIRECTORIES = ("/bin", "/dev", "/etc", "/home", "/proc", "/sys", "/tmp", "/usr", "/var")
+"""The directories that even the image busybox has."""
+_IMAGES_WITHOUT_WORKDIR = frozenset(("nginx", "node", "postgres", "python", "ruby"))
+"""Official images whose commands start in /, as those of the base images do."""
 _BASE_IMAGES = frozenset(("busybox", "alpine", "debian", "ubuntu"))
 """These images have no entrypoint, and set only PATH. Any other image may have one, and may set any variable."""
 _SUBCOMMANDS = frozenset(("test", "export", "set", "unset", "eval", "exec", "wait", "source", "local", "read"))
@@ -161,6 +166,8 @@ class _ContainerFacts(NamedTuple):
     inputs: Inputs
     has_secrets: bool
     message_path: str | None
+    working_dir: str
+    directories: tuple[str, ...]
 
 
 # What the spec tells --------------------------------------------------------------------------------------------------
@@ -235,7 +242,29 @@ def _read_facts(pod: Object, container: Object, inputs: Inputs) -> _ContainerFac
         inputs=inputs,
         has_secrets=_has_secrets(container, inputs),
         message_path=container.get("terminationMessagePath"),
+        working_dir=_find_working_dir(container, image),
+        directories=_list_directories(pod, container),
     )
+
+
+def _find_working_dir(container: Object, image: str) -> str:
+    path: str = container.get("workingDir") or ""
+    if path.startswith("/"):
+        return posixpath.normpath(path)
+    if not path and (image in _BASE_IMAGES or image in _IMAGES_WITHOUT_WORKDIR):
+        return "/"
+    return UNKNOWN
+
+
+def _list_directories(pod: Object, container: Object) -> tuple[str, ...]:
+    """Returns the directories that a container has. The runtime creates its workingDir and its mount points."""
+    host_paths = {volume["name"] for volume in pod["spec"].get("volumes") or () if "hostPath" in volume}
+    directories = [*_STANDARD_DIRECTORIES, posixpath.normpath(container.get("workingDir") or "/")]
+    for mount in container.get("volumeMounts") or ():
+        path = posixpath.normpath(mount["mountPath"])
+        may_be_file = mount.get("subPath") or mount.get("subPathExpr") or mount["name"] in host_paths
+        directories.append(posixpath.dirname(path) if may_be_file else path)
+    return tuple(directories)
 
 
 def _has_secrets(container: Object, inputs: Inputs) -> bool:
@@ -259,7 +288,14 @@ def _build_environment(facts: _ContainerFacts, started_s: float | None = None) -
     inputs = facts.inputs
     variables = _expand_spec_variables(facts) if inputs.variables is None else dict(inputs.variables)
     environment = Environment(
-        facts.image, variables, facts.has_other_variables, facts.hostname, started_s, message_path=facts.message_path
+        facts.image,
+        variables,
+        facts.has_other_variables,
+        facts.hostname,
+        started_s,
+        message_path=facts.message_path,
+        working_dir=facts.working_dir,
+        directories=facts.directories,
     )
     if facts.has_secrets:
         texts = [word for _, words in facts.commands for word in words]

@@ -45,6 +45,7 @@ from apiserver.nodes.simulated.failures import (
     explain_rejected_exec,
     explain_rejection,
     name_exec,
+    quote_line,
 )
 from apiserver.nodes.simulated.processes import MAX_STDIN_BYTES, Program, SimulatedProcess, Stdin
 from apiserver.nodes.streaming import is_stream_request, serve_command
@@ -62,6 +63,8 @@ When it is used up, the command is only interpreted once its input is complete, 
 """
 _NOT_UNDERSTOOD = "a simulated pod cannot tell what this command does"
 """The reason for the ledger. The client's error says more, but it may quote the command's input or a variable."""
+_UNKNOWN_DIRECTORY = "a simulated pod knows only its workingDir, its mounts and standard directories such as /tmp"
+_SCRIPT_WORD = re.compile(r"""[^\s;|&()<>`"']+""")
 _IMAGES_WITHOUT_PROGRAMS = re.compile(r"(?:^|/)pause(?:[:@]|$)|distroless/(?!.*debug)")
 
 BuildEnvironment = Callable[[Object, Object, list[str], bool], Awaitable[shell.Environment]]
@@ -78,6 +81,19 @@ class ExecRequest(NamedTuple):
 
     def record_rejection(self, reason: str) -> None:
         self.record_failure(explain_rejected_exec(self.pod, self.container, self.command, reason))
+
+    def record_unknown_result(self, result: shell.Result, stdin: str = "") -> None:
+        """Records the rejection of a command that is not understood. For a script, it names the unknown program."""
+        program, command = _find_unknown_program(result), self.command
+        reason = _UNKNOWN_DIRECTORY if program in ("cd", "pwd") else _NOT_UNDERSTOOD
+        # Variables and the input may hold secrets. So the name must be written in the script, and no more input is shown.
+        if program != command[0]:
+            scripts = [argument for argument in command[1:] if program in _SCRIPT_WORD.findall(argument)]
+            if scripts:
+                reason += f" (it is part of {quote_line(scripts[0])})"
+            if scripts or program in _SCRIPT_WORD.findall(stdin):
+                command = [program]
+        self.record_failure(explain_rejected_exec(self.pod, self.container, command, reason))
 
     def record_callback_error(self, error: BaseException) -> None:
         self.record_failure(explain_callback_error("on_exec", str(self), error))
@@ -133,7 +149,9 @@ async def run_command(
     result = shell.run_command(command, environment, shell.Input(is_complete=not has_stdin), budget=budget)
     is_postponed = has_stdin and budget.is_used_up
     if not lacks_programs and not is_postponed and (problem := _find_problem(result)):
-        raise reject(_NOT_UNDERSTOOD, problem)
+        if is_stream_request(request):
+            exec_request.record_unknown_result(result)
+        raise RejectedError(400, problem)
     if has_terminal and has_stdin and result.after_s == inf:
         reason = "simulated pods have no interactive terminal"
         raise reject(reason, f"{reason}; {REAL_PODS_HINT}")
@@ -162,9 +180,12 @@ def _find_problem(result: shell.Result) -> str:
         reason = "its output depends on files or variables that are unknown"
     else:
         return ""
-    return (
-        f"a simulated pod cannot run this command without a callback (PodSelection.on_exec): {reason}; {REAL_PODS_HINT}"
-    )
+    return f"a simulated pod cannot run this command without `kube.pods(…).on_exec(…)`: {reason}; {REAL_PODS_HINT}"
+
+
+def _find_unknown_program(result: shell.Result) -> str:
+    """Returns the program of the first command that is not understood; "" if there is none."""
+    return next(iter(result.guesses), "").partition(" ")[0]
 
 
 def is_running(pod: Object, container: str) -> bool:
@@ -205,7 +226,7 @@ class InterpretedCommand:
         result = self._first_result or await self._interpret(process.stdin)
         while True:
             if problem := _find_problem(result):
-                self._request.record_rejection(_NOT_UNDERSTOOD)
+                self._request.record_unknown_result(result, process.stdin.data.decode("utf-8", "replace"))
                 raise RuntimeFailure("", problem)
             await self._send(process, result.outputs)
             if result.after_s < inf:

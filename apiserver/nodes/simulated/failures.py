@@ -2,7 +2,8 @@
 
 Each names the request and what would serve it. An error that a real kubelet gives too is no such failure.
 
-A message never has the input of a command or the value of a variable, because either may be a secret.
+A message never has the input of a command or the value of a variable, because either may be a secret. The exception is
+the name of an unknown program in a script that a shell reads from its input.
 """
 
 from __future__ import annotations
@@ -30,10 +31,13 @@ def name_container(pod: Object, container: str) -> str:
 
 
 def name_exec(pod: Object, container: str, command: Sequence[str]) -> str:
-    line = shlex.join(command)
+    return f"exec of {quote_line(shlex.join(command))} in {name_container(pod, container)}"
+
+
+def quote_line(line: str) -> str:
     if len(line) > MAX_COMMAND_CHARACTERS:
         line = f"{line[:MAX_COMMAND_CHARACTERS]}…"
-    return f"exec of `{sanitize_line(line)}` in {name_container(pod, container)}"
+    return f"`{sanitize_line(line)}`"
 
 
 def explain_rejected_exec(pod: Object, container: str, command: Sequence[str], reason: str) -> str:

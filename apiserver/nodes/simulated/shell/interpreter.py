@@ -159,6 +159,7 @@ def _run_shell(parent: Process, words: list[str]) -> None:
     shell.now_s, shell.depth, shell.files = parent.now_s, parent.depth, dict(parent.files)
     shell.variables = {name: parent.variable(name) for name in parent.exported}
     shell.exported, shell.has_other_variables = set(parent.exported), parent.has_other_variables
+    shell.working_dir = parent.working_dir
     shell.arguments = words[:1]
     shell.dialect = _SHELLS[words[0].rpartition("/")[2]]
     if shell.dialect is Dialect.ANY:
@@ -681,13 +682,15 @@ def _eval(shell: Process, arguments: list[str]) -> int:
 
 def _source(shell: Process, arguments: list[str], command: str = ".") -> int:
     """Runs the commands of a file in this shell. If they are unknown, they may set any variable."""
-    if command == "." and len(arguments) == 1 and (script := shell.read_file(arguments[0])) is not None:
+    is_path = len(arguments) == 1 and "/" in arguments[0]  # A plain name is searched for in $PATH.
+    if command == "." and is_path and (script := shell.read_file(arguments[0])) is not None:
         shell.status = 0
         with suppress(_ReturnError):
             _run_script(shell, script)
         return shell.status
     shell.run.budget.spend(entries=len(shell.variables))
     shell.has_other_variables = True
+    shell.working_dir = UNKNOWN
     shell.variables = dict.fromkeys(shell.variables, UNKNOWN)
     return run_program(shell, [command, *arguments])
 
@@ -697,6 +700,24 @@ def _assign_unknown(command: str, shell: Process, arguments: list[str]) -> int:
     for argument in arguments:
         if name := NAME.match(argument):
             shell.variables[name[0]] = UNKNOWN
+    return run_program(shell, [command, *arguments])
+
+
+def _cd(shell: Process, arguments: list[str]) -> int:
+    operands = arguments[1:] if arguments[:1] == ["--"] else arguments
+    directory = None
+    if len(operands) == 1 and shell.depth:  # Outside a script it would be a program, which few images have.
+        directory = shell.find_directory(operands[0])
+    if directory is None:
+        return _enter_unknown_directory("cd", shell, arguments)
+    shell.variables |= {"OLDPWD": shell.working_dir, "PWD": directory}
+    shell.working_dir = directory
+    return 0
+
+
+def _enter_unknown_directory(command: str, shell: Process, arguments: list[str]) -> int:
+    shell.variables |= {"OLDPWD": UNKNOWN, "PWD": UNKNOWN}
+    shell.working_dir = UNKNOWN
     return run_program(shell, [command, *arguments])
 
 
@@ -787,6 +808,9 @@ _BUILTINS: dict[str, Callable[[Process, list[str]], int]] = {
     "eval": _eval,
     ".": _source,
     "source": _source,
+    "cd": _cd,
+    "pushd": partial(_enter_unknown_directory, "pushd"),
+    "popd": partial(_enter_unknown_directory, "popd"),
     "set": _set,
     "shift": _shift,
     "export": _export,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -51,6 +52,8 @@ class Environment(NamedTuple):
         public_texts: None, unless a variable or a file may hold the value of a Secret. Then an assumption shows only words
             that occur in these texts, such as the command as it is written in the pod's spec.
         message_path: The container's terminationMessagePath, or None if what is written there would be lost.
+        working_dir: The directory in which a command starts, or UNKNOWN.
+        directories: The absolute paths of the directories that are known to exist. So do their parents.
     """
 
     image: str
@@ -63,6 +66,8 @@ class Environment(NamedTuple):
     changes_s: tuple[float, ...] = ()
     public_texts: tuple[str, ...] | None = None
     message_path: str | None = None
+    working_dir: str = UNKNOWN
+    directories: tuple[str, ...] = ()
 
 
 class Output(NamedTuple):
@@ -212,6 +217,7 @@ class Process:
         self.variables: dict[str, str | None] = {}  # None after `unset`
         self.exported: set[str] = set()
         self.has_other_variables = run.environment.has_other_variables
+        self.working_dir = run.environment.working_dir
         # The rest matters only to a shell.
         self.dialect = Dialect.BASH  # The programs in /bin behave as the commands of bash do.
         self.arguments = ["sh"]
@@ -243,6 +249,8 @@ class Process:
         self.run.budget.spend(characters=len(name))
         if name in self.variables:
             return self.variables[name]
+        if name == "PWD" and self.depth:  # only a shell sets it
+            return self.working_dir
         if name == "HOSTNAME":
             return self.run.environment.hostname
         if self.has_other_variables or _SET_BY_OTHERS.fullmatch(name) or _may_describe_service(name):
@@ -262,6 +270,8 @@ class Process:
         files = value_at(self.run.environment.files, self.now_s)
         if files is None:
             return None
+        if not path.startswith(("/", "-")):
+            path = posixpath.join(self.working_dir, path.removeprefix("./"))
         self.run.budget.spend(
             items=1, entries=2 * (len(files.texts) + len(files.directories)), characters=2 * len(path)
         )
@@ -274,6 +284,22 @@ class Process:
         if path.startswith(files.directories) and not _IRREGULAR_PATH.search(path):
             return Missing.FILE
         return None
+
+    def find_directory(self, path: str) -> str | None:
+        """Returns the absolute path of a directory, or None unless it is known to exist."""
+        known = self.run.environment.directories
+        path = posixpath.join(self.working_dir, path)
+        self.run.budget.spend(items=2, entries=len(path))
+        if UNKNOWN in path:
+            return None
+        directory = "/"
+        for name in path.split("/"):  # Each step must exist: bash rejects /missing/../tmp.
+            self.run.budget.spend(items=2 + len(known), characters=len(path) * (1 + len(known)))
+            directory = posixpath.normpath(posixpath.join(directory, name))
+            prefix = posixpath.join(directory, "")
+            if not any(other == directory or other.startswith(prefix) for other in known):
+                return None
+        return directory
 
     def read_file(self, path: str) -> str | None:
         """Returns the content of a file, or None unless the file exists and its content is known."""

@@ -59,7 +59,7 @@ _SHORT_LIVED = frozenset(
         "[", "[[", "test", "echo", "printf", "date", "hostname", "id", "ls", "pwd", "uname", "whoami", "touch", "mkdir",
         "rm", "cp", "mv", "ln", "chmod", "chown", "cd", "env", "printenv", "cat", "seq", "grep", "head", "wc", "read",
         "export", "curl", "wget", "nslookup", "mysql", "mysqladmin", "mysqldump", "mariadb", "mariadb-admin", "mongo",
-        "mongosh", "psql", "pg_isready", "pg_dump", "redis-cli", "rabbitmqctl",
+        "mongosh", "psql", "pg_isready", "pg_dump", "redis-cli", "rabbitmqctl", "sync",
     )
 )  # fmt: skip
 """The programs that are no servers, even if their result is unknown."""
@@ -298,6 +298,17 @@ def _hostname(process: Process, arguments: list[str]) -> int | None:
     return 0
 
 
+def _pwd(process: Process, arguments: list[str]) -> int | None:
+    if arguments not in ([], ["-L"]) or process.working_dir == UNKNOWN:
+        return None
+    process.write(f"{process.working_dir}\n")
+    return 0
+
+
+def _sync(process: Process, arguments: list[str]) -> int | None:
+    return None if arguments else 0
+
+
 def _printenv(process: Process, arguments: list[str]) -> int | None:
     if len(arguments) != 1 or arguments[0].startswith("-") or UNKNOWN in arguments[0]:
         return None
@@ -365,6 +376,8 @@ _PROGRAMS: dict[str, Callable[[Process, list[str]], int | None]] = {
     "tail": _tail,
     "cat": _cat,
     "hostname": _hostname,
+    "pwd": _pwd,
+    "sync": _sync,
     "printenv": _printenv,
     "date": _date,
     "seq": _seq,

@@ -25,7 +25,7 @@ OPERATIONS_ON_TEXT = (
     'cat <<<"$x"', 'y=$(echo "$x")', 'echo "$x" | cat | cat', 'echo "$x$(ls)" | { sh; sh; sh; }', "for y in $x; do :; done",
     'for y in "$x"; do :; done', 'case "$x" in *a*a*b) ;; esac', 'case "$x" in *[b-cd-ef-gh-ij-k]) ;; esac',
     "case a in $x) ;; esac", 'case a in "$x") ;; esac', "f() { local $x; }; f", "curl $x", 'curl "-s$x"', 'wget "$x"',
-    'nc -z "$x" 80', 'echo "$x" | grep aab', 'echo "$x" | grep "$x"', 'test -f "$x"',
+    'nc -z "$x" 80', 'echo "$x" | grep aab', 'echo "$x" | grep "$x"', 'test -f "$x"', 'cd "$x"',
 )  # fmt: skip
 STATES = (
     "for i in $(seq {size}); do : & done",

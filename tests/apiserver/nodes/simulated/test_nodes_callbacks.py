@@ -171,7 +171,7 @@ def test_a_simple_command_needs_no_callback(kube):
 @pytest.mark.logs_errors("must return a string")
 def test_a_command_without_a_callback_is_rejected(kube, kubectl):
     error = kubectl("exec", "db", "--", "ls").stderr
-    assert "without a callback (PodSelection.on_exec)" in error and "--runtime process" in error
+    assert "without `kube.pods(…).on_exec(…)`" in error and "--runtime process" in error
     kube.pods().on_exec(lambda *_: None)
     assert (
         "it must return a string or (exit code, stdout, stderr), not None" in kubectl("exec", "db", "--", "ls").stderr

@@ -195,10 +195,11 @@ def test_a_command_that_is_known_to_fail_is_no_failure(kube: LocalCluster):
 
 
 @pytest.mark.parametrize(
-    ("limit", "reason"), [(1000, "cannot tell what this command does"), (5, "longer than 5 bytes")]
+    ("limit", "program", "reason"),
+    [(1000, "./login", "cannot tell what this command does"), (5, "sh", "longer than 5 bytes")],
 )
 def test_a_rejection_after_the_upgrade_does_not_show_the_input(
-    kube: LocalCluster, monkeypatch, limit: int, reason: str
+    kube: LocalCluster, monkeypatch, limit: int, program: str, reason: str
 ):
     monkeypatch.setattr(commands, "MAX_INTERPRETED_BYTES", limit)
     start_pod(kube)
@@ -206,8 +207,24 @@ def test_a_rejection_after_the_upgrade_does_not_show_the_input(
         send(session, "./login hunter2\n")
         assert receive(session)[0] == STATUS
     report = take_failures(kube)
-    assert "exec of `sh`" in report and reason in report
+    assert f"exec of `{program}`" in report and reason in report
     assert "hunter2" not in report
+
+
+@pytest.mark.parametrize(
+    ("script", "named"),
+    [
+        ("cd /tmp; sync; ./stop now", "./stop"),
+        ("cd /missing/../tmp", "cd"),
+        ("name=hunter; ${name}2", "/bin/sh"),  # the value of a variable may be a secret
+    ],
+)
+def test_a_rejected_script_is_named_by_its_unknown_program(kube: LocalCluster, script: str, named: str):
+    start_pod(kube)
+    with open_exec(kube, "/bin/sh") as session:
+        send(session, f"{script}\n")
+        assert receive(session)[0] == STATUS
+    assert f"exec of `{named}` in" in take_failures(kube)
 
 
 def test_a_rejected_exec_does_not_show_a_variable(kube: LocalCluster):

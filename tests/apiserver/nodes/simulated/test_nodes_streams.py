@@ -461,3 +461,15 @@ def test_end_watches_ends_a_spdy_exec_over_tls_without_waiting_for_the_client(
             assert connection.recv(4096).startswith(b"HTTP/1.1 101")
             kube.end_watches(resource="pods/exec")
             assert connection.recv(4096) == b""
+
+
+def test_an_exec_knows_its_directories(kube):
+    kube.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "app"}, "data": {"mode": "fast"}})
+    mounts = [{"name": "config", "mountPath": "/config"}]
+    container = shell_container("c", "sleep 3000", workingDir="/srv/app", volumeMounts=mounts)
+    kube.create(builders.pod("p", containers=[container], volumes=[{"name": "config", "configMap": {"name": "app"}}]))
+    kube.advance(0.5)
+    script = "sync && echo $(cd ..; pwd) $(pwd) $(cd /tmp/; sh -c 'echo $PWD') $(cd /config; cat mode)"
+    with open_exec(kube, "sh", "-c", script) as session:
+        assert receive(session) == (STDOUT, "/srv /srv/app /tmp fast\n")
+        assert receive_exit_code(session) == 0

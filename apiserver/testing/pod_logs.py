@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 from apiserver.client import Client, Object, is_deleting
-from apiserver.objects.meta import label_selector_of
+from apiserver.objects.meta import format_time, label_selector_of
 from kvcluster.support.errors import IncompleteRecordError
 from kvcluster.support.gaps import LogGaps, build_gap_error
 
@@ -50,8 +50,8 @@ def check_log_gap(gaps: LogGaps, pod: Object, container: str, since: float | Non
     if gaps.cut_off_s < math.inf and (since is None or since <= gaps.finished_s):
         raise IncompleteRecordError(
             f"the script of the container {container} in pod/{pod['metadata']['name']} does too much to be simulated, "
-            f"so its output from the time {gaps.cut_off_s:.3f} on is unknown, and the result could be wrong. "
-            "Read the log before the cluster's now_s() reaches that time, or let the script do less "
+            f"so its output from {format_time(gaps.cut_off_s)} on is unknown, and the result could be wrong. "
+            "Read the log before kube.now_s() reaches that time, or let the script do less "
             "(a loop runs at most 2,000 times, so give it a longer sleep), or run the script on real nodes"
         )
     gap = gaps.dropped

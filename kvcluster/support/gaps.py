@@ -10,6 +10,7 @@ The request logs, the history of objects and the logs of containers share these 
 from __future__ import annotations
 
 import math
+import time
 from typing import NamedTuple
 
 from kvcluster.support.errors import IncompleteRecordError
@@ -84,7 +85,8 @@ def build_gap_error(loss: str, until_s: float, remedy: str) -> IncompleteRecordE
         until_s: The time of the latest entry that was dropped.
         remedy: Says how to keep more, as the end of a sentence.
     """
+    timestamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(until_s))
     return IncompleteRecordError(
         f"{loss}, so the result could be wrong. Pass since=, a time from the cluster's now_s() that is later than "
-        f"{until_s:.6f} (a manual clock must be advanced first), or {remedy}"
+        f"{until_s:.6f} ({timestamp}; a manual clock must be advanced first), or {remedy}"
     )

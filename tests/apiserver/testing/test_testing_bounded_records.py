@@ -343,7 +343,7 @@ def test_a_log_raises_once_its_script_is_cut_off(kube, monkeypatch):
     assert kube.logs("web") == "tick\n" * 4
     kube.advance(10)
     for since in (None, kube.now_s()):
-        with pytest.raises(IncompleteRecordError, match="does too much to be simulated"):
+        with pytest.raises(IncompleteRecordError, match=r"does too much to be simulated.* from \d{4}-\S+Z on"):
             kube.logs("web", since=since)
 
 

@@ -21,6 +21,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 
+from kvcluster.support.faults import open_streams
 from kvcluster.support.process.listening import raise_open_files_limit
 from kvcluster.support.security import pki
 from kvcluster.version import build_version
@@ -76,6 +77,12 @@ def small_heap() -> Iterator[None]:
     gc.freeze()
     yield
     gc.unfreeze()
+
+
+@pytest.fixture
+def no_stream_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keeps faults such as `drop_watches` from waiting, for a test that injects one without a matching stream."""
+    monkeypatch.setattr(open_streams, "STREAM_WAIT_S", 0)
 
 
 @pytest.fixture

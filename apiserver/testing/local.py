@@ -404,7 +404,7 @@ class LocalCluster(KubeCluster):
             The active rule, whose `hits` is the number of those streams. Use it as a context manager, or call its `end`.
 
         Raises:
-            UnusedFaultError: No such stream is open, and the fault is not optional. `requests.wait` waits for one.
+            UnusedFaultError: No such stream is open within 5 s of real time. An optional fault neither waits nor raises.
             ValueError: An argument is invalid.
         """
         fault = self._caller.call(self.aio.silence_connections, **watches)
@@ -424,7 +424,7 @@ class LocalCluster(KubeCluster):
             The rule, which has already ended. Its `hits` is the number of dropped streams.
 
         Raises:
-            UnusedFaultError: No such stream is open, and the fault is not optional. `requests.wait` waits for one.
+            UnusedFaultError: No such stream is open within 5 s of real time. An optional fault neither waits nor raises.
             ValueError: An argument is invalid.
         """
         fault = self._caller.call(self.aio.drop_watches, **watches)
@@ -446,7 +446,7 @@ class LocalCluster(KubeCluster):
             The rule, which has already ended. Its `hits` is the number of ended streams.
 
         Raises:
-            UnusedFaultError: No such stream is open, and the fault is not optional. `requests.wait` waits for one.
+            UnusedFaultError: No such stream is open within 5 s of real time. An optional fault neither waits nor raises.
             ValueError: An argument is invalid.
         """
         fault = self._caller.call(self.aio.end_watches, **watches)
@@ -457,7 +457,7 @@ class LocalCluster(KubeCluster):
         """Expires every resourceVersion up to now for matching watches, as a compaction does.
 
         Use it to test that a client relists. Open watches fail with 410, and so do new watches that start at an expired
-        resourceVersion, until the rule ends.
+        resourceVersion, until the rule ends. Unless the fault is optional, it first waits up to 5 s for an open watch.
 
         Args:
             **watches: The `WatchMatch` fields, which select the watches.

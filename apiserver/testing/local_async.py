@@ -31,6 +31,7 @@ from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.arguments import with_arguments_of
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.faults.handles import AsyncFault
+from kvcluster.support.faults.open_streams import wait_for_stream
 from kvcluster.support.process.callers import AsyncCaller, DirectCaller, ThreadCaller, in_cluster_loop
 from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S
 
@@ -220,6 +221,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
         return AsyncPods(
             self._caller,
             lambda: self._backend.fleet.pods(selector, namespace=namespace, name=name, container=container),
+            self._backend.flush_logs,
         )
 
     @in_cluster_loop
@@ -236,6 +238,13 @@ class AsyncLocalCluster(AsyncKubeCluster):
         """Returns the fault injector, after waking the dormant components that a fault selects."""
         await self._backend.prepare_fault(selection)
         return self._backend.fault_injector.faults
+
+    async def _prepare_stream_faults(self, selection: WatchMatch) -> ApiFaults:
+        """Like `_prepare_faults`, but also gives a client the time to open a stream that the fault selects."""
+        backend = self._backend
+        await backend.prepare_fault(selection)
+        await wait_for_stream(lambda: backend.fault_injector.faults.watches.has_open_stream(selection), selection)
+        return backend.fault_injector.faults
 
     @in_cluster_loop
     async def fail(
@@ -316,21 +325,21 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.silence_connections`.
         """
-        faults = await self._prepare_faults(watches)
+        faults = await self._prepare_stream_faults(watches)
         rule = faults.silence_connections(**watches)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop
     async def drop_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
         """Breaks the matching watches, logs or execs that are open now. See `LocalCluster.drop_watches`."""
-        faults = await self._prepare_faults(watches)
+        faults = await self._prepare_stream_faults(watches)
         rule = faults.drop_watches(**watches)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop
     async def end_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
         """Ends the matching watches, logs or execs that are open now, without an error. See `LocalCluster.end_watches`."""
-        faults = await self._prepare_faults(watches)
+        faults = await self._prepare_stream_faults(watches)
         rule = faults.end_watches(**watches)
         return AsyncFault(self._caller, rule)
 
@@ -340,7 +349,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.expire_watches`.
         """
-        faults = await self._prepare_faults(watches)
+        faults = await self._prepare_stream_faults(watches)
         rule = await faults.expire_watches(**watches)
         return AsyncFault(self._caller, rule)
 

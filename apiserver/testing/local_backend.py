@@ -754,6 +754,13 @@ class LocalBackend:
         """
         await self._started_plane.builtin.wake_clients(options.get("user", ""), options.get("user_agent", ""))
 
+    async def flush_logs(self) -> None:
+        """Waits until the clients that follow the log of a simulated container have been sent its lines."""
+        from apiserver.testing.log_followers import flush_logs  # noqa: PLC0415 - aiohttp is slow to load
+
+        streams = [stream.log_source for stream in self.fault_injector.faults.watches]
+        await flush_logs(streams, self.fleet.log_followers)
+
     async def begin_outage(self) -> FaultRule[Any]:
         """Takes the API server away from its clients, until the rule ends. See `LocalCluster.outage`."""
         # The listener outlives a control plane, so none may stop while it pauses the listener.

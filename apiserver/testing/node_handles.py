@@ -6,7 +6,7 @@ This module does not import the simulation of nodes, which a test without pods n
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Generic, TextIO, TypeVar
 
 from apiserver.client import Object
@@ -96,9 +96,12 @@ class AsyncPods:
             await rule.end()
     """
 
-    def __init__(self, caller: AsyncCaller, find_pods: Callable[[], PodSelection]) -> None:
+    def __init__(
+        self, caller: AsyncCaller, find_pods: Callable[[], PodSelection], flush_logs: Callable[[], Awaitable[None]]
+    ) -> None:
         self._caller = caller
         self._pods = Lookup(caller, find_pods)
+        self._flush_logs = flush_logs
 
     def __repr__(self) -> str:
         return f"<{self._pods.found or 'pods'}>"
@@ -237,6 +240,7 @@ class AsyncPods:
     async def write_log(self, lines: str | Sequence[str]) -> None:
         """Appends lines to the logs of the containers that are running. See `Pods.write_log`."""
         await self._pods.get().write_log(lines)
+        await self._flush_logs()
 
 
 class Pods:
@@ -600,6 +604,9 @@ class Pods:
     @checked
     def write_log(self, lines: str | Sequence[str]) -> None:
         """Appends lines to the logs of the containers that are running. Clients that follow a log get them at once.
+
+        It returns when the lines have been sent, so a later fault does not overtake them. It stops waiting for a follower
+        whose buffers have been full for 1 s, and waits at most 5 s in all.
 
         Each line gets the time of the cluster's clock, but at least a microsecond more than the line before it. A log
         keeps its last 10,000 lines, and at most 10 MiB. If one call writes more, even followers miss the first lines.

@@ -52,7 +52,6 @@ def test_an_expired_watch_is_followed_by_a_new_list(kube, batch):
         with kube.pods("job-name=report").keep_running():
             start(batch, "report", "busybox")
             result = threads.submit(wait, batch, "report")
-            kube.requests.wait(verb="watch", resource="jobs")
             kube.expire_watches(resource="jobs")
             kube.requests.wait(2, verb="list", resource="jobs")
         assert result.result()

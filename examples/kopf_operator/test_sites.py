@@ -42,7 +42,6 @@ def test_changes_are_deployed_after_a_watch_has_expired(kube, operator):
     kube.apply(site(servers=1))
     kube.wait("deployment/blog", "Available")
     kube.settle()
-    kube.requests.wait(verb="watch", resource="sites")
     kube.expire_watches(resource="sites")
     kube.apply(site(servers=3))
     kube.wait("deployment/blog", lambda found: found["spec"]["replicas"] == 3)

@@ -26,6 +26,7 @@ EXEMPT = {
     ("AsyncDevice", "find_device"): "Only the library creates it.",
     ("AsyncNode", "find_node"): "Only the library creates it.",
     ("AsyncPods", "find_pods"): "Only the library creates it.",
+    ("AsyncPods", "flush_logs"): "Only the library creates it.",
     ("AsyncRequests", "find_log"): "Only the library creates it.",
     ("EmbeddedClient", "find"): "Only the library creates it.",
     ("NodeToStatus", "find"): "Only the library creates it.",

@@ -10,7 +10,7 @@ import asyncio
 import inspect
 from collections.abc import Callable
 from typing import Any
-from unittest.mock import MagicMock, sentinel
+from unittest.mock import AsyncMock, MagicMock, sentinel
 
 import pytest
 
@@ -163,7 +163,7 @@ def build_asynchronous(cls: type, recorder: Recorder) -> Any:
     arguments = {
         apiserver.AsyncNode: ["node-0", lambda: recording(NodeHandle)],
         apiserver.AsyncDevice: ["gpu-0", "", lambda: recording(DeviceHandle)],
-        apiserver.AsyncPods: [lambda: recording(PodSelection)],
+        apiserver.AsyncPods: [lambda: recording(PodSelection), AsyncMock()],
         apiserver.AsyncOperator: [MagicMock(), recording(OperatorRunner)],
         apiserver.AsyncFault: [MagicMock(current=recording(FaultRule))],
         apiserver.AsyncRequests: [lambda: recording(RequestLog)],

@@ -56,6 +56,7 @@ def run(case: Case) -> None:
 
 
 @pytest.mark.parametrize("case", integration_after(12, CASES), ids=lambda case: case.name)
+@pytest.mark.usefixtures("no_stream_wait")
 def test_a_fault_passes_only_with_an_effect(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     spy = Spy(case.method, monkeypatch)
     if case.outcome is Outcome.PASSES:

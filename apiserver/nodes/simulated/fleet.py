@@ -56,7 +56,7 @@ from apiserver.nodes.simulated.pod_rules import PodRule, PodRules, PodSelection
 from apiserver.nodes.simulated.pod_run import RunContext
 from apiserver.nodes.simulated.pod_runs import PodRuns
 from apiserver.nodes.simulated.pod_sizes import PodSizes
-from apiserver.nodes.simulated.run_log import MAX_LINES
+from apiserver.nodes.simulated.run_log import MAX_LINES, LogFollower
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
 from kvcluster.support.faults.ledger import Ledger
@@ -178,6 +178,7 @@ class Fleet:
         self._logs = ContainerLogs(
             self._clock, steady, self._find_behaviors, self._inputs.find, max_log_lines, self._record_failure
         )
+        self.log_followers: dict[str, LogFollower] = {}
         context = RunContext(
             client, self._clock, steady, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
@@ -219,7 +220,7 @@ class Fleet:
 
         pods = SimulatedPods(
             self._pods.list, self.rules, self._logs, self._requests, self._clock, self._inputs.build_exec_environment,
-            self._has_failed, self._record_failure,
+            self._has_failed, self._record_failure, self.log_followers,
         )  # fmt: skip
         return KubeletServer(pods, self._find_pod, on_not_found=pods.on_not_found)
 

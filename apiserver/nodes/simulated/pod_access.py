@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import re
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import aclosing
@@ -19,6 +20,7 @@ from apiserver.nodes.simulated.container_logs import ContainerLogs, container_na
 from apiserver.nodes.simulated.failures import REAL_PODS_HINT, RecordFailure, explain_rejection, name_container
 from apiserver.nodes.simulated.kubelet_requests import KubeletRequest, KubeletRequests
 from apiserver.nodes.simulated.pod_rules import PodRules
+from apiserver.nodes.simulated.run_log import FOLLOWER_HEADER, LogFollower
 from apiserver.nodes.simulated.usage import find_own_usage, list_measured
 from apiserver.nodes.streaming import is_stream_request, send_text
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
@@ -46,6 +48,7 @@ class SimulatedPods:
         build_environment: Returns what a command of `kubectl exec` knows.
         has_failed: Returns whether the node with a name is down.
         record_failure: Called for a request that is rejected although a real kubelet would serve it.
+        log_followers: Gets the open requests for logs, by the ID in their FOLLOWER_HEADER.
     """
 
     def __init__(
@@ -58,6 +61,7 @@ class SimulatedPods:
         build_environment: BuildEnvironment,
         has_failed: Callable[[str], bool],
         record_failure: RecordFailure,
+        log_followers: dict[str, LogFollower],
     ) -> None:
         self._has_failed = has_failed
         self._record_failure = record_failure
@@ -67,6 +71,8 @@ class SimulatedPods:
         self._logs = logs
         self._requests = requests
         self._clock = clock
+        self._log_followers = log_followers
+        self._follower_ids = itertools.count()
 
     async def send_log(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         query = read_log_query(request.query, self._clock.now_s())
@@ -78,8 +84,14 @@ class SimulatedPods:
         async def send() -> web.StreamResponse:
             if call is not None:
                 await call.wait(follow=query.follow)
-            async with aclosing(log.read(query, self._clock)) as chunks:  # type: ignore[type-var]
-                return await send_text(request, chunks)
+            follower_id = str(next(self._follower_ids))
+            follower = self._log_followers[follower_id] = LogFollower(log)
+            try:
+                async with aclosing(log.read(query, self._clock, follower)) as chunks:  # type: ignore[type-var]
+                    return await send_text(request, chunks, {FOLLOWER_HEADER: follower_id})
+            finally:
+                follower.is_closed = True
+                del self._log_followers[follower_id]
 
         log.readers += 1
         try:

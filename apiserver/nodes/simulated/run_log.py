@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Iterable, Mapping
+from dataclasses import dataclass
 from enum import Enum, auto
 from itertools import islice
 from math import inf
@@ -28,6 +29,8 @@ MAX_CHARACTERS = 10 * 1024 * 1024
 """The same limit for long lines. It is the default of the kubelet's containerLogMaxSize, and grows with a longer log."""
 TIME_STEP_S = 1e-6
 """The least time between two lines. A smaller step would vanish in clients that parse timestamps with `datetime`."""
+FOLLOWER_HEADER = "X-Kvcluster-Follower"
+"""The header of the kubelet's response that has the ID of its LogFollower. The API server does not pass it on."""
 
 
 class Writer(Enum):
@@ -59,6 +62,23 @@ class LogLine(NamedTuple):
         has_stamp = timestamps and not self.is_continuation
         stamp = f"{format_micro_time(self.time_s).replace('Z', '000Z')} " if has_stamp else ""
         return f"{stamp}{self.message}{self.end}".encode("utf-8", "replace")
+
+
+@dataclass
+class LogFollower:
+    """How far a request has read a log.
+
+    Attributes:
+        log: The log.
+        line_count: The `total` of the log up to which the request has sent or skipped the lines.
+        sent_bytes: The size of the response's body so far.
+        is_closed: Whether the request sends nothing more.
+    """
+
+    log: RunLog
+    line_count: int = 0
+    sent_bytes: int = 0
+    is_closed: bool = False
 
 
 class RunLog:
@@ -195,7 +215,9 @@ class RunLog:
         if writer is Writer.TEST:
             self.test_gap = self.test_gap.merge(lines)
 
-    async def read(self, query: LogQuery, clock: TimerClock) -> AsyncIterator[bytes]:
+    async def read(
+        self, query: LogQuery, clock: TimerClock, follower: LogFollower | None = None
+    ) -> AsyncIterator[bytes]:
         """Yields the existing lines; with `follow`, also new ones until the container exits or limit_bytes are sent."""
         self._was_read = True
         self.release(clock.now_s())
@@ -209,6 +231,9 @@ class RunLog:
             if remaining is not None:
                 chunk = chunk[:remaining]
                 remaining -= len(chunk)
+            if follower is not None:
+                follower.line_count = seen
+                follower.sent_bytes += len(chunk)
             if chunk:
                 yield chunk
             if not query.follow or remaining == 0:

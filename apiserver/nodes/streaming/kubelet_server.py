@@ -117,9 +117,11 @@ class KubeletServer:
         return web.Response(status=404, text="404 page not found\n")
 
 
-async def send_text(request: web.BaseRequest, chunks: AsyncIterator[bytes]) -> web.StreamResponse:
+async def send_text(
+    request: web.BaseRequest, chunks: AsyncIterator[bytes], headers: Mapping[str, str] = {}
+) -> web.StreamResponse:
     """Streams a plain-text response, and sends each chunk as soon as it is available."""
-    response = web.StreamResponse(headers={"Content-Type": "text/plain"})
+    response = web.StreamResponse(headers={"Content-Type": "text/plain", **headers})
     await response.prepare(request)
     async for chunk in chunks:
         await response.write(chunk)

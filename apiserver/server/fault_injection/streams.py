@@ -274,6 +274,7 @@ class OpenStream:
         self.request = request
         self.is_watch = request.info.verb == "watch"
         self.on_delivery: Callable[[], None] | None = None
+        self.log_source = response.log_source
         self._tunnel = response.tunnel
         media = PROTOBUF if response.headers.get("Content-Type", "").startswith(PROTOBUF) else "application/json"
         self._format = ResponseFormat(media=media)

@@ -101,12 +101,17 @@ class WatchFaults:
 
         Without a `verb`, the rule is for watches, or for the open streams of the subresource that `match` names.
         """
-        if not verb and "/" not in match.get("resource", ""):
-            verb = "watch"
         matcher = self._build_matcher(verb, match)
         return FaultRule(self._rules, title, matcher, self._remove, optional=match.get("optional", False), miss=miss)
 
+    def has_open_stream(self, match: WatchMatch) -> bool:
+        """Returns whether a matching stream is open. Raises ValueError if `match` is invalid."""
+        matcher = self._build_matcher("", match)
+        return any(matcher.covers_request(stream.request) for stream in self._running)
+
     def _build_matcher(self, verb: str, match: WatchMatch) -> RequestMatcher:
+        if not verb and "/" not in match.get("resource", ""):
+            verb = "watch"
         fields: dict[str, Any] = {name: value for name, value in match.items() if name != "optional"}
         return RequestMatcher(self._registry.catalog, awaits_crd=True, checks_verb=False, verb=verb, **fields)
 

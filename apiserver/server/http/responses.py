@@ -169,6 +169,7 @@ class Response(NamedTuple):
         tunnel: The upstream connection after status 101. Such a response also has a `stream`.
         is_upgradable: Whether a client that requests a WebSocket receives the body as messages.
         is_lost: Whether a fault suppresses the response. Nothing is sent, and the connection breaks after `stream.initial`.
+        log_source: For a followed log, the response of the kubelet. Unlike `stream`, no middleware wraps it.
     """
 
     status: int
@@ -180,6 +181,7 @@ class Response(NamedTuple):
     tunnel: Tunnel | None = None
     is_upgradable: bool = False
     is_lost: bool = False
+    log_source: BodyStream | None = None
 
     @property
     def whole_body(self) -> bytes:

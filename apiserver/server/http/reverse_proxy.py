@@ -10,6 +10,7 @@ Upstream: apimachinery/pkg/util/proxy.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Iterable, Sequence
 from ssl import SSLContext
 
@@ -55,17 +56,29 @@ class ProxiedBody:
 
     If the connection to the backend breaks, the stream is aborted, so that the client does not take a part of the body for all
     of it. With `ends_if_broken` the stream ends normally instead, as the log of a pod does in Kubernetes.
+
+    Attributes:
+        headers: The headers of the backend's response.
+        received_bytes: How much of the body has been read from the backend, and passed on.
+        blocked_since_s: The time of the event loop since which the stream waits for its client; inf if it does not.
     """
 
     def __init__(
         self, session: aiohttp.ClientSession, response: aiohttp.ClientResponse, *, ends_if_broken: bool = False
     ) -> None:
         self._session, self._response = session, response
+        self.headers = response.headers
+        self.received_bytes = 0
+        self.blocked_since_s = math.inf
         self._ends_if_broken = ends_if_broken
         self._is_broken = False
         self._closing: asyncio.Future[None] | None = None
         self._pump: asyncio.Task[None] | None = None
         self._sink: StreamSink | None = None
+
+    @property
+    def is_closed(self) -> bool:
+        return self._closing is not None
 
     async def _read(self, timeout_s: float | None = None) -> bytes | None:
         """Reads the next chunk. Returns b"" at EOF or if the connection is broken, and None on timeout."""
@@ -73,12 +86,14 @@ class ProxiedBody:
             return b""
         try:
             async with asyncio.timeout(timeout_s) as timeout:
-                return await self._response.content.readany()
+                chunk = await self._response.content.readany()
         except (aiohttp.ClientError, OSError):
             if timeout.expired():
                 return None
             self._is_broken = True
             return b""
+        self.received_bytes += len(chunk)
+        return chunk
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         while chunk := await self._read(QUIET_S):
@@ -99,7 +114,9 @@ class ProxiedBody:
             if not self._sink.deliver(EncodedLines(0, chunk, 1, is_fragment=True)):
                 self._sink.abort()  # a chunk may end in the middle of an event
                 return
+            self.blocked_since_s = asyncio.get_running_loop().time()
             await self._sink.drain()
+            self.blocked_since_s = math.inf
         if self._is_broken and not self._ends_if_broken:
             self._sink.abort()
         else:

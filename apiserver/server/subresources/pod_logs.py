@@ -48,7 +48,7 @@ async def get_log(kubelets: Kubelets, registry: Registry, request: Request, targ
     url = f"{kubelet.url}{path}?{parameters}" if parameters else f"{kubelet.url}{path}"
     stream = await kubelets.open_log(kubelet, url, target.name)
     if query["follow"]:
-        return Response(200, dict(_PLAIN_TEXT_HEADERS), stream=stream, is_upgradable=True)
+        return Response(200, dict(_PLAIN_TEXT_HEADERS), stream=stream, is_upgradable=True, log_source=stream)
     try:
         return Response(
             200, dict(_PLAIN_TEXT_HEADERS), b"".join([chunk async for chunk in stream.read_all()]), is_upgradable=True

@@ -57,6 +57,7 @@ from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.faults.open_streams import wait_for_stream
 from kvcluster.support.faults.request_log import MAX_REQUESTS
 from kvcluster.support.process.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
@@ -761,6 +762,7 @@ class AsyncCluster(ClusterMethods[int]):
     @in_cluster_loop
     async def silence_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
         """Silences the streams of the matching watches that are open now. See `Cluster.silence_watches`."""
+        await wait_for_stream(lambda: self._intercepted.has_open_watch(watches), watches)
         rule = self._intercepted.silence_watches(**watches)
         return AsyncFault(self._caller, rule)
 
@@ -770,6 +772,7 @@ class AsyncCluster(ClusterMethods[int]):
 
         See `Cluster.drop_watches`.
         """
+        await wait_for_stream(lambda: self._intercepted.has_open_watch(watches), watches)
         rule = self._intercepted.drop_watches(**watches)
         return AsyncFault(self._caller, rule)
 

@@ -165,6 +165,12 @@ class RequestFaults:
         driver.member.stall_storage()
         return rule
 
+    def has_open_watch(self, watches: WatchMatch) -> bool:
+        """Returns whether a matching watch is open. Raises ValueError if `watches` is invalid."""
+        _, match = split_frequency(watches)
+        matcher = RequestMatcher(self._members, method="Watch", **match)
+        return any(_count_watches(matcher, member, stream) for member, stream in self._list_watch_streams())
+
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
 
@@ -210,8 +216,7 @@ class RequestFaults:
         logged = [entry for entry in self.log.use().of_clients if matcher.covers_entry(entry)]
         streams = []
         for member, stream in self._list_watch_streams():
-            hits = sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges)
-            if hits and matcher.covers_member(member) and matcher.covers_client(identify(stream.call)):
+            if hits := _count_watches(matcher, member, stream):
                 rule.hit(hits)
                 streams.append(stream)
                 for entry in logged:
@@ -252,6 +257,14 @@ class RequestFaults:
             self.reject_all()
             yield
             self.log.clear()
+
+
+def _count_watches(matcher: RequestMatcher, member: str, stream: ServerWatchStream) -> int:
+    """Returns the number of matching watches on a stream of a member."""
+    count = sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges)
+    if count and matcher.covers_member(member) and matcher.covers_client(identify(stream.call)):
+        return count
+    return 0
 
 
 def _discount_unapplied(rule: StoreRule, entry: LoggedRequest, code: int, response: bytes) -> None:

@@ -554,13 +554,13 @@ class Cluster:
 
         Use it to test that a client notices a dead watch. The streams stay open, but send nothing for any of their
         watches until the rule ends: no events, no progress notifications and no errors. Then they catch up. Other calls,
-        pings and new streams work.
+        pings and new streams work. Unless the fault is optional, it first waits up to 5 s for a matching watch.
 
         Args:
             **watches: The `WatchMatch` fields, which select the watches.
 
         Returns:
-            The active rule. Its `hits` is the number of matching watches; `requests.wait` waits for one.
+            The active rule. Its `hits` is the number of matching watches.
 
         Raises:
             ValueError: The member or the client is unknown.
@@ -581,7 +581,7 @@ class Cluster:
             The rule, which has already ended. Its `hits` is the number of matching watches.
 
         Raises:
-            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+            UnusedFaultError: No such watch is open within 5 s of real time. An optional fault neither waits nor raises.
         """
         fault = self._caller.call(self.aio.drop_watches, **watches)
         return Fault(self._caller, fault)

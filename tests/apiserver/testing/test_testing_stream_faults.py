@@ -6,6 +6,7 @@ import asyncio
 import functools
 import inspect
 import json
+import math
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -16,9 +17,14 @@ import aiohttp
 import pytest
 
 from apiserver import AsyncFault, AsyncLocalCluster, LocalCluster
+from apiserver.testing import log_followers
 from kvcluster.errors import UnusedFaultError
+from kvcluster.support.faults import open_streams
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.repetitions import integration_after
+from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.usefixtures("no_stream_wait")
 
 CLOCK = VirtualClock("manual")
 SCRIPT = "echo first; sleep 10; echo second"
@@ -325,7 +331,8 @@ async def test_a_stream_of_a_failed_node_is_closed_when_its_client_leaves(kube: 
 
 @pytest.mark.integration
 @in_cluster_loop
-async def test_a_silent_log_loses_nothing_of_a_large_output(kube: AsyncLocalCluster):
+async def test_a_silent_log_loses_nothing_of_a_large_output(kube: AsyncLocalCluster, monkeypatch):
+    monkeypatch.setattr(log_followers, "STALL_S", 0)
     pod = await start_pod(kube)
     lines = ["x" * 1_000_000] * 9  # more than the server buffers for a client
     call = Call(kube, KINDS["followed log"], pod)
@@ -336,3 +343,48 @@ async def test_a_silent_log_loses_nothing_of_a_large_output(kube: AsyncLocalClus
             await kube.settle()
         await call.wait_for_end()
         assert (len(seen.body.splitlines()), seen.end) == (len(["first", *lines, "second"]), "complete")
+
+
+@pytest.mark.parametrize("name", ["drop_watches", "end_watches", "expire_watches", "silence_connections"])
+@in_cluster_loop
+async def test_a_fault_waits_for_its_stream_in_each_round(kube: AsyncLocalCluster, name: str, monkeypatch):
+    monkeypatch.setattr(open_streams, "STREAM_WAIT_S", WAIT_S)
+    for _ in range(2):
+        injecting = asyncio.ensure_future(getattr(kube, name)(resource="pods"))
+        async with Call(kube, KINDS["watch"], "task"), await injecting as fault:
+            assert fault.hits == 1
+        await kube.settle()
+
+
+@in_cluster_loop
+async def test_an_optional_fault_waits_for_no_stream(kube: AsyncLocalCluster, monkeypatch):
+    monkeypatch.setattr(open_streams, "STREAM_WAIT_S", math.inf)
+    async with asyncio.timeout(WAIT_S):
+        assert (await kube.drop_watches(resource="secrets", optional=True)).hits == 0
+
+
+@pytest.mark.parametrize("name", ["end_watches", "drop_watches"])
+@pytest.mark.parametrize("kind", ["followed log", "followed log over a WebSocket"])
+@in_cluster_loop
+async def test_a_fault_does_not_overtake_a_written_line(kube: AsyncLocalCluster, kind: str, name: str, monkeypatch):
+    monkeypatch.setattr(log_followers, "FLUSH_S", WAIT_S)
+    pod = await start_pod(kube)
+    calls = [Call(kube, KINDS[kind], pod) for _ in range(2)]
+    async with calls[0], calls[1]:
+        await kube.pods(name=pod).write_log("last")
+        await getattr(kube, name)(resource="pods/log")
+        for call in calls:
+            await call.wait_for_end()
+            assert call.seen.body == b"first\nlast\n"
+
+
+@pytest.mark.integration
+@in_cluster_loop
+async def test_a_follower_that_does_not_read_blocks_no_write(kube: AsyncLocalCluster, monkeypatch):
+    monkeypatch.setattr(log_followers, "FLUSH_S", None)
+    monkeypatch.setattr(log_followers, "STALL_S", 0.01)
+    pod = await start_pod(kube)
+    url = f"{kube.url}/api/v1/namespaces/default/pods/{pod}/log?follow=true&container=writer"
+    async with asyncio.timeout(WAIT_S), aiohttp.ClientSession() as session, session.get(url):
+        for _ in range(20):  # more than the sockets buffer
+            await kube.pods(name=pod, container="writer").write_log("x" * 1_000_000)

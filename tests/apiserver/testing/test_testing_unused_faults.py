@@ -106,6 +106,7 @@ FAULTS: dict[str, Callable[..., Fault]] = {
 }
 
 
+@pytest.mark.usefixtures("no_stream_wait")
 def test_every_kind_of_fault_is_checked_unless_it_is_optional(kube: LocalCluster):
     for name, inject in FAULTS.items():
         with pytest.raises(UnusedFaultError, match=f"the fault {name.split()[0]}"), inject(kube):

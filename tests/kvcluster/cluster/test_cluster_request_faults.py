@@ -28,6 +28,7 @@ from kvcluster import (
     prefix_end,
 )
 from kvcluster.errors import UnusedFaultError
+from kvcluster.support.faults import open_streams
 from tests.apiserver.pytest_plugin.runs import run_pytest
 from tests.waiting import WAIT_S
 
@@ -172,6 +173,7 @@ async def test_a_renewal_counts_although_its_response_is_lost(etcd: Cluster, cli
     assert etcd.keys() == ["a"]
 
 
+@pytest.mark.usefixtures("no_stream_wait")
 async def test_a_dropped_watch_resumes_without_a_gap(etcd: Cluster, client: RemoteClient):
     watcher = await client.watch(b"jobs/", prefix_end(b"jobs/"))
     with pytest.raises(UnusedFaultError, match=r"you asked for the prefix locks/; the client sent jobs/\*"):
@@ -182,6 +184,18 @@ async def test_a_dropped_watch_resumes_without_a_gap(etcd: Cluster, client: Remo
         await hit(reconnecting)
     assert [event.kv.key for event in (await anext(watcher)).events] == [b"jobs/a"]
     assert [request.faults for request in etcd.requests.filter(method="Watch")] == [["drop_watches"], ["hang"]]
+
+
+@pytest.mark.parametrize("name", ["drop_watches", "silence_watches"])
+async def test_a_fault_waits_for_a_matching_watch(etcd: Cluster, client: RemoteClient, name: str, monkeypatch):
+    monkeypatch.setattr(open_streams, "STREAM_WAIT_S", WAIT_S)
+    await client.watch(b"other")
+    injecting = asyncio.ensure_future(getattr(etcd.aio, name)(prefix="jobs/"))
+    await client.watch(b"another")
+    watching = asyncio.ensure_future(client.watch(b"jobs/a"))
+    async with await injecting as fault:
+        assert fault.hits == 1
+    await watching
 
 
 @pytest.mark.parametrize("fault", [Cluster.fail, Cluster.lose_response])
@@ -361,6 +375,7 @@ async def test_a_fault_selects_a_member(etcd: Cluster, client: RemoteClient, mem
 
 
 @pytest.mark.etcd(members=3)
+@pytest.mark.usefixtures("no_stream_wait")
 async def test_a_fault_for_another_member_is_reported(etcd: Cluster, client: RemoteClient):
     with pytest.raises(UnusedFaultError, match="the member m1; the client sent it to m0"), etcd.hang(member=1):
         await client.watch(b"a")

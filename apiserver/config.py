@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
-from apiserver.features.delays import OBSERVER_TIMEOUT_S, Delays
+from apiserver.features.delays import OBSERVER_TIMEOUT_S, REACTION_TIME_S, Delays
 from kvcluster.support.configuration.go_flags import parse_int
 from kvcluster.support.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults, split_list
 from kvcluster.support.errors import ConfigError
@@ -299,6 +299,14 @@ class ApiServerConfig(NamedTuple):
             name="observer-timeout",
         ),
     ] = OBSERVER_TIMEOUT_S
+    reaction_time_s: Annotated[
+        float,
+        Flag(
+            "How long clients must be quiet after a watch event before a virtual clock jumps far; 0 means no wait.",
+            DURATION,
+            name="reaction-time",
+        ),
+    ] = REACTION_TIME_S
     compaction_interval_s: Annotated[
         float,
         Flag(

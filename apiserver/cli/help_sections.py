@@ -49,7 +49,7 @@ _API_SERVER = {
 }
 """The flags of ApiServerConfig, which `up` and `serve` share."""
 
-_DELAYS = "delays observer-user-agent observer-user observer-timeout"
+_DELAYS = "reaction-time delays observer-user-agent observer-user observer-timeout"
 
 UP = {
     "Common options": "nodes apply detach kubernetes-version runtime data-dir kubeconfig port tls log-level help",

@@ -40,7 +40,7 @@ from apiserver.nodes.simulated.node_specs import idle_after_start_s
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server.auth import LOOPBACK_USER
-from apiserver.server.fault_injection import ApiFaultInjector
+from apiserver.server.fault_injection import ApiFaultInjector, ReactionReporter
 from apiserver.server.fault_injection.matching import RequestMatcher
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.timing.skipping import Skipper, using_skipper
@@ -320,6 +320,8 @@ class BuiltinComponents:
                 self.server, self.clock, seed, self._before_request, self.ledger, self.server.config.max_logged_requests
             )
             self.fault_injector.on_client_request = self.on_client_request
+            if isinstance(self.clock, VirtualClock) and self.server.config.reaction_time_s:
+                self.fault_injector.faults.reactions = ReactionReporter(self.clock, self.server.config.reaction_time_s)
         return self.fault_injector
 
     async def _before_request(self, request: Request) -> None:

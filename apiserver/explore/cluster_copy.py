@@ -115,6 +115,9 @@ class ClusterCopy:
             "install": (),
             "strict_simulation": False,  # `stop` passes the failures of the simulation on to the original
         }
+        # Each of the many runs would pay for the clock's waits, so they apply only if the test asks for them.
+        if "reaction_time_s" not in arguments and server.reaction_time_s == ApiServerConfig().reaction_time_s:
+            changes["reaction_time_s"] = 0
         # The autoscaler first acts after 15 s, even without metrics: it writes a status, and applies `minReplicas`. So a run
         # that waits for a retry would differ from its references. It runs only for a test that asks for it.
         pod_rules = copy_pod_rules(original)

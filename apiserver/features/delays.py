@@ -17,6 +17,8 @@ Delays = Literal["fast", "realistic", "observed"]
 "observed" is like "realistic", but a pod keeps each state until the client under test has seen it, and a workload keeps
 its old status until that client has read it after a change.
 """
+REACTION_TIME_S = 0.25
+"""The default of `reaction_time_s`. It suffices for a client that needs 50 ms, also on a busy host."""
 OBSERVER_TIMEOUT_S = 2.0
 """The default time for which a state waits for that client.
 

@@ -563,6 +563,9 @@ class LocalCluster(KubeCluster):
         Idle time costs nothing: the nodes' heartbeats and the controllers' idle polls run only at the start and at the end,
         unless a watch, a fault, a webhook, a policy or an audit rule matches them.
 
+        After a client's watch was sent a change or has ended, the clock moves at most 50 s until the clients have been quiet for
+        the cluster's `reaction_time_s`, by default 0.25 s of real time. Heartbeats, Leases, bookmarks and polls cause no wait.
+
         A client's watch whose timeout passes ends at the end of the call, after all its events and a bookmark.
 
         Args:

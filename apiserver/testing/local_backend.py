@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -58,7 +59,7 @@ from apiserver.config import (
 from apiserver.controllers import Controller, choose_controllers
 from apiserver.errors import ORDINARY_ERRORS, not_found
 from apiserver.features import KubernetesVersion
-from apiserver.features.delays import OBSERVER_TIMEOUT_S, REALISTIC, Delays
+from apiserver.features.delays import OBSERVER_TIMEOUT_S, REACTION_TIME_S, REALISTIC, Delays
 from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.protocols.kubelet_socket import KubeletSocket
@@ -156,6 +157,7 @@ class LocalBackend:
         feature_gates: Switches = "",
         runtime_config: Switches = "",
         time: Time = "real",
+        reaction_time_s: float = REACTION_TIME_S,
         delays: Delays = "fast",
         observer_user_agent: str = "",
         observer_user: str = "",
@@ -198,6 +200,9 @@ class LocalBackend:
             runtime_config: The API versions and resources to enable or disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
                 waiting times. `AsyncLocalCluster` has only the real time of its caller's event loop.
+            reaction_time_s: After a client's watch was sent a change, `advance` and "auto" move at most 50 s ahead until
+                the clients have been quiet for this many seconds of real time. A wait lasts at most 20 times as long; a
+                resource that still changes then is ignored until it pauses. 0 turns the waits off.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
                 missing wait fails (docs/limits.md). With "observed", a pod also keeps each state until the client under
                 test, the observer, has seen it (docs/simulated-pods.md). A shorthand for `server`.
@@ -273,6 +278,7 @@ class LocalBackend:
             observer_user_agent=_choose_setting("observer_user_agent", observer_user_agent, server),
             observer_user=_choose_setting("observer_user", observer_user, server),
             observer_timeout_s=_choose_setting("observer_timeout_s", observer_timeout_s, server),
+            reaction_time_s=_choose_setting("reaction_time_s", reaction_time_s, server),
         )
         features = features_of(server)
         check_choices(server._replace(version=features.version))
@@ -283,6 +289,8 @@ class LocalBackend:
             raise ValueError(f"nodes must be at least 0, not {nodes}")
         if min(server.max_logged_requests, server.max_log_lines) < 1:
             raise ValueError("server.max_logged_requests and server.max_log_lines must be at least 1")
+        if not 0 <= server.reaction_time_s < math.inf:
+            raise ValueError(f"reaction_time_s must be at least 0 and finite, not {server.reaction_time_s}")
         check_observer(server, has_simulated_nodes=runtime == "simulated" and nodes > 0)
         self._applied = load_applied(apply)
         reject_bundles(install)

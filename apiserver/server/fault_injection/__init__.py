@@ -7,6 +7,7 @@
 interceptor  attaches the request log and the faults to a server
 request_log  records the requests
 activity     reports whether a client is idle, and releases its Leases
+reactions    tells a virtual clock when to wait for clients
 faults       fails, delays, hangs, cuts or fences requests
 watches      the open watches, logs and execs: drops, ends or silences them, or delays their events
 matching     selects requests by verb, resource, name and client
@@ -22,5 +23,6 @@ from apiserver.server.fault_injection.activity import ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.interceptor import ApiFaultInjector
 from apiserver.server.fault_injection.matching import FaultMatch
+from apiserver.server.fault_injection.reactions import ReactionReporter
 from apiserver.server.fault_injection.replay import SavedFault
 from apiserver.server.fault_injection.request_log import LoggedRequest, RequestLog

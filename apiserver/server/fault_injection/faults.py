@@ -21,6 +21,7 @@ from apiserver.errors import StatusError, service_unavailable
 from apiserver.server.fault_injection.contents import is_dry_run, read_body
 from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
 from apiserver.server.fault_injection.outages import Outages, RestartableServer
+from apiserver.server.fault_injection.reactions import ReactionReporter
 from apiserver.server.fault_injection.rejections import FailureCause, build_rejection
 from apiserver.server.fault_injection.replay import FaultCalls, recorded
 from apiserver.server.fault_injection.streams import cut_response, lost_response
@@ -62,6 +63,7 @@ class ApiFaults:
         self._fences: dict[FaultRule[RequestMatcher], asyncio.Event] = {}  # each event is set when its rule ends
         self._fenced: dict[str, FaultRule[RequestMatcher]] = {}  # by process
         self.watches = WatchFaults(server.registry, clock, rules)
+        self.reactions: ReactionReporter | None = None
         self._outages = Outages(server, self.watches, rules, clock)
         server.registry.on_catalog_change = self._resolve_resources
 
@@ -84,7 +86,9 @@ class ApiFaults:
         if self._outages.is_disturbing:
             response = self._outages.intercept_response(request, response)
         if request.info.is_long_running:
-            return self.watches.wrap_response(request, response)
+            response = self.watches.wrap_response(request, response)
+        if self.reactions is not None and request.transport is not None:
+            self.reactions.on_response(request, response)
         return response
 
     async def _dispatch(self, request: Request, serve: Serve, rules: tuple[ApiRule, ...]) -> Response:

@@ -261,6 +261,7 @@ class OpenStream:
 
     Without a fault, events go directly to the client. For a stream that is no watch, each chunk counts as an event.
     `on_close` is called when the stream closes. `on_delivery`, if set before `attach`, is called when events are sent.
+    `wrap_sink`, if set before `attach`, wraps the sink of the client, behind all faults.
     """
 
     def __init__(
@@ -275,6 +276,7 @@ class OpenStream:
         self.is_watch = request.info.verb == "watch"
         self.on_delivery: Callable[[], None] | None = None
         self.log_source = response.log_source
+        self.wrap_sink: Callable[[StreamSink], StreamSink] | None = None
         self._tunnel = response.tunnel
         media = PROTOBUF if response.headers.get("Content-Type", "").startswith(PROTOBUF) else "application/json"
         self._format = ResponseFormat(media=media)
@@ -289,6 +291,11 @@ class OpenStream:
         self._terminate: Callable[[StreamSink], None] | None = None
 
     @property
+    def source(self) -> BodyStream:
+        """The stream without faults."""
+        return self._stream
+
+    @property
     def has_held_events(self) -> bool:
         """Whether a fault is holding back events of this stream."""
         return any(sink is not None and sink.has_events for sink in (self._held, self._silenced))
@@ -298,6 +305,8 @@ class OpenStream:
         return self._stream.initial() if self.is_watch else _nothing()
 
     def attach(self, sink: StreamSink) -> None:
+        if self.wrap_sink is not None:
+            sink = self.wrap_sink(sink)
         self._sink = sink if self.on_delivery is None else ReportingSink(sink, self.on_delivery)
         if self._terminate is None:
             self._connect()

@@ -89,4 +89,4 @@ from apiserver.server.http.sandbox import backend_key, cors_headers, is_navigati
 from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import SWEEP_S, RequestTimeout
 from apiserver.server.http.watch_events import encode_error
-from apiserver.server.http.watching import read_stream
+from apiserver.server.http.watching import WatchBodyStream, read_stream

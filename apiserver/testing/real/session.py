@@ -23,6 +23,7 @@ IGNORED_ARGUMENTS = (
     "apply",
     "authorization",
     "install",
+    "reaction_time_s",
     "seed",
     "stop_timeout_s",
     "strict_simulation",

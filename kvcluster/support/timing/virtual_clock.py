@@ -18,6 +18,8 @@ or distant, such as heartbeats and schedules. They are created with `clock.routi
 Deferred timers are routine timers that wait for the end of an `advance`, such as the timeout of a watch. They concern
 clients in other threads and processes, which cannot react while hours pass in milliseconds.
 
+Both `advance` and "auto" wait for a client that was sent a change, before they move far past it (reactions.py).
+
 A clock that passes by itself also steps with the system's wall clock, for example after a laptop's sleep. Timers follow the
 monotonic time, which does not step.
 
@@ -40,6 +42,7 @@ from typing import Any, Literal, NamedTuple, Protocol
 
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock
+from kvcluster.support.timing.reactions import Reactions
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 TimeMode = Literal["real", "manual", "auto"]
@@ -54,6 +57,8 @@ QUIET_S = 0.01
 
 A slower client sees the clock jump; a higher value slows down every long skip.
 """
+MAX_QUIET_CHECKS = 100
+"""After this many periods of QUIET_S, a second in all, "auto" skips anyway, so that a client that polls cannot stop it."""
 SETTLE_TIMEOUT_S = 30.0
 """The default timeout of `settle`, which is that of `kubectl wait`. Then it raises TimeoutError."""
 MAX_BUSY_S = 2.0
@@ -254,6 +259,8 @@ class VirtualClock(_Timers):
 
         Meanwhile, "auto" mode skips only short waits. Otherwise a deadline would pass before the client could act.
         """
+        self.reactions: Reactions | None = None
+        """Decides when a jump waits for the clients of a server, which sets it."""
         self.auto_skipped_s = 0.0
         """The seconds that the clock has skipped by itself, and not in an `advance`."""
         self._loop: _Loop | None = None
@@ -278,6 +285,8 @@ class VirtualClock(_Timers):
         self._is_restless = False  # a wait for rest has given up, and the loop has not been at rest since
         self._quiet_check: asyncio.TimerHandle | None = None
         self._quiet_io_count = -1  # `loop.io_count` when the sockets had been quiet for QUIET_S
+        self._quiet_checks = 0  # since the clock last reached a work timer, or had none
+        self._reaction_check: asyncio.TimerHandle | None = None
 
     def new_event_loop(self) -> asyncio.AbstractEventLoop:
         """Creates the event loop of this clock. Pass this method as a `loop_factory`."""
@@ -496,6 +505,8 @@ class VirtualClock(_Timers):
             if self._announce_rest():
                 return True
             due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
+            if wait_s := self._find_reaction_wait_s(self._target_s if due_s is None else min(due_s, self._target_s)):
+                return self._check_reactions_after(wait_s)
             if due_s is not None and due_s <= self._target_s:
                 self._skip_ahead(due_s - now_s)
             else:
@@ -509,16 +520,8 @@ class VirtualClock(_Timers):
             work_s = None  # neither a skip nor `settle` is concerned with it yet
         # The sum is rounded as in `push`. For a delay of exactly SHORT_S, `work_s - now_s` can be above SHORT_S.
         if work_s is not None and work_s <= now_s + self._max_skip_s:
-            if work_s <= now_s + SHORT_S or self._quiet_io_count == self.loop.io_count:
-                due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
-                assert due_s is not None
-                self.auto_skipped_s += max(due_s - now_s, 0.0)
-                self._skip_ahead(due_s - now_s)  # routine timers on the way run at their own times
-                return True
-            if self._quiet_check is None:
-                self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.io_count)
-                return True  # so that the loop takes this timer into account
-            return False
+            return self._skip_toward(work_s, now_s)
+        self._quiet_checks = 0
         if self._announce_rest():
             return True
         if self._settling and (work_s is None or not self._follows_real_time):
@@ -528,10 +531,46 @@ class VirtualClock(_Timers):
             return True
         return False
 
+    def _skip_toward(self, work_s: float, now_s: float) -> bool:
+        """Skips to the next timer on the way to a work timer, unless clients need time. Returns what `_on_idle` does."""
+        is_short = work_s <= now_s + SHORT_S
+        is_quiet = self._quiet_io_count == self.loop.io_count or self._quiet_checks >= MAX_QUIET_CHECKS
+        if not is_short and not is_quiet:
+            if self._quiet_check is not None:
+                return False
+            self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.io_count)
+            return True  # so that the loop takes this timer into account
+        due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
+        assert due_s is not None
+        if not is_short and (wait_s := self._find_reaction_wait_s(due_s)):
+            return self._check_reactions_after(wait_s)
+        if due_s == work_s:
+            self._quiet_checks = 0
+        self.auto_skipped_s += max(due_s - now_s, 0.0)
+        self._skip_ahead(due_s - now_s)  # routine timers on the way run at their own times
+        return True
+
+    def _find_reaction_wait_s(self, due_s: float) -> float:
+        """Returns the real time that clients still have before a jump to this monotonic time."""
+        if self.reactions is None:
+            return 0.0
+        return self.reactions.on_jump(due_s, self.loop.time())
+
+    def _check_reactions_after(self, wait_s: float) -> bool:
+        """Makes the loop call `_on_idle` again within this real time. Returns whether that needed a new timer."""
+        if self._reaction_check is not None:
+            return False
+        self._reaction_check = self.loop.call_later(wait_s, self._end_reaction_check)
+        return True
+
+    def _end_reaction_check(self) -> None:
+        self._reaction_check = None
+
     def _end_quiet_check(self, io_count: int) -> None:
         """Records that QUIET_S has passed since the loop had this `io_count`. The loop then calls `_on_idle` again."""
         self._quiet_check = None
         self._quiet_io_count = io_count
+        self._quiet_checks += 1
 
     def _followers_due(self, now_s: float) -> list[float]:
         due = [follower.next_due_s() for follower in self._followers]

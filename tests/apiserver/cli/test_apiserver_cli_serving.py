@@ -46,7 +46,7 @@ def change(setting: Setting) -> Any:
     special = {
         "advertise-address": "192.0.2.1", "etcd-compaction-interval": "0", "event-ttl": "1h30m",
         "service-account-max-token-expiration": "24h", "service-node-port-range": "7-8", "observer-timeout": "5s",
-        "max-requests-inflight": "0", "max-mutating-requests-inflight": "7", "goaway-chance": 0.01,
+        "max-requests-inflight": "0", "max-mutating-requests-inflight": "7", "goaway-chance": 0.01, "reaction-time": "0",
     }  # fmt: skip
     return special.get(setting.flag.name, "a=b" if isinstance(setting.default_argument, str) else ["a=b", "-c d"])
 

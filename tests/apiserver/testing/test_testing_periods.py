@@ -36,7 +36,7 @@ def clock(request: pytest.FixtureRequest) -> VirtualClock:
 @pytest.fixture
 def kube(clock: VirtualClock) -> Iterator[LocalCluster]:
     """A cluster with three Secrets, in which nothing changes by itself."""
-    with LocalCluster(time=clock, nodes=0) as cluster:
+    with LocalCluster(time=clock, nodes=0, reaction_time_s=0) as cluster:
         create_secrets(cluster, "a", "b", "c")
         yield cluster
 
@@ -101,7 +101,7 @@ def test_a_bookmark_comes_every_minute_and_before_the_timeout(kube, api):
 @pytest.mark.parametrize("first_s", integration_after(1, [0, 299]))
 def test_a_watch_ends_after_the_advance_with_all_events_and_a_current_bookmark(first_s):
     spec = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "busybox", "command": ["sleep", "900"]}]}
-    with LocalCluster(time="manual", nodes=1) as kube, connect(kube) as api:
+    with LocalCluster(time="manual", nodes=1, reaction_time_s=0) as kube, connect(kube) as api:
         kube.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "task"}, "spec": spec})
         events = watch(api.list_namespaced_pod, timeout_seconds=300, allow_watch_bookmarks=True)
         kube.advance(first_s)

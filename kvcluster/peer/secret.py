@@ -12,6 +12,7 @@ from pathlib import Path
 
 from kvcluster.errors import ConfigError
 from kvcluster.support.process.user_files import read_file
+from kvcluster.support.shell import format_command
 
 MIN_SECRET_BYTES = 32
 """The size of a SHA-256 digest. RFC 2104 discourages shorter HMAC keys, so they are rejected."""
@@ -50,7 +51,8 @@ def read_secret(path: str | Path) -> PeerSecret:
     except OSError as error:
         raise ConfigError(f"{flag}: {path}: {error.strerror}") from error
     if os.name == "posix" and mode & 0o077:
-        raise ConfigError(f"{flag}: other users can read {path} (mode {mode:04o}); restrict it with: chmod 600 {path}")
+        chmod = format_command("chmod", "600", path)
+        raise ConfigError(f"{flag}: other users can read {path} (mode {mode:04o}); restrict it with: {chmod}")
     if not MIN_SECRET_BYTES <= len(key) <= MAX_SECRET_BYTES:
         size = f"{len(key)}" if len(key) <= MAX_SECRET_BYTES else f"more than {MAX_SECRET_BYTES}"
         raise ConfigError(

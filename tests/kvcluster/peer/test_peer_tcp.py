@@ -759,7 +759,7 @@ async def test_a_proof_is_valid_for_one_connection_only(net: Net):
 
 
 def test_an_invalid_secret_file_is_reported(tmp_path: Path):
-    file = tmp_path / "secret"
+    file = tmp_path / "my secret"
     with pytest.raises(ConfigError, match=f"--peer-secret-file: {file}: No such file"):
         read_secret(str(file))
     file.write_bytes(bytes(31))
@@ -769,5 +769,5 @@ def test_an_invalid_secret_file_is_reported(tmp_path: Path):
     file.write_bytes(bytes(32))
     read_secret(str(file))
     file.chmod(0o640)
-    with pytest.raises(ConfigError, match=r"other users can read .* \(mode 0640\).*chmod 600"):
+    with pytest.raises(ConfigError, match=r"other users can read .* \(mode 0640\).*chmod 600 '.*/my secret'"):
         read_secret(str(file))

@@ -13,7 +13,13 @@ from pathlib import Path
 
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import MemberProcess
-from kvcluster.cluster.processes.state import NoClusterError, StateDir, default_state_dir, terminate_cluster
+from kvcluster.cluster.processes.state import (
+    NoClusterError,
+    StateDir,
+    default_state_dir,
+    state_dir_flags,
+    terminate_cluster,
+)
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.daemon import start_daemon
@@ -39,9 +45,8 @@ def find_run_dir() -> Path | None:
 
 def open_dir(state_dir: Path | None) -> StateDir:
     """Returns a state directory, by default that of the user's background cluster. `apiserver run` has one of its own."""
-    if state_dir is None:
-        state_dir = (find_run_dir() or default_state_dir()) / "apiserver"
-    return StateDir(state_dir, "apiserver up --detach", "apiserver down")
+    path = state_dir or (find_run_dir() or default_state_dir()) / "apiserver"
+    return StateDir(path, "apiserver up --detach", "apiserver down", flags=state_dir_flags(state_dir))
 
 
 async def start_process(directory: StateDir, spawn: Callable[[int], Child], data_dir: Path | None = None) -> Child:

@@ -18,6 +18,7 @@ from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT, connect
 from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
+from kvcluster.cluster.processes.state import state_dir_flags
 from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.private_dir import RECORD_VARIABLE
 from kvcluster.support.shell import format_command
@@ -63,7 +64,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             addresses = parse_addresses(line)
             async with connect(addresses.kubeconfig, OWN_AGENT) as client:
                 await show_overview(client, addresses)
-            flags = [] if state_dir is None else ["--state-dir", str(state_dir)]
+            flags = state_dir_flags(state_dir)
             data_warning = "" if data_dir else " (the data is in memory only)"
             echo(f"To stop it{data_warning}:")
             echo("  " + format_command("apiserver", "down", *flags))

@@ -28,7 +28,7 @@ from kvcluster.cluster import ProcessCluster
 from kvcluster.cluster.processes.faults import check_running
 from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
 from kvcluster.cluster.processes.member_specs import RESERVED_FLAGS, split_flags
-from kvcluster.cluster.processes.state import StateDir, default_state_dir, terminate_cluster
+from kvcluster.cluster.processes.state import StateDir, default_state_dir, state_dir_flags, terminate_cluster
 from kvcluster.cluster.status.logs import LogReader
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
@@ -108,7 +108,7 @@ def _read_credentials(user: str, password: str) -> tuple[str, str]:
 
 
 def _open_dir(state_dir: Path | None) -> StateDir:
-    return StateDir(state_dir or default_state_dir())
+    return StateDir(state_dir or default_state_dir(), flags=state_dir_flags(state_dir))
 
 
 Done = tuple[str, Mapping[str, Any]]
@@ -336,7 +336,7 @@ def _read_serve_flags(arguments: Sequence[str]) -> dict[str, str]:
 
 def _print_usage(cluster: ProcessCluster, state_dir: Path | None) -> None:
     """Prints how to connect to the cluster, whether it can be partitioned, and how to stop it."""
-    flags = [] if state_dir is None else ["--state-dir", str(state_dir)]
+    flags = state_dir_flags(state_dir)
     lost = ""
     if cluster.data_dir is None:
         lost = " (the data is in memory only)"

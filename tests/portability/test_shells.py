@@ -72,6 +72,8 @@ def test_the_commands_that_up_prints_work(up: str, expected: str, tmp_path_facto
         printed = paste("zsh", f'{up} --state-dir "$PWD/state"', directory, environment)
         commands = [line for line in printed.splitlines() if COMMAND.match(line)]
         assert " down " in commands[-1]
+        rejection = paste("sh", f'{up} --state-dir "$PWD/state" 2>&1 || true', directory, environment)
+        assert f"stop it with: {commands[-1].strip()}" in rejection
         assert expected in paste("zsh", "\n".join(commands), directory, environment)
     finally:
         paste("sh", f"{up.split()[0]} down --state-dir state || true", directory, environment)

@@ -66,7 +66,8 @@ class Clusters:
 
     def _open(self, name: str) -> StateDir:
         check_name(name)
-        return StateDir(self._path / f"{PREFIX}{name}", "kind create cluster", "kind delete cluster", WAY_OUT)
+        path = self._path / f"{PREFIX}{name}"
+        return StateDir(path, "kind create cluster", "kind delete cluster", WAY_OUT, flags=["--name", name])
 
     def list_names(self) -> list[str]:
         """Returns the name of each state directory, including those of clusters that are starting or have died."""

@@ -49,6 +49,7 @@ from kvcluster.cluster.processes.state import (
     NoClusterError,
     StateDir,
     default_state_dir,
+    state_dir_flags,
 )
 from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
 from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_roles
@@ -132,7 +133,7 @@ class ProcessCluster(ClusterMethods[str]):
         if state_dir == "":  # `stop` would otherwise end the cluster of `kvcluster up`, and lose its data
             raise ConfigError("state_dir must not be empty; None selects the default directory")
         layout = Layout(members, base_port, host, client_urls)
-        self._directory = StateDir(Path(state_dir or default_state_dir()))
+        self._directory = StateDir(Path(state_dir or default_state_dir()), flags=state_dir_flags(state_dir))
         self._snapshot = None if snapshot is None else Path(snapshot)
         if snapshot is not None and data_dir is None:
             data_dir = self._directory.restored_dir

@@ -116,18 +116,31 @@ def default_state_dir() -> Path:
     return find_user_dir("XDG_STATE_HOME")
 
 
+def state_dir_flags(state_dir: str | os.PathLike[str] | None) -> list[str]:
+    """Returns the flags with which a command selects a state directory. None stands for the default one."""
+    return [] if state_dir is None else ["--state-dir", os.fspath(state_dir)]
+
+
 class StateDir:
     """The state directory of one cluster.
 
     `up` and `down` are the commands that error messages suggest. `way_out` is their advice if the owner check fails.
+    `flags` make both commands select this cluster; without them, a pasted `down` would stop the default one.
     """
 
     def __init__(
-        self, path: Path, up: str = "kvcluster up", down: str = "kvcluster down", way_out: str = WAY_OUT
+        self,
+        path: Path,
+        up: str = "kvcluster up",
+        down: str = "kvcluster down",
+        way_out: str = WAY_OUT,
+        flags: Sequence[str] = (),
     ) -> None:
         path = path.absolute()  # the record has paths, and the next command may have another working directory
         self.path = path
-        self._up, self._down, self._way_out = up, down, way_out
+        self._up = format_command(*up.split(), *flags)
+        self._down = format_command(*down.split(), *flags)
+        self._way_out = way_out
         self._file = path / "cluster.json"
         self._cluster_id: str | None = None
         """The random ID of the cluster that this object has claimed the directory for, or has attached to."""

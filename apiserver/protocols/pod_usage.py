@@ -8,6 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+POD_PARAMETER = "simulatedPod"
+"""A repeatable query parameter with the "namespace/name" of a pod to measure. Without it, all pods are measured.
+
+Kubernetes has no such parameter. Simulated nodes need it because they share one kubelet, which has all pods of the cluster.
+"""
+
 
 class ContainerUsage(NamedTuple):
     """A container's resource usage: `cpu_nanos` in nanocores, and the working set in `memory_bytes`."""

@@ -219,7 +219,7 @@ class Fleet:
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
         pods = SimulatedPods(
-            self._pods.list, self.rules, self._logs, self._requests, self._clock, self._inputs.build_exec_environment,
+            self._pods, self.rules, self._logs, self._requests, self._clock, self._inputs.build_exec_environment,
             self._has_failed, self._record_failure, self.log_followers,
         )  # fmt: skip
         return KubeletServer(pods, self._find_pod, on_not_found=pods.on_not_found)

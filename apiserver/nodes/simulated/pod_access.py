@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import itertools
 import re
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import aclosing
 from functools import cache, partial
 from typing import Any
 
 from aiohttp import web
 
-from apiserver.client import Object, TimerClock, key_of
+from apiserver.client import Informer, Object, TimerClock, key_of
 from apiserver.nodes.reports.log_query import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.commands import BuildEnvironment, is_running, run_command
@@ -40,7 +40,7 @@ class SimulatedPods:
     """Serves kubelet API requests for the pods of a fleet.
 
     Args:
-        list_pods: Returns the pods of all nodes.
+        pods: The pods of all nodes.
         rules: The rules of the fleet, which may have a callback for a request.
         logs: The logs of the containers.
         requests: Tells open requests about the exit of their container and the failure of their node.
@@ -53,7 +53,7 @@ class SimulatedPods:
 
     def __init__(
         self,
-        list_pods: Callable[[], Iterable[Object]],
+        pods: Informer,
         rules: PodRules,
         logs: ContainerLogs,
         requests: KubeletRequests,
@@ -66,7 +66,7 @@ class SimulatedPods:
         self._has_failed = has_failed
         self._record_failure = record_failure
         self._build_environment = build_environment
-        self._list_pods = list_pods
+        self._pods = pods
         self._rules = rules
         self._logs = logs
         self._requests = requests
@@ -117,9 +117,10 @@ class SimulatedPods:
             self._record_failure(explain_rejection(f"attach to {name_container(pod, container)}", reason))
         raise RejectedError(400, f"{reason}; {REAL_PODS_HINT}")
 
-    async def read_usage(self) -> PodUsage:
+    async def read_usage(self, keys: Sequence[str]) -> PodUsage:
         """Returns the usage of each container and sidecar: from a rule, from the pod's annotations, or else its requests."""
-        running = [pod for pod in self._list_pods() if (pod.get("status") or {}).get("phase") == "Running"]
+        pods = filter(None, map(self._pods.store.find, keys)) if keys else self._pods.list()
+        running = [pod for pod in pods if (pod.get("status") or {}).get("phase") == "Running"]
         count_shares = cache(self._rules.count_shares)
         usage: dict[tuple[str, str], dict[str, ContainerUsage]] = {}
         for pod in running:

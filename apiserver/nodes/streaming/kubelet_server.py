@@ -13,13 +13,13 @@ Upstream: pkg/kubelet/server.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 
 from aiohttp import web
 
 from apiserver.nodes.reports.log_query import RejectedError
-from apiserver.protocols.pod_usage import PodUsage, encode_summary
+from apiserver.protocols.pod_usage import POD_PARAMETER, PodUsage, encode_summary
 
 SHUTDOWN_S = 0.2
 """How long a stop waits before it aborts requests.
@@ -43,7 +43,8 @@ class PodAccess(Protocol[_PodContra]):
 
     async def forward_ports(self, request: web.BaseRequest, pod: _PodContra) -> web.StreamResponse: ...
 
-    async def read_usage(self) -> PodUsage: ...
+    async def read_usage(self, keys: Sequence[str]) -> PodUsage:
+        """Measures at least the pods with these keys, or all pods if `keys` is empty."""
 
 
 class KubeletServer:
@@ -110,7 +111,8 @@ class KubeletServer:
             case "GET" | "POST", "portForward", namespace, pod:
                 return await self._access.forward_ports(request, self._get_pod(namespace, pod))
             case "GET", "stats", "summary":
-                return web.json_response(encode_summary(await self._access.read_usage()))
+                usage = await self._access.read_usage(request.query.getall(POD_PARAMETER, ()))
+                return web.json_response(encode_summary(usage))
             case "GET", *segments if handler := self._handlers.get("/" + "/".join(segments)):
                 return await handler()
         self._on_not_found(request)

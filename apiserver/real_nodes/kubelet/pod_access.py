@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import NamedTuple
@@ -93,8 +93,8 @@ class KubeletPodAccess:
         id = _get_running(pod, container)
         return await serve_attached(request, lambda: self._runtime.attach(id))
 
-    async def read_usage(self) -> PodUsage:
-        """Returns the usage of all containers.
+    async def read_usage(self, keys: Sequence[str]) -> PodUsage:
+        """Returns the usage of all containers, regardless of `keys`.
 
         CPU usage is averaged since the last call, or over SAMPLE_S if that call is older than MAX_WINDOW_S.
         """

@@ -13,7 +13,7 @@ from functools import partial
 
 from apiserver.errors import StatusError, not_found
 from apiserver.objects.meta import Object, format_time
-from apiserver.protocols.pod_usage import ContainerUsage, PodUsage, decode_summary
+from apiserver.protocols.pod_usage import POD_PARAMETER, ContainerUsage, PodUsage, decode_summary
 from apiserver.server.http import (
     Handlers,
     Request,
@@ -23,7 +23,7 @@ from apiserver.server.http import (
     parse_selection,
 )
 from apiserver.server.registry import Registry
-from apiserver.server.storage import Stored, encode_value
+from apiserver.server.storage import PageRequest, Stored, encode_value
 from apiserver.server.subresources.kubelets import Kubelets
 from apiserver.server.upstreams import Upstream
 from kvcluster.support.process.tasks import run_all
@@ -31,6 +31,11 @@ from kvcluster.support.process.tasks import run_all
 TIMEOUT_S = 5.0
 """A slower kubelet is left out of the metrics. Every `kubectl top` waits this long while one hangs."""
 WINDOW = "1s"
+MAX_NAMED_PODS = 1000
+"""Up to this many pods are named in a request to the simulated kubelet. For more, it measures all of its pods.
+
+With the longest names, the query has 333 kB, which is within the kubelet's limit for a request line.
+"""
 
 
 async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -43,16 +48,30 @@ async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, 
 
 async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     accepts = parse_selection(target.resource, target.namespace, "", request.query).accepts
-    metrics = [
-        stored for stored in await _collect_metrics(kubelets, registry, target) if accepts is None or accepts(stored)
-    ]
+    collected = await _collect_metrics(kubelets, registry, target, request.query.get("labelSelector", ""))
+    metrics = [stored for stored in collected if accepts is None or accepts(stored)]
     return Responder(registry, request, target.resource).list(metrics, {})
 
 
-async def _collect_metrics(kubelets: Kubelets, registry: Registry, target: RequestTarget) -> list[Stored]:
-    """Returns the metrics of all nodes, or of all running pods."""
-    usage = await _read_kubelets(kubelets, registry)
-    pods = [pod for pod in await registry.list_cached("pods") if _key(pod) in usage]
+async def _select_pods(registry: Registry, target: RequestTarget, label_selector: str) -> list[Object]:
+    """Returns the pods that have to be measured for a request, from the watch cache."""
+    if target.resource.kind == "NodeMetrics":
+        return await registry.list_cached("pods")
+    resource = registry.catalog.builtin("", "v1", "pods")
+    selection = parse_selection(resource, target.namespace, target.name, {"labelSelector": label_selector})
+    page = await registry.list(
+        resource, target.namespace, PageRequest(revision=0), accepts=selection.namespace_filter, terms=selection.terms
+    )
+    return [stored.obj for stored in page.items]
+
+
+async def _collect_metrics(
+    kubelets: Kubelets, registry: Registry, target: RequestTarget, label_selector: str = ""
+) -> list[Stored]:
+    """Returns the metrics of all nodes, or of the running pods that match the target and the selector."""
+    selected = await _select_pods(registry, target, label_selector)
+    usage = await _read_kubelets(kubelets, registry, selected)
+    pods = [pod for pod in selected if _key(pod) in usage]
     sample = {"timestamp": format_time(registry.clock.now_s()), "window": WINDOW}
     built: list[tuple[Object, Object]]
     if target.resource.kind == "PodMetrics":
@@ -97,21 +116,32 @@ def _total_usage(used: Iterable[ContainerUsage]) -> Object:
     }
 
 
-async def _read_kubelets(kubelets: Kubelets, registry: Registry) -> PodUsage:
-    """Collects pod usage from the kubelets. Simulated nodes share one kubelet."""
-    located = {kubelets.locate(node) for node in await registry.list_cached("nodes")}
-    responses = await run_all(*(_read_kubelet(kubelets, kubelet) for kubelet in located if kubelet is not None))
+async def _read_kubelets(kubelets: Kubelets, registry: Registry, pods: list[Object]) -> PodUsage:
+    """Collects the usage of at least these pods from the kubelets of their nodes. Simulated nodes share one kubelet."""
+    by_node: dict[str, list[Object]] = {}
+    for pod in pods:
+        if node_name := pod["spec"].get("nodeName"):
+            by_node.setdefault(node_name, []).append(pod)
+    by_kubelet: dict[Upstream, list[Object]] = {}
+    for node_name, node_pods in by_node.items():
+        node = await registry.find_cached("nodes", "", node_name)
+        if node is not None and (kubelet := kubelets.locate(node)) is not None:
+            by_kubelet.setdefault(kubelet, []).extend(node_pods)
+    responses = await run_all(*(_read_kubelet(kubelets, kubelet, by_kubelet[kubelet]) for kubelet in by_kubelet))
     return {key: containers for response in responses for key, containers in response.items()}
 
 
-async def _read_kubelet(kubelets: Kubelets, kubelet: Upstream) -> PodUsage:
+async def _read_kubelet(kubelets: Kubelets, kubelet: Upstream, pods: list[Object]) -> PodUsage:
     import aiohttp  # noqa: PLC0415 - aiohttp is slow to load
 
+    query = []
+    if kubelet.socket and len(pods) <= MAX_NAMED_PODS:
+        query = [(POD_PARAMETER, "/".join(_key(pod))) for pod in pods]
     try:
         async with (
             asyncio.timeout(TIMEOUT_S),
             kubelets.open_session(kubelet) as session,
-            session.get(f"{kubelet.url}/stats/summary") as response,
+            session.get(f"{kubelet.url}/stats/summary", params=query) as response,
         ):
             return decode_summary(await response.json())
     except (aiohttp.ClientError, OSError, TimeoutError, ValueError, LookupError, StatusError):

@@ -44,6 +44,8 @@ def kubectl():
 def test_the_usage_of_a_pod_comes_from_an_annotation_or_its_requests(kubectl):
     assert kubectl("top", "pods") == [["db", "50m", "0Mi"], ["web", "250m", "64Mi"]]
     assert kubectl("top", "pods", "-l", "app=web", "--containers") == [["web", "web", "250m", "64Mi"]]
+    assert kubectl("top", "pod", "db") == [["db", "50m", "0Mi"]]
+    assert kubectl("top", "pods", "-A", "-l", "app=web") == [["default", "web", "250m", "64Mi"]]
 
 
 def test_the_usage_of_a_node_is_the_sum_of_its_pods(kubectl):

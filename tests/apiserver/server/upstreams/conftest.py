@@ -53,7 +53,7 @@ class _Pods:
             raise RejectedError(400, "simulated pods have no ports")
         return await serve_ports(request, lambda port: asyncio.open_connection("127.0.0.1", port))
 
-    async def read_usage(self) -> dict:
+    async def read_usage(self, keys: object) -> dict:
         return {}
 
 

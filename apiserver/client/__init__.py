@@ -12,6 +12,7 @@
     reflector        lists and watches one resource, and recovers from errors
     watching         waits until objects are in a state
     informer         an indexed cache of a resource, with event handlers
+    selection        finds the cached objects of a label selector, and the selectors of an object
     work_queue       a rate-limited queue of keys to reconcile
     leader_election  leader election with a Lease
     events           records, aggregates and rate-limits Events

@@ -95,6 +95,10 @@ class Indexer:
         keys = self._indices[index].get(value)
         return [self._objects[key] for key in keys] if keys else []
 
+    def count(self, index: str, value: str) -> int:
+        """Returns the number of objects that have this value in an index. Raises KeyError for an unknown index."""
+        return len(self._indices[index].get(value, ()))
+
     def add_index(self, name: str, function: IndexFunction) -> None:
         """Adds an index over existing and future objects. Adding a name again changes nothing.
 

@@ -22,8 +22,9 @@ from apiserver.client import (
     discover,
     is_deleting,
     is_ready,
-    key_of,
+    split_key,
 )
+from apiserver.client.selection import SelectorIndex, find_selected, index_labels
 from apiserver.controllers.controller import ControllerContext, ObjectController, if_changed
 from apiserver.controllers.deployment.rollout import resolve_int_or_percent
 from apiserver.controllers.workload.ownership import owner_of
@@ -68,6 +69,9 @@ class DisruptionController(ObjectController):
         self._deployments = context.informers.informer(_DEPLOYMENTS)
         self._plurals: dict[tuple[str, str], str] = {}  # by group and kind
         self._recorder = context.recorder("controllermanager")
+        index_labels(self._pods)
+        self._selectors = SelectorIndex()
+        self._selectors.follow(self._objects, _selector)
         watch_pod_changes(self._pods, self._objects, self._on_pod_event)
         owner_updated = if_changed(
             lambda owner: (owner["spec"].get("replicas"), controller_of(owner)), self._on_owner_event
@@ -77,24 +81,32 @@ class DisruptionController(ObjectController):
 
     def _on_pod_event(self, pod: Object) -> None:
         metadata = pod["metadata"]
-        pdbs = [b for b in self._objects.list(metadata["namespace"]) if _selector(b).matches(metadata.get("labels"))]
-        for pdb in pdbs:
+        keys = self._selectors.find_selecting(pod)
+        for key in keys:
+            pdb = self._objects.store.find(key)
+            assert pdb is not None, "the index follows the informer"
             expected = (pdb.get("status") or {}).get("expectedPods") or 0
-            self.queue.add_after(key_of(pdb), batch_period_s(expected))
-        if len(pdbs) > 1:  # such a pod cannot be evicted
-            name, chosen = f'Pod "{metadata["namespace"]}"/"{metadata["name"]}"', pdbs[0]["metadata"]["name"]
+            self.queue.add_after(key, batch_period_s(expected))
+        if len(keys) > 1:  # such a pod cannot be evicted
+            name = f'Pod "{metadata["namespace"]}"/"{metadata["name"]}"'
+            _, chosen = split_key(keys[0])
             message = f'{name} matches multiple PodDisruptionBudgets.  Chose "{chosen}" arbitrarily.'
             self._recorder.event(pod, "Warning", "MultiplePodDisruptionBudgets", message)
 
     def _on_owner_event(self, owner: Object) -> None:
-        for pdb in self._objects.list(owner["metadata"]["namespace"]):
-            self.enqueue(pdb)
+        """Enqueues the PDBs of the owner's pods. The pods of a Deployment belong to its ReplicaSets."""
+        if not self._objects.store:
+            return
+        replica_sets = self._owners["apps", "ReplicaSet"].owned_by(owner["metadata"]["uid"])
+        for parent in (owner, *replica_sets):
+            for pod in self._pods.owned_by(parent["metadata"]["uid"]):
+                for key in self._selectors.find_selecting(pod):
+                    self.queue.add(key)
 
     # ------------------------------------------------------------------------------------------------ reconcile
 
     async def reconcile_object(self, key: str, pdb: Object) -> None:
-        selector, namespace_pods = _selector(pdb), self._pods.list(pdb["metadata"]["namespace"])
-        pods = [pod for pod in namespace_pods if selector.matches(pod["metadata"].get("labels"))]
+        pods = find_selected(self._pods, pdb["metadata"]["namespace"], _selector(pdb))
         if not pods:
             self._recorder.event(pdb, "Normal", "NoPods", "No matching pods found")
         try:

@@ -22,8 +22,8 @@ from apiserver.client import (
     find_condition,
     key_of,
     path_of,
-    split_key,
 )
+from apiserver.client.selection import SelectorIndex, find_selected, index_labels
 from apiserver.controllers.autoscaling.limits import ScalingHistory, apply_limits, is_rate_settled
 from apiserver.controllers.autoscaling.metrics_client import MetricsClient, build_metric_path
 from apiserver.controllers.autoscaling.proposals import FailedMetric, MetricProposal, ScaleTarget, propose
@@ -73,11 +73,12 @@ class HorizontalPodAutoscalerController(Controller):
         self._polls = Polls(context, self.queue)
         self._autoscalers = context.informers.informer(AUTOSCALERS)
         self._pods = context.informers.informer("pods")
+        index_labels(self._pods)
         self._recorder = context.recorder("horizontal-pod-autoscaler")
         self._metrics_client = MetricsClient(context.client)
         self._histories: dict[str, ScalingHistory] = {}
         self._history_time = SteadyTime(self._clock)  # a step of the wall clock must not change a window or a period
-        self._selectors: dict[str, LabelSelector] = {}
+        self._selectors = SelectorIndex()
         self._resources: dict[tuple[str, str], ResourceName] = {}
         self._autoscalers.add_handler(on_add=self._added, on_delete=self._deleted)
 
@@ -87,7 +88,7 @@ class HorizontalPodAutoscalerController(Controller):
 
     def _deleted(self, autoscaler: Object) -> None:
         self._histories.pop(key_of(autoscaler), None)
-        self._selectors.pop(key_of(autoscaler), None)
+        self._selectors.remove(key_of(autoscaler))
 
     async def reconcile(self, key: str) -> None:
         if self._polls.skip(key):
@@ -118,12 +119,12 @@ class HorizontalPodAutoscalerController(Controller):
             return False
         if key in self._histories and not is_rate_settled(self._histories[key], autoscaler["spec"], now_s):
             return False
-        selector = self._selectors.get(key)
+        selector = self._selectors.find(key)
         if selector is None:
             return True
-        pods = self._pods.list(autoscaler["metadata"]["namespace"])
+        pods = find_selected(self._pods, autoscaler["metadata"]["namespace"], selector)
         wall_s = self._history_time.to_wall_s(now_s)
-        return not any(is_initializing(pod, wall_s) for pod in pods if selector.matches(pod["metadata"].get("labels")))
+        return not any(is_initializing(pod, wall_s) for pod in pods)
 
     def _list_paths(self, autoscaler: Object) -> Iterator[str]:
         """Yields the paths that a sync reads."""
@@ -228,7 +229,7 @@ class HorizontalPodAutoscalerController(Controller):
             milli_value(raw) / 1000 if (raw := (behavior.get(direction) or {}).get("tolerance")) is not None else 0.1
             for direction in ("scaleUp", "scaleDown")
         ))  # fmt: skip
-        pods = [pod for pod in self._pods.list(namespace) if selector.matches(pod["metadata"].get("labels"))]
+        pods = find_selected(self._pods, namespace, selector)
         replicas = scale["spec"].get("replicas", 0)
         workload = ScaledWorkload(replicas, pods, self._clock.now_s(), tolerance)
         present = scale["status"].get("replicas", 0)
@@ -263,17 +264,15 @@ class HorizontalPodAutoscalerController(Controller):
             message = "the HPA target's scale is missing a selector"
             self._set_condition(status, "ScalingActive", "False", "InvalidSelector", message)
             raise _SyncAbortedError
-        selector = self._selectors[key] = parse_label_selector(expression)
-        namespace = autoscaler["metadata"]["namespace"]
-        labels = [pod["metadata"].get("labels") for pod in self._pods.list(namespace)]
-        others = [
-            other
-            for other, other_selector in self._selectors.items()
-            if split_key(other)[0] == namespace
-            and any(selector.matches(pod_labels) and other_selector.matches(pod_labels) for pod_labels in labels)
-        ]
-        if len(others) > 1:
-            message = f"pods by selector {expression} are controlled by multiple HPAs: [{' '.join(sorted(others))}]"
+        selector = parse_label_selector(expression)
+        self._selectors.set(key, selector)
+        controlling: set[str] = set()
+        for pod in find_selected(self._pods, autoscaler["metadata"]["namespace"], selector):
+            controlling.update(self._selectors.find_selecting(pod))
+        if len(controlling) > 1:
+            message = (
+                f"pods by selector {expression} are controlled by multiple HPAs: [{' '.join(sorted(controlling))}]"
+            )
             self._recorder.event(autoscaler, "Warning", "AmbiguousSelector", message)
             self._set_condition(status, "ScalingActive", "False", "AmbiguousSelector", message)
             raise _SyncAbortedError

@@ -20,6 +20,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from apiserver.client import Object, Objects, controller_of, find_condition, is_deleting, is_finished, key_of
+from apiserver.client.selection import SelectorIndex
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object
 from apiserver.controllers.deployment.rollout import (
     DESIRED_REPLICAS,
@@ -57,6 +58,7 @@ from apiserver.controllers.workload.ownership import (
     index_orphans,
     owner_of,
     selector_matches,
+    selector_of,
 )
 from apiserver.controllers.workload.pod_control import is_namespace_terminating
 from apiserver.controllers.workload.pods import annotation_int, oldest_first
@@ -86,6 +88,8 @@ class DeploymentController(ObjectController):
         self._pods = context.informers.informer(PODS)
         self._recorder = context.recorder("deployment-controller")
         index_orphans(self._sets)
+        self._selectors = SelectorIndex()
+        self._selectors.follow(self._objects, selector_of)
         self._sets.add_handler(
             on_add=self._replica_set_changed, on_update=self._replica_set_updated, on_delete=self._replica_set_changed
         )
@@ -99,9 +103,8 @@ class DeploymentController(ObjectController):
             self.enqueue(owner)
         elif controller_of(replica_set) is None:
             # An orphan: any Deployment whose selector matches may adopt it.
-            for candidate in self._objects.list(replica_set["metadata"]["namespace"]):
-                if selector_matches(candidate)(replica_set):
-                    self.enqueue(candidate)
+            for key in self._selectors.find_selecting(replica_set):
+                self.queue.add(key)
 
     def _replica_set_updated(self, old: Object, replica_set: Object) -> None:
         # If the ReplicaSet was released or has another owner now, its former owner has to replace it.

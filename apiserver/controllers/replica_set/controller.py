@@ -9,8 +9,6 @@ Upstream: pkg/controller/replicaset.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from apiserver.client import Object, Objects, controller_of, find_condition, is_deleting, is_ready, key_of
 from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.replica_set.replicas import Replica, ReplicaCache, version_of
@@ -189,7 +187,3 @@ class ReplicationControllerController(ReplicaSetController):
     kind = "ReplicationController"
     component = "replication-controller"
     counts_terminating = False
-
-    def matcher(self, owner: Object) -> Callable[[Object], bool]:
-        wanted = (owner["spec"].get("selector") or {}).items()
-        return lambda pod: wanted <= (pod["metadata"].get("labels") or {}).items()

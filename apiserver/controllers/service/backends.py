@@ -8,8 +8,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from apiserver.client import Informer, Object, find_condition, is_deleting, is_finished, is_ready, key_of
+from apiserver.client.selection import find_selected
 from apiserver.controllers.workload.pods import long_running_containers
-from apiserver.objects.meta import label_selector_of
+from apiserver.objects.meta import NOTHING, LabelSelector, label_selector_of
 
 TRIGGER_TIME = "endpoints.kubernetes.io/last-change-trigger-time"
 
@@ -45,6 +46,13 @@ def has_selector(service: Object) -> bool:
     return bool(spec.get("selector")) and spec.get("type") != "ExternalName"
 
 
+def backend_selector(service: Object) -> LabelSelector:
+    """Returns the selector of the Service's backends. It matches nothing if no endpoints are computed for the Service."""
+    if not has_selector(service):
+        return NOTHING
+    return label_selector_of({"matchLabels": service["spec"]["selector"]})
+
+
 def address_family(service: Object) -> str:
     """Returns the Service's primary IP family, "IPv4" or "IPv6"."""
     families: list[str] = service["spec"].get("ipFamilies") or ["IPv4"]
@@ -54,17 +62,14 @@ def address_family(service: Object) -> str:
 def find_backends(service: Object, pods: Informer) -> list[Backend]:
     """Returns the Service's unfinished pods that have an address of its IP family, sorted by name."""
     spec = service["spec"]
-    selector = label_selector_of({"matchLabels": spec["selector"]})
     publish_all = bool(spec.get("publishNotReadyAddresses"))
     is_v6 = address_family(service) == "IPv6"
     backends = []
-    for pod in pods.list(service["metadata"]["namespace"]):
+    for pod in find_selected(pods, service["metadata"]["namespace"], backend_selector(service)):
         status = pod.get("status") or {}
         addresses = [status.get("podIP"), *(entry.get("ip") for entry in status.get("podIPs") or ())]
         address = next((ip for ip in addresses if ip and (":" in ip) == is_v6), None)
         if address is None or is_finished(pod):
-            continue
-        if not selector.matches(pod["metadata"].get("labels")):
             continue
         serving = is_ready(pod)
         terminating = is_deleting(pod)
@@ -95,16 +100,6 @@ def _target_port(port: Object, protocol: str, pod: Object) -> int | None:
             if declared.get("name") == target and (declared.get("protocol") or "TCP") == protocol:
                 return int(declared["containerPort"])
     return None
-
-
-def services_of(pod: Object, services: Informer) -> list[Object]:
-    """Returns the Services whose selector matches the pod."""
-    labels = pod["metadata"].get("labels") or {}
-    return [
-        service
-        for service in services.list(pod["metadata"]["namespace"])
-        if has_selector(service) and service["spec"]["selector"].items() <= labels.items()
-    ]
 
 
 class TriggerTimes:

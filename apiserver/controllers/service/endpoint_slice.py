@@ -10,16 +10,17 @@ Upstream: pkg/controller/endpointslice and k8s.io/endpointslice/trafficdist.
 
 from __future__ import annotations
 
-from apiserver.client import Informer, Object, Objects, WorkQueue, is_deleting, key_of
+from apiserver.client import Informer, Object, Objects, WorkQueue, is_deleting
+from apiserver.client.selection import SelectorIndex, index_labels
 from apiserver.controllers.controller import Controller, ControllerContext, OtherKey
 from apiserver.controllers.service.backends import (
     Backend,
     BackendPort,
     TriggerTimes,
     address_family,
+    backend_selector,
     find_backends,
     has_selector,
-    services_of,
 )
 from apiserver.controllers.service.managed_slices import MANAGED_BY, ManagedSlices
 from apiserver.controllers.service.zone_hints import ZONE, ZoneHints, wants_zone_hints
@@ -138,12 +139,15 @@ def _build_hints(distribution: str, endpoint: Object) -> Object:
 
 
 def watch_pods(pods: Informer, services: Informer, queue: WorkQueue[str | OtherKey]) -> None:
-    """Registers handlers that enqueue the Services that a changed pod matches, or matched before."""
+    """Indexes the pods for `find_backends`, and enqueues the Services that a changed pod matches, or matched before."""
+    index_labels(pods)
+    selectors = SelectorIndex()
+    selectors.follow(services, backend_selector)
 
     def changed(pod: Object) -> None:
-        for service in services_of(pod, services):
-            # A reconcile visits all pods, so changes are batched for longer if there are many.
-            queue.add_after(key_of(service), batch_period_s(len(pods.store)) * ENDPOINTS_SHARE)
+        for key in selectors.find_selecting(pod):
+            # A Service may select all pods, so changes are batched for longer if there are many.
+            queue.add_after(key, batch_period_s(len(pods.store)) * ENDPOINTS_SHARE)
 
     watch_pod_changes(pods, services, changed)
 

@@ -11,18 +11,17 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.client import Client, Informer, Object, Objects, ResourceName, controller_of, is_deleting
+from apiserver.client.selection import find_selected, list_terms
 from apiserver.controllers.controller import patch_metadata
 from apiserver.errors import conflict
-from apiserver.objects.meta import label_selector_of
+from apiserver.objects.meta import LabelSelector, label_selector_of
 
 ORPHANS = "orphans"
 
 
 def index_orphans(informer: Informer) -> None:
-    """Indexes objects without a controller by namespace, so that `claim` finds them without a search."""
-    informer.store.add_index(
-        ORPHANS, lambda obj: () if controller_of(obj) else (obj["metadata"].get("namespace") or "",)
-    )
+    """Indexes the labels of objects without a controller, so that `claim` finds them without a search."""
+    informer.store.add_index(ORPHANS, lambda obj: () if controller_of(obj) else list_terms(obj))
 
 
 def controller_reference(owner: Object) -> Object:
@@ -46,9 +45,17 @@ def owner_of(obj: Object, kind: str, owners: Informer) -> Object | None:
     return owner if owner is not None and owner["metadata"]["uid"] == reference["uid"] else None
 
 
+def selector_of(owner: Object) -> LabelSelector:
+    """Returns the owner's selector. That of a ReplicationController is a map of labels."""
+    selector = owner["spec"].get("selector")
+    if owner["kind"] == "ReplicationController":
+        selector = {"matchLabels": selector}
+    return label_selector_of(selector)
+
+
 def selector_matches(owner: Object) -> Callable[[Object], bool]:
     """Returns a predicate that matches objects against the owner's selector."""
-    selector = label_selector_of(owner["spec"]["selector"])
+    selector = selector_of(owner)
     return lambda obj: selector.matches(obj["metadata"].get("labels"))
 
 
@@ -56,6 +63,8 @@ async def claim(
     client: Client, resource: str, owner: Object, children: Informer, matches: Callable[[Object], bool]
 ) -> Objects:
     """Adopts and releases objects, and returns those that the owner controls afterward.
+
+    An orphan must satisfy both the owner's selector and `matches`, which may be stricter.
 
     An owner that is being deleted neither adopts nor releases. Raises StatusError if there are orphans to adopt, but
     the server reports that the owner is terminating or gone: `kubectl delete --cascade=orphan` has released its objects
@@ -73,7 +82,7 @@ async def claim(
             await patch_metadata(client, resource, child, {"ownerReferences": kept})
     if deleting:
         return claimed
-    unowned = children.store.by_index(ORPHANS, owner["metadata"]["namespace"])
+    unowned = find_selected(children, owner["metadata"]["namespace"], selector_of(owner), ORPHANS)
     orphans = [orphan for orphan in unowned if not is_deleting(orphan) and matches(orphan)]
     if orphans:
         await _check_owner(client, owner)

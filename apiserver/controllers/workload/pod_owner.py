@@ -12,8 +12,9 @@ from abc import abstractmethod
 from collections.abc import Callable
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
+from apiserver.client.selection import SelectorIndex
 from apiserver.controllers.controller import Controller, ControllerContext, OtherKey
-from apiserver.controllers.workload.ownership import index_orphans, owner_of, selector_matches
+from apiserver.controllers.workload.ownership import index_orphans, owner_of, selector_matches, selector_of
 from apiserver.controllers.workload.pod_control import EXPIRY_S, Expectations, PodControl
 from apiserver.controllers.workload.pods import is_relevant_change, next_available_s
 
@@ -33,6 +34,8 @@ class PodOwnerController(Controller[OtherKey]):
         self._recorder = context.recorder(self.component)
         self._control = PodControl(context.client, self._recorder, self._expectations)
         index_orphans(self._pods)
+        self._selectors = SelectorIndex()
+        self._selectors.follow(self._owners, selector_of)
         self._owners.add_handler(on_add=self.enqueue, on_update=self._owner_updated, on_delete=self._owner_deleted)
         self._pods.add_handler(on_add=self._pod_added, on_update=self._pod_updated, on_delete=self._pod_deleted)
 
@@ -95,7 +98,9 @@ class PodOwnerController(Controller[OtherKey]):
     def _enqueue_adopters(self, pod: Object) -> None:
         """Enqueues the owners that may adopt a pod without a controller."""
         if controller_of(pod) is None:
-            for owner in self._owners.list(pod["metadata"]["namespace"]):
+            for key in self._selectors.find_selecting(pod):
+                owner = self._owners.store.find(key)
+                assert owner is not None, "the index follows the informer"
                 if self.matcher(owner)(pod):
                     self.enqueue(owner)
 

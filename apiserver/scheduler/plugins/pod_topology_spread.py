@@ -17,12 +17,13 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from apiserver.client import InformerFactory
+from apiserver.client.selection import SelectorIndex
 from apiserver.objects.meta import LabelSelector, label_selector_of
-from apiserver.objects.meta.selectors import EVERYTHING
+from apiserver.objects.meta.selectors import EVERYTHING, NOTHING, Requirement
 from apiserver.objects.placement.nodes import HARD_EFFECTS, node_matches, tolerates
 from apiserver.scheduler.affinity_terms import REQUIRED
 from apiserver.scheduler.cache import Cache
@@ -82,6 +83,11 @@ def _parse(spec: dict[str, Any], labels: Mapping[str, str]) -> SpreadConstraint:
 
 def _has_spread_owner(pod: PodInfo) -> bool:
     return bool(pod.owner) and pod.owner_kind in SPREAD_OWNERS
+
+
+def _read_service_selector(service: dict[str, Any]) -> LabelSelector:
+    labels = (service.get("spec") or {}).get("selector")
+    return label_selector_of({"matchLabels": labels}) if labels else NOTHING
 
 
 def _node_rules(pod: PodInfo) -> str:
@@ -316,7 +322,7 @@ class PodTopologySpread(ClusterPlugin):
         self, default_constraints: list[dict[str, Any]] | None = None, defaulting_type: str = "System"
     ) -> None:
         given = [{**constraint, "labelSelector": {}} for constraint in default_constraints or ()]
-        self._list_services: Callable[[str], list[dict[str, Any]]] = lambda namespace: []
+        self._services = SelectorIndex()
         self._selectors: dict[Hashable, LabelSelector | None] = {}  # by namespace and labels of pods
         self._policies = InclusionPolicies()
         self._is_system = defaulting_type == "System"
@@ -333,7 +339,7 @@ class PodTopologySpread(ClusterPlugin):
 
     def use(self, informers: InformerFactory) -> None:
         services = informers.informer("services")
-        self._list_services = services.list
+        self._services.follow(services, _read_service_selector)
         services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
 
     def _service_changed(self, service: dict[str, Any]) -> None:
@@ -347,12 +353,13 @@ class PodTopologySpread(ClusterPlugin):
         if key not in self._selectors:
             if len(self._selectors) > MAX_SELECTORS:
                 self._selectors.clear()
-            merged: dict[str, str] = {}
-            for service in self._list_services(pod.key.namespace):
-                selector = (service.get("spec") or {}).get("selector") or {}
-                if selector and selector.items() <= pod.labels.items():
-                    merged |= selector
-            self._selectors[key] = label_selector_of({"matchLabels": merged}) if merged else None
+            merged: set[Requirement] = set()
+            metadata = {"namespace": pod.key.namespace, "labels": pod.labels}
+            for service_key in self._services.find_selecting({"metadata": metadata}):
+                selector = self._services.find(service_key)
+                assert selector is not None
+                merged.update(selector.requirements)
+            self._selectors[key] = LabelSelector(tuple(sorted(merged))) if merged else None
         return self._selectors[key]
 
     def sign(self, pod: PodInfo) -> Hashable:

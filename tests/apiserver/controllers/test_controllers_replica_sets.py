@@ -175,7 +175,7 @@ async def test_a_deleted_owner_that_the_informer_still_shows_adopts_nothing(clie
     spec = {"selector": {"matchLabels": {"app": "web"}}, "template": template}
     replica_set = {"metadata": {"name": "rs", "namespace": "default"}, "spec": spec}
     old = await client.create(SETS, replica_set)
-    await client.create("pods", {**template, "metadata": {"name": "p", "namespace": "default"}})
+    await client.create("pods", {**template, "metadata": {**template["metadata"], "name": "p"}}, "default")
     informers = InformerFactory(client, clock)
     pods = informers.informer("pods")
     index_orphans(pods)

@@ -19,6 +19,7 @@ from typing import NamedTuple
 from apiserver.objects.placement.nodes import affinity_node_names
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.equivalence import Equivalence
 from apiserver.scheduler.framework import Code, CycleState, Status
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_sets import (
@@ -80,6 +81,8 @@ class ScheduleResult(NamedTuple):
     equivalence_key: Hashable = None
     # The cluster events that requeue the pod, if a plugin specified any.
     queueing_hints: tuple[str, ...] = ()
+    # The equivalence key that the pod has when its volumes matter (equivalence.py).
+    narrow_key: Hashable = None
 
 
 def _count_rules(pod: PodInfo) -> int:
@@ -127,7 +130,6 @@ class Attempt:
         results: The cached results that apply to the pod.
         signatures: The signatures of these results. Together they are equal for pods that all cached plugins treat the same.
         filters: All filters that apply to the pod, in order.
-        has_uncached_filters: Whether an uncached filter applies, so that equivalent pods may fit on other nodes.
         pre_filter_status: The status with which PreFilter has rejected all nodes, or None.
         feasible: The nodes on which the pod fits.
         rejected: The other nodes that were filtered, by status.
@@ -140,7 +142,6 @@ class Attempt:
         self.results: dict[CachedPlugin, PluginResults] = {}
         self.signatures: list[Hashable] = []
         self.filters: Filters = []
-        self.has_uncached_filters = False
         self.pre_filter_status: Status | None = None
         self.feasible: NodeSet = 0
         self.rejected: dict[Status, NodeSet] = {}
@@ -163,6 +164,7 @@ class SchedulingCycle:
         self._cache = cache
         self._pick = pick
         self._plugins = PluginTable(profile, cache)
+        self._equivalence = Equivalence(profile, self._plugins.cached)
         self._has_node_affinity = any(name == "NodeAffinity" for name, _ in profile.points["pre_filter"])
         # The position in `in_zone_order` at which the next sample starts.
         self._sample_start = 0
@@ -352,7 +354,6 @@ class SchedulingCycle:
                 filters.append((name, attempt.results[source]))
             elif name not in skipped:
                 filters.append((name, UncachedFilter(name, source, attempt.state, self._cache.index)))
-                attempt.has_uncached_filters = True
         attempt.filters += filters
         return filters
 
@@ -479,6 +480,8 @@ class SchedulingCycle:
         pre_filter_status = attempt.pre_filter_status
         # PostFilter needs a status for every node, also if a late filter has rejected a whole sample.
         add_nodes(attempt.rejected, NOT_SAMPLED, cache.index.all & ~union(attempt.rejected.values()))
+        plugins = {status.plugin for status in attempt.rejected}
+        rejected_in_preemption: set[str] = set()
 
         def find(node_name: str) -> Status | None:
             slot = cache.index.slots.get(node_name)
@@ -489,7 +492,10 @@ class SchedulingCycle:
             nominated_pods = self._other_nominated_pods(pod, node.name)
             if status is None and nominated_pods:
                 status = _check_node(attempt.filters, pod, _with_pods(node, nominated_pods))
-            return status or _check_node(attempt.filters, pod, node)
+            status = status or _check_node(attempt.filters, pod, node)
+            if status is not None:
+                rejected_in_preemption.add(status.plugin)
+            return status
 
         rejections = NodeToStatus(
             nodes=cache.nodes,
@@ -507,27 +513,23 @@ class SchedulingCycle:
         # The queue retries only one of many equivalent pods. In these cases, an equivalent pod may fare differently.
         is_pod_specific = (
             pre_filter_status is not None
-            or attempt.has_uncached_filters
             or bool(nomination.node_name or rejections.nominated)
-            or self._required_node_names(pod) is not None
             or NOT_SAMPLED in attempt.rejected
         )
-        plugins = [status.plugin for status in rejections.counts]
+        key: Hashable = None
+        narrow_key: Hashable = None
+        if not is_pod_specific:
+            key, narrow_key = self._equivalence.keys_of(pod, attempt.signatures, plugins | rejected_in_preemption)
         return ScheduleResult(
             None,
             attempt.state,
             f"{rejections.message} {', '.join(reasons)}".rstrip(),
             tuple(name for name in self._profile.weights if name in plugins),
             nomination=nomination,
-            equivalence_key=None if is_pod_specific else (self._profile.name, self._equivalence_class(attempt, pod)),
+            equivalence_key=key,
+            narrow_key=narrow_key,
             queueing_hints=() if pre_filter_status is None else pre_filter_status.queueing_hints,
         )
-
-    def _equivalence_class(self, attempt: Attempt, pod: PodInfo) -> Hashable:
-        """Returns a key that is equal for pods that all plugins treat the same, including those without cached results."""
-        cached = [plugin.name for plugin in self._plugins.cached]
-        others = [call_plugin(name, sign, pod) for name, sign in self._profile.points["sign"] if name not in cached]
-        return pod.key.namespace, *attempt.signatures, *others
 
     def _nominate(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> tuple[Nomination, list[str]]:
         """Runs PostFilter plugins until one nominates a node.

@@ -16,7 +16,8 @@ An event is a string such as "Node/Add". An event about a single object ends wit
 "resource.k8s.io/v1/resourceclaims/Add default/gpu".
 
 If a pod does not fit, equivalent pods do not fit either. So they wait together, and only one of them, the probe, is retried after
-an event; the next one follows when the probe has a node or a nomination. No operation scans all pods.
+an event; the next one follows when the probe has a node or a nomination. The probe is the first of them in the order of `active`,
+so they get their nodes in the same order as if all were retried. No operation scans all pods.
 
 The queue has no tasks: `next_due_s()` returns when the scheduler should call `pop` again.
 
@@ -44,6 +45,8 @@ It equals the default maximum backoff. A reason may be out of date for this long
 
 MayHelp = Callable[[PodInfo, Collection[str]], bool]
 """Returns whether an event may help a waiting pod, given the pod and the names of the plugins that have rejected it."""
+Rank = tuple[tuple[Any, ...], int]
+"""The place of a pod in the queue: its sort key, and then the number of its arrival."""
 
 
 def _event_type(event: str) -> str:
@@ -68,8 +71,11 @@ class QueuedPod:
     """A pod and its scheduling history (upstream: QueuedPodInfo).
 
     Attributes:
+        arrival: A number that increases from pod to pod. On a virtual clock, many pods have the same `added_s`.
+        rank: Its place in the queue, as of its last activation.
         equivalence_key: A key that is equal for pods that fit on the same nodes.
         rejections: The number of attempts in which the pod was unschedulable.
+        group_rejections: The `rejections` of its group when the pod joined it.
         errors: The number of consecutive errors since the last rejection.
         ungated_by: The events after which a gated pod is checked again.
     """
@@ -77,19 +83,24 @@ class QueuedPod:
     __slots__ = (
         "info",
         "added_s",
+        "arrival",
+        "rank",
         "unschedulable_since_s",
         "attempts",
         "rejections",
+        "group_rejections",
         "errors",
         "equivalence_key",
         "ungated_by",
     )
 
-    def __init__(self, info: PodInfo, now_s: float) -> None:
+    def __init__(self, info: PodInfo, now_s: float, arrival: int) -> None:
         self.info = info
         self.added_s = now_s
+        self.arrival = arrival
+        self.rank: Rank = (), arrival
         self.unschedulable_since_s = now_s
-        self.attempts = self.rejections = self.errors = 0
+        self.attempts = self.rejections = self.group_rejections = self.errors = 0
         self.equivalence_key: Hashable = None
         self.ungated_by: Collection[str] = ()
 
@@ -98,13 +109,30 @@ class UnschedulableGroup:
     """Equivalent pods that are unschedulable.
 
     Attributes:
+        pods: The waiting pods, in the order of their last attempts.
         queueing_hints: The events after which one of them is retried.
         rejected_by: The plugins that have rejected the pod that was tried last. Their reasons apply to all of the pods.
         probe: The pod that is being retried.
+        rejections: How often a probe was rejected.
+        rejected_s: When a probe was last rejected.
+        rechecked: The pod that is being retried to check that it still belongs to the group.
+        rechecked_s: When such a check last began.
         reported_s: When a new reason was last reported for one of them.
     """
 
-    __slots__ = ("pods", "queueing_hints", "rejected_by", "tried_s", "probe", "reported_s")
+    __slots__ = (
+        "pods",
+        "queueing_hints",
+        "rejected_by",
+        "tried_s",
+        "probe",
+        "rejections",
+        "rejected_s",
+        "rechecked",
+        "rechecked_s",
+        "reported_s",
+        "_by_rank",
+    )
 
     def __init__(self) -> None:
         self.pods: dict[PodKey, QueuedPod] = {}
@@ -112,7 +140,38 @@ class UnschedulableGroup:
         self.rejected_by: Collection[str] = ()
         self.tried_s = 0.0
         self.probe: PodKey | None = None
+        self.rejections = 0
+        self.rejected_s = 0.0
+        self.rechecked: PodKey | None = None
+        self.rechecked_s = -math.inf
         self.reported_s = -REPORT_EVERY_S
+        self._by_rank: list[tuple[Rank, PodKey]] = []  # a heap, which may still have entries of pods that have left
+
+    def add(self, queued: QueuedPod) -> None:
+        self.pods[queued.info.key] = queued
+        queued.group_rejections = self.rejections
+        heapq.heappush(self._by_rank, (queued.rank, queued.info.key))
+        if len(self._by_rank) > 2 * len(self.pods):  # most entries are obsolete
+            self._by_rank = [(pod.rank, key) for key, pod in self.pods.items()]
+            heapq.heapify(self._by_rank)
+
+    def pop_first(self) -> QueuedPod:
+        """Removes and returns the pod with the lowest rank. The group must have a pod."""
+        while True:
+            rank, key = heapq.heappop(self._by_rank)
+            if key in self.pods and self.pods[key].rank == rank:
+                return self.pop(key)
+
+    def pop(self, key: PodKey) -> QueuedPod:
+        """Removes and returns a pod, with the backoff that it would have if it had been rejected along with each probe.
+
+        With a shorter backoff, it would overtake older pods of other groups.
+        """
+        queued = self.pods.pop(key)
+        if self.rejections > queued.group_rejections:
+            queued.rejections += self.rejections - queued.group_rejections
+            queued.unschedulable_since_s = self.rejected_s
+        return queued
 
 
 class SchedulingQueue:
@@ -147,12 +206,12 @@ class SchedulingQueue:
         self._max_unschedulable_s = max_unschedulable_s
         self._pops_from_backoff = pops_from_backoff
         self._pods: dict[PodKey, QueuedPod] = {}
-        self._active: list[tuple[tuple[Any, ...], int, PodKey]] = []
+        self._active: list[tuple[Rank, int, PodKey]] = []
         self._active_keys: dict[PodKey, int] = {}
         self._backoff: list[tuple[float, int, PodKey]] = []
         self._backoff_keys: dict[PodKey, int] = {}
         # The pods that may skip their backoff, by the whole second at which it ends, and then by their sort key, as upstream.
-        self._skippable: list[tuple[int, tuple[Any, ...], int, PodKey]] = []
+        self._skippable: list[tuple[int, Rank, int, PodKey]] = []
         self._skippable_keys: dict[PodKey, int] = {}
         # For each pod whose victims are being deleted, whether it is to be retried afterward.
         self._preempting: dict[PodKey, bool] = {}
@@ -190,7 +249,8 @@ class SchedulingQueue:
         if known is not None:
             self._update(known, info)
             return
-        queued = self._pods[info.key] = QueuedPod(info, self._clock.monotonic_s())
+        self._sequence += 1
+        queued = self._pods[info.key] = QueuedPod(info, self._clock.monotonic_s(), self._sequence)
         self._admit(queued)
 
     def _admit(self, queued: QueuedPod) -> None:
@@ -217,9 +277,15 @@ class SchedulingQueue:
             self._admit(queued)
         elif spec_changed and key in self._in_flight:
             self._in_flight[key] = -1
+        elif spec_changed and self._is_rechecked(queued):
+            self._remove_from_group(queued)
         elif spec_changed and key in self._waiting.get(queued.equivalence_key, UnschedulableGroup()).pods:
             self._remove_from_group(queued)
             self._activate_after_backoff(queued)
+
+    def _is_rechecked(self, queued: QueuedPod) -> bool:
+        waiting = self._waiting.get(queued.equivalence_key)
+        return waiting is not None and waiting.rechecked == queued.info.key
 
     def separate(self, key: PodKey) -> None:
         """Makes a waiting pod wait on its own, because its nomination lets it fit where equivalent pods do not."""
@@ -230,6 +296,8 @@ class SchedulingQueue:
         if waiting is not None and key in waiting.pods:
             del waiting.pods[key]
             self._join_group(queued, key, waiting.queueing_hints, waiting.rejected_by)
+        elif self._is_rechecked(queued):
+            self._remove_from_group(queued)
 
     def on_assumed(self, key: PodKey) -> None:
         """Activates the next equivalent pod of a pod that has got a node, before a pod of lower priority can take its room."""
@@ -255,7 +323,8 @@ class SchedulingQueue:
         self._sequence += 1
         key = queued.info.key
         self._active_keys[key] = self._sequence
-        heapq.heappush(self._active, (self._sort_key(queued.info, queued.added_s), self._sequence, key))
+        queued.rank = self._sort_key(queued.info, queued.added_s), queued.arrival
+        heapq.heappush(self._active, (queued.rank, self._sequence, key))
 
     def _activate_after_backoff(self, queued: QueuedPod) -> None:
         """Moves the pod to `active`, or to the backoff queue if its backoff has not expired."""
@@ -270,8 +339,8 @@ class SchedulingQueue:
         self._sequence += 1
         if self._pops_from_backoff and not queued.errors:
             self._skippable_keys[key] = self._sequence
-            sort_key = self._sort_key(queued.info, queued.added_s)
-            heapq.heappush(self._skippable, (math.ceil(due_s), sort_key, self._sequence, key))
+            queued.rank = self._sort_key(queued.info, queued.added_s), queued.arrival
+            heapq.heappush(self._skippable, (math.ceil(due_s), queued.rank, self._sequence, key))
         else:
             self._backoff_keys[key] = self._sequence
             heapq.heappush(self._backoff, (due_s, self._sequence, key))
@@ -329,11 +398,13 @@ class SchedulingQueue:
         queueing_hints: Collection[str],
         equivalence_key: Hashable = None,
         rejected_by: Collection[str] = (),
+        narrow_key: Hashable = None,
     ) -> bool:
         """Requeues an in-flight pod that could not be placed. Returns False if the pod was removed meanwhile.
 
         It is retried after one of the `queueing_hints`, or for {"*"} after its backoff. `equivalence_key` is equal for pods that
         fit on the same nodes, and None for a pod without equivalents. `rejected_by` names the plugins that have rejected it.
+        `narrow_key` is the key that the pod has after other rejections, which apply to only some of these pods.
         """
         key = queued.info.key
         popped = self._in_flight.pop(key, None)
@@ -350,19 +421,45 @@ class SchedulingQueue:
             if ANY_EVENT in queueing_hints and self._remove_from_group(queued):
                 self._activate_probe(queued.equivalence_key)  # the error may concern this pod only
             return True
-        group_key = key if equivalence_key is None else (equivalence_key, queued.info.priority)
-        if self._remove_from_group(queued) and group_key != queued.equivalence_key:
+        group_key: Hashable = key if equivalence_key is None else (equivalence_key, queued.info.priority)
+        was_probe = self._remove_from_group(queued)
+        is_in_narrow_group = queued.equivalence_key == (narrow_key, queued.info.priority)
+        if was_probe and is_in_narrow_group and self._waiting[queued.equivalence_key].pods:
+            # The rejection applies to its group too. Moving the group would take an attempt for each pod.
+            group_key = queued.equivalence_key
+        if was_probe and group_key != queued.equivalence_key:
             # The probe has fared differently, for example by preempting pods. So it says nothing about the rest of its group.
             self._activate_probe(queued.equivalence_key)
+        elif was_probe:
+            waiting = self._waiting[group_key]
+            waiting.rejections += 1
+            waiting.rejected_s = queued.unschedulable_since_s
         self._join_group(queued, group_key, queueing_hints, rejected_by)
+        if was_probe:
+            self._recheck_one(self._waiting[group_key])
         return True
+
+    def _recheck_one(self, waiting: UnschedulableGroup) -> None:
+        """Activates the pod whose last attempt is the oldest, at most once per `max_unschedulable_s`.
+
+        A pod can stop being equivalent while it waits, for example when another client allocates its ResourceClaim.
+        Without this check, it would wait forever behind a probe that never fits.
+        """
+        now_s = self._clock.monotonic_s()
+        key, oldest = next(iter(waiting.pods.items()))
+        due_s = max(oldest.unschedulable_since_s, waiting.rechecked_s) + self._max_unschedulable_s
+        if waiting.probe is None and len(waiting.pods) > 1 and due_s <= now_s:
+            waiting.pop(key)
+            waiting.rechecked = key
+            waiting.rechecked_s = now_s
+            self._activate(oldest)
 
     def _join_group(
         self, queued: QueuedPod, group_key: Hashable, queueing_hints: Collection[str], rejected_by: Collection[str]
     ) -> None:
         queued.equivalence_key = group_key
         waiting = self._waiting.setdefault(group_key, UnschedulableGroup())
-        waiting.pods[queued.info.key] = queued
+        waiting.add(queued)
         for event in waiting.queueing_hints:
             _discard(self._waiting_by_event, event, group_key)
         waiting.queueing_hints = queueing_hints
@@ -395,7 +492,7 @@ class SchedulingQueue:
         expensive. So it is reported for only one of them, every REPORT_EVERY_S.
         """
         waiting = self._waiting.get(queued.equivalence_key)
-        if waiting is None or not waiting.pods:
+        if waiting is None or not waiting.pods or self._is_rechecked(queued):
             return True
         now_s = self._clock.monotonic_s()
         if now_s - waiting.reported_s < REPORT_EVERY_S:
@@ -427,17 +524,23 @@ class SchedulingQueue:
                 self._waiting_by_event.setdefault(event, {})[equivalence_key] = None
 
     def _activate_probe(self, equivalence_key: Hashable) -> None:
-        """Activates the longest-waiting of these equivalent pods."""
+        """Activates the first of these equivalent pods."""
         waiting = self._waiting.get(equivalence_key)
         if waiting is None or waiting.probe is not None:
             return
         for event in waiting.queueing_hints:
             _discard(self._waiting_by_event, event, equivalence_key)
+        if waiting.rechecked is not None and waiting.rechecked in self._active_keys:
+            # There may be room now, which this pod must not take out of turn.
+            del self._active_keys[waiting.rechecked]
+            waiting.add(self._pods[waiting.rechecked])
+            waiting.rechecked = None
         if not waiting.pods:
             del self._waiting[equivalence_key]
             return
-        waiting.probe = next(iter(waiting.pods))
-        self._activate_after_backoff(waiting.pods.pop(waiting.probe))
+        probe = waiting.pop_first()
+        waiting.probe = probe.info.key
+        self._activate_after_backoff(probe)
 
     def _remove_from_group(self, queued: QueuedPod) -> bool:
         """Removes the pod from its unschedulable group. Returns True if it was the group's probe."""
@@ -445,6 +548,8 @@ class SchedulingQueue:
         if waiting is None:
             return False
         waiting.pods.pop(queued.info.key, None)
+        if waiting.rechecked == queued.info.key:
+            waiting.rechecked = None
         if waiting.probe != queued.info.key:
             return False
         waiting.probe = None

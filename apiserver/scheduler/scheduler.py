@@ -428,7 +428,8 @@ class Scheduler:
         info = queued.info
         if info.key not in self.queue:  # another client has bound or deleted the pod meanwhile
             return
-        if decision.equivalence_key is None or self.queue.should_report(queued):
+        has_own_reason = decision.equivalence_key in (None, decision.narrow_key)  # such as one of its volumes
+        if has_own_reason or self.queue.should_report(queued):
             self._reporter.report(info, FailureReport(reason, decision.reason))
 
         if nomination.victims:
@@ -436,7 +437,9 @@ class Scheduler:
             self._tasks.start(self._preempt(info, nomination), "preemption")
         events = decision.queueing_hints or tuple(profile.events_of(decision.rejected_by))
         queueing_hints = (ANY_EVENT,) if decision.failed else events
-        self.queue.add_unschedulable(queued, queueing_hints, decision.equivalence_key, decision.rejected_by)
+        self.queue.add_unschedulable(
+            queued, queueing_hints, decision.equivalence_key, decision.rejected_by, decision.narrow_key
+        )
 
         if decision.failed:
             self._nominate(info, "", is_just_tried=True)

@@ -34,6 +34,15 @@ def named_claims(pod: PodInfo) -> list[str]:
     return [volume["persistentVolumeClaim"]["claimName"] for volume in volumes if volume.get("persistentVolumeClaim")]
 
 
+def own_claim_events(pod: PodInfo) -> list[str]:
+    """Returns the queueing hints of a pod with a PVC that is missing or not usable. The PVCs of other pods cannot help it."""
+    # A StorageClass can make an unbound PVC usable. A node only changes the number in the pod's message.
+    events = ["Node/Add", "Node/UpdateTaint", f"{CLASSES}/Add", f"{CLASSES}/Update"]
+    for name in pod.claims:
+        events += [f"{CLAIMS}/Add {pod.key.namespace}/{name}", f"{CLAIMS}/Update {pod.key.namespace}/{name}"]
+    return events
+
+
 class Storage(NamedTuple):
     claims: Indexer
     volumes: Indexer

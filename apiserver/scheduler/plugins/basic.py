@@ -160,6 +160,9 @@ class NodeDeclaredFeatures:
     name = "NodeDeclaredFeatures"
     events = ("Node/Add", "Node/Update")
 
+    def sign_for_queue(self, pod: PodInfo) -> Hashable:
+        return tuple(required_features(pod.spec))
+
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         state[self.name] = needed = required_features(pod.spec)
         return SUCCESS if needed else SKIP

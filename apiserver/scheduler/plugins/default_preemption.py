@@ -122,6 +122,9 @@ class DefaultPreemption:
     def use(self, informers: InformerFactory) -> None:
         self._pdbs = informers.informer("policy/v1/poddisruptionbudgets").store.objects
 
+    def sign_for_queue(self, pod: PodInfo) -> Hashable:
+        return pod.spec.get("preemptionPolicy") == "Never"
+
     def post_filter(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> Nomination:
         if pod.spec.get("preemptionPolicy") == "Never":
             return Nomination(reason="preemption: not eligible due to preemptionPolicy=Never.")

@@ -187,10 +187,15 @@ class DynamicResources:
         return SUCCESS
 
     def sign(self, pod: PodInfo) -> Hashable:
+        if not self._needs_devices(pod):
+            return None
+        return self._devices.revision, self.sign_for_queue(pod)
+
+    def sign_for_queue(self, pod: PodInfo) -> Hashable:
         search = self._search_for(pod)
         if search is None:
             return None
-        return self._devices.revision, *map(self._is_usable, search.claims), *search.sign()
+        return *map(self._is_usable, search.claims), *search.sign()
 
     def reads(self, pod: PodInfo) -> Reads:
         # `stale_nodes` invalidates only the results that depend on more than the Node object.

@@ -10,7 +10,7 @@ Upstream: pkg/scheduler/framework/plugins/nodevolumelimits.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Hashable, Iterator
 
 from apiserver.client import Indexer, InformerFactory
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unschedulable
@@ -64,6 +64,9 @@ class NodeVolumeLimits:
         assert self._storage is not None
         csi_driver = self._storage.drivers.find(driver)
         return csi_driver is not None and bool(csi_driver["spec"].get("preventPodSchedulingIfMissing"))
+
+    def sign_for_queue(self, pod: PodInfo) -> Hashable:
+        return pod.claims
 
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         if not pod.claims or self._storage is None or not (len(self._nodes) or len(self._storage.drivers)):

@@ -18,7 +18,7 @@ Upstream: pkg/scheduler/framework/plugins/volumebinding.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Hashable, Mapping
 from typing import NamedTuple
 
 from apiserver.client import Client, InformerFactory, Object
@@ -38,10 +38,10 @@ from apiserver.objects.placement.volumes import (
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo, PodKey
-from apiserver.scheduler.storage import CAPACITIES, CLAIM_EVENTS, CLAIMS, DRIVERS, VOLUMES, Storage
+from apiserver.scheduler.storage import CAPACITIES, CLAIM_EVENTS, CLAIMS, DRIVERS, VOLUMES, Storage, own_claim_events
 
 HOSTNAME = "kubernetes.io/hostname"
-UNBOUND = unresolvable("pod has unbound immediate PersistentVolumeClaims")
+UNBOUND = "pod has unbound immediate PersistentVolumeClaims"
 PV_NOT_FOUND = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)"
 NODE_AFFINITY_CONFLICT = "node(s) didn't match PersistentVolume's node affinity"
 NO_VOLUME = "node(s) didn't find available persistent volumes to bind"
@@ -132,6 +132,9 @@ class VolumeBinding:
 
     # ---- filtering ----
 
+    def sign_for_queue(self, pod: PodInfo) -> Hashable:
+        return pod.claims
+
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         if not pod.claims or self._storage is None:
             return SKIP
@@ -140,14 +143,14 @@ class VolumeBinding:
             claim = self._storage.find_claim(pod, name)
             rejection = _rejection(pod, name, claim)
             if rejection:
-                return unresolvable(rejection)
+                return unresolvable(rejection, *own_claim_events(pod))
             assert claim is not None
             if is_bound_claim(claim):
                 bound.append(self._storage.volume_of(claim))
             elif waits_for_first_consumer(self._storage.class_of(claim)) and not claim["spec"].get("volumeName"):
                 waiting.append(claim)
             else:
-                return UNBOUND
+                return unresolvable(UNBOUND, *own_claim_events(pod))
         waiting.sort(key=requested_size)  # as in upstream's findMatchingVolumes, the smallest PVC chooses first
         state[self.name] = PodVolumes(bound, [self._unbound_claim(self._storage, claim) for claim in waiting], {})
         return SUCCESS

@@ -8,13 +8,13 @@ Upstream: pkg/scheduler/framework/plugins/volumerestrictions.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Hashable
 
 from apiserver.client import InformerFactory, Object
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.storage import CLAIM_EVENTS, Storage, named_claims
+from apiserver.scheduler.storage import CLAIM_EVENTS, Storage, named_claims, own_claim_events
 
 IN_USE = unschedulable(
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
@@ -68,13 +68,16 @@ class VolumeRestrictions:
     def use(self, informers: InformerFactory) -> None:
         self._storage = Storage.from_informers(informers)
 
+    def sign_for_queue(self, pod: PodInfo) -> Hashable:
+        return tuple(named_claims(pod)), repr(_disks_of(pod))
+
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         exclusive = []
         if pod.claims and self._storage is not None:
             for name in named_claims(pod):
                 claim = self._storage.find_claim(pod, name)
                 if claim is None:
-                    return unresolvable(f'persistentvolumeclaim "{name}" not found')
+                    return unresolvable(f'persistentvolumeclaim "{name}" not found', *own_claim_events(pod))
                 if "ReadWriteOncePod" in claim["spec"]["accessModes"]:
                     exclusive.append(name)
         disks = _disks_of(pod)

@@ -7,7 +7,7 @@ Upstream: pkg/scheduler/framework/plugins/volumezone.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Hashable
 
 from apiserver.client import InformerFactory
 from apiserver.objects.placement.volumes import is_bound_claim
@@ -34,6 +34,9 @@ class VolumeZone:
 
     def use(self, informers: InformerFactory) -> None:
         self._storage = Storage.from_informers(informers)
+
+    def sign_for_queue(self, pod: PodInfo) -> Hashable:
+        return tuple(named_claims(pod))
 
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         if not pod.claims or self._storage is None:

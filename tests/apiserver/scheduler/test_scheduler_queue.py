@@ -308,11 +308,57 @@ def test_after_an_event_only_one_of_many_equal_pods_is_tried():
     assert park_all(queue, "Node/Add") == ["a"], "other pods were tried although a did not fit"
     queue.on_event("Node/Add")
     placed = queue.pop()
-    assert placed is not None and placed.info.key.name == "b"
+    assert placed is not None and placed.info.key.name == "a", "a has lost its place"
     queue.on_event("Node/Add")
-    assert queue.pop() is None, "another pod was tried while b was in flight"
+    assert queue.pop() is None, "another pod was tried while a was in flight"
     queue.remove(placed.info.key)
-    assert pop_all(queue) == ["c"], "the next pod was not tried after b got a node"
+    assert pop_all(queue) == ["b"], "the next pod was not tried after a got a node"
+
+
+@given(st.lists(st.integers(0, 2), max_size=8), st.sampled_from([0, 3, 10, 300]), st.booleans())
+def test_pods_get_a_place_in_the_order_of_the_queue(groups: list[int], interval_s: int, is_reversed: bool):
+    clock = ManualClock()
+    queue = SchedulingQueue(clock, lambda info, _: (-int(info.key.name),) if is_reversed else (), lambda info: None)
+
+    def reject_all() -> None:
+        while (queued := queue.pop()) is not None:
+            queue.add_unschedulable(queued, ("Pod/Delete",), groups[int(queued.info.key.name)])
+
+    names = [str(number) for number in range(len(groups))]
+    for name in names:
+        queue.add(queued_pod(name))
+        reject_all()
+    for name in sorted(names, reverse=is_reversed):
+        clock.advance(interval_s)
+        queue.on_event("Pod/Delete")
+        assert queue.pop().info.key.name == name
+        queue.remove(key(name))
+        reject_all()
+
+
+def test_the_pods_behind_a_probe_are_rechecked_in_turn_but_do_not_take_its_place():
+    clock = ManualClock()
+    queue = make_queue(clock)
+    for name in "abc":
+        queue.add(queued_pod(name))
+    park_all(queue, "Node/Add")
+    for name in "bcb":
+        clock.advance(300)
+        assert park_all(queue, "Node/Add") == ["a", name]
+    clock.advance(300)
+    queue.add_unschedulable(queue.pop(), ("Node/Add",), "equal")
+    queue.on_event("Node/Add")
+    assert pop_all(queue) == ["a"]
+
+
+def test_a_group_is_not_retried_when_its_probe_is_rejected_for_a_broader_reason():
+    queue = make_queue(ManualClock())
+    for name in "ab":
+        queue.add(queued_pod(name))
+    park_all(queue, "Node/Add")
+    queue.on_event("Node/Add")
+    queue.add_unschedulable(queue.pop(), ("Node/Add",), "broad", narrow_key="equal")
+    assert queue.pop() is None
 
 
 def test_an_error_of_one_pod_does_not_stop_equal_ones():
@@ -352,7 +398,7 @@ def test_new_reasons_are_reported_for_one_of_many_equal_pods():
     clock.advance(10)
     queue.on_event("Node/Add")
     try_all()
-    assert reported[5:] == ["d"]
+    assert reported[5:] == ["a"]
 
 
 def test_equivalent_pods_are_retried_when_the_preemption_of_their_probe_fails():

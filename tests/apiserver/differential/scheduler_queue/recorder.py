@@ -15,8 +15,10 @@ from tests.apiserver.differential.scheduler.kube_scheduler import LINE_TIMEOUT_S
 from tests.apiserver.differential.scheduler_queue.player import NAMESPACE, read_pods, read_preemptions, send
 from tests.apiserver.differential.scheduler_queue.scenarios import (
     BACKOFF_S,
+    BATCH_SCENARIOS,
     CONFIGURATION,
     STEPS,
+    BatchGenerator,
     Generator,
     Pods,
     Step,
@@ -41,7 +43,7 @@ _PENDING_MARKER = builders.pod("pending", namespace=_OWN_NAMESPACE, priority=-1,
 
 async def record(client: Client, kubeconfig: Path, name: str) -> list[Any]:
     """Plays one scenario, deletes its objects, and returns the recording."""
-    generator = Generator(name)
+    generator = BatchGenerator(name) if name in BATCH_SCENARIOS else Generator(name)
     await client.create("pods", _BOUND_MARKER, _OWN_NAMESPACE)
     async with kube_scheduler(kubeconfig, CONFIGURATION, _FLAGS) as log:
         await log.read_until("Add event for scheduled pod")

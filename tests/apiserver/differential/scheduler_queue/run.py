@@ -3,7 +3,7 @@
 python -m tests.apiserver.differential.scheduler_queue.run [--scenarios 30] [--seed N] [--save FILE]
 python -m tests.apiserver.differential.scheduler_queue.run --replay FILE       needs no binaries
 
-testdata/sample.jsonl.xz was written with --seed 2 --save.
+testdata/sample.jsonl.xz was written with --seed 2 --save, and testdata/batch.jsonl.xz with --batch --attempts 1 --save.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from benchmarks.control_planes import ControlPlane, kubernetes
 from tests.apiserver.differential import recordings
 from tests.apiserver.differential.scheduler_queue.player import DISABLED_ADMISSION, replay
 from tests.apiserver.differential.scheduler_queue.recorder import record
+from tests.apiserver.differential.scheduler_queue.scenarios import BATCH_SCENARIOS
 
 CONTROL_PLANES = 5
 """The number of scenarios that are recorded at once. A recorder spends most of its time waiting for backoffs."""
@@ -55,6 +56,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scenarios", type=int, default=30, help="number of scenarios to generate")
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--batch", action="store_true", help="record the batch queues instead")
     parser.add_argument("--attempts", type=int, default=3, help="how often a scenario that differs is recorded")
     parser.add_argument("--save", type=Path, metavar="FILE", help="write the recording to this file")
     parser.add_argument("--replay", type=Path, metavar="FILE", help="replay a saved recording instead")
@@ -63,6 +65,8 @@ def main() -> int:
         recorded = list(recordings.load(arguments.replay))
     else:
         names = [f"{arguments.seed}-{number}" for number in range(arguments.scenarios)]
+        if arguments.batch:
+            names = list(BATCH_SCENARIOS)
         shares = [names[first::CONTROL_PLANES] for first in range(min(CONTROL_PLANES, len(names)))]
         with ProcessPoolExecutor(CONTROL_PLANES) as pool:
             futures = [pool.submit(record_all, share, arguments.attempts) for share in shares]

@@ -4,7 +4,7 @@ A scenario is a sequence of steps, and a step is one request. No kubelet runs, s
 removes it. The generator sees the pods after each step, so that most steps concern a pod or a node that matters.
 
 kube-scheduler breaks ties at random. So no two pods have the same priority, and each pod ranks all nodes by preferred node
-affinity, whose weight in CONFIGURATION exceeds that of all other scores together.
+affinity, whose weight in CONFIGURATION exceeds that of all other scores together. A batch queue has only one node instead.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from tests.apiserver.differential.choices import Choices
 
 STEPS = 32
 """The number of steps of a scenario after its first nodes and pods. Most of them take more than a second to record."""
+BATCH_SCENARIOS = ("batch-equal", "batch-mixed")
 BACKOFF_S = 1
 """The shortest backoff that kube-scheduler accepts."""
 CONFIGURATION = {
@@ -178,3 +179,37 @@ class Generator:
         containers = builders.requesting(cpu=str(cpu))
         pod = builders.pod(name, metadata={"labels": labels}, containers=containers, priority=priority, **spec)
         return Step("create", "pods", name, pod)
+
+
+class BatchGenerator:
+    """The steps of a batch queue: pods of one priority wait for a node that has room for one of them.
+
+    In the scenario "batch-equal" all pods are equal. In the others, they differ in their memory and in their volumes.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._choices = Choices(name)
+        self._are_equal = name == "batch-equal"
+        self._created = 0
+
+    def first_steps(self) -> list[Step]:
+        resources = {"cpu": "1", "memory": "16Gi", "pods": "20"}
+        node = builders.node("a", status={"allocatable": resources, "capacity": resources})
+        return [Step("create", "nodes", "a", node), *(self._create_pod() for _ in range(7))]
+
+    def next_step(self, pods: Pods) -> Step:
+        if len(pods) < 4 or self._choices.chance(0.4):
+            return self._create_pod()
+        [running] = [name for name, pod in pods.items() if pod.node]
+        return Step("remove", "pods", running)
+
+    def _create_pod(self) -> Step:
+        name = f"task-{self._created}"
+        self._created += 1
+        spec: Object = {"containers": builders.requesting(cpu="1")}
+        if not self._are_equal and self._choices.chance(0.5):
+            spec["containers"] = builders.requesting(cpu="1", memory="1Gi")
+        if not self._are_equal and self._choices.chance(0.5):
+            disk = {"targetPortal": "192.0.2.1", "iqn": "iqn.2001-04.com.example:data", "lun": 0}
+            spec["volumes"] = [{"name": "data", "iscsi": disk}]
+        return Step("create", "pods", name, builders.pod(name, **spec))

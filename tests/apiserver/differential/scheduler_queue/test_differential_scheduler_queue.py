@@ -18,13 +18,19 @@ SCENARIOS, SCENARIOS_IN_CI = 30, 16
 
 
 @cache
-def load() -> list[Any]:
-    return list(recordings.load(Path(__file__).parent / "testdata" / "sample.jsonl.xz"))
+def load(name: str = "sample") -> list[Any]:
+    return list(recordings.load(Path(__file__).parent / "testdata" / f"{name}.jsonl.xz"))
 
 
 @pytest.mark.parametrize("number", divide_seeds(test=3, ci=SCENARIOS_IN_CI, total=SCENARIOS))
 def test_each_step_ends_as_on_kube_scheduler(number: int):
     differences = replay(load()[number])
+    assert not differences, "\n".join(differences)
+
+
+@pytest.mark.parametrize("number", [0, pytest.param(1, marks=pytest.mark.integration)])
+def test_a_batch_queue_is_served_in_the_order_of_kube_scheduler(number: int):
+    differences = replay(load("batch")[number])
     assert not differences, "\n".join(differences)
 
 

@@ -64,7 +64,10 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
 
     def check_and_close(runner: asyncio.Runner) -> None:
         """pytest-asyncio closes its runner after the test's fixtures, which would silently cancel the remaining tasks."""
-        loop = runner.get_loop()
+        try:
+            loop = runner.get_loop()
+        except RuntimeError:  # it is closed already, as in the finalizer of an IsolatedAsyncioTestCase
+            return
         if tasks := asyncio.all_tasks(loop):
             _, pending = loop.run_until_complete(asyncio.wait(tasks, timeout=LAST_TASKS_S))
             problems.extend(f"a task outlived its test: {task!r}" for task in pending)

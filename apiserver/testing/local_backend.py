@@ -907,15 +907,17 @@ class LocalBackend:
                 await self._virtual_clock.settle(timeout_s=SETTLE_S)
 
     async def _skip_pod_delay(self) -> None:
-        """Lets the longest delay of a pod's start pass, if there are delays. An advance also ends waits for the observer."""
+        """Lets a new pod start and pass its first state, if there are delays. An advance also ends waits for the observer."""
         if self._plane is None or self._plane.server.config.delays == "fast":
             return
+        creation_s = 4 * REALISTIC.controller_reaction_s  # for a chain such as Deployment, ReplicaSet and pod
+        delay_s = creation_s + REALISTIC.pod_start_s + REALISTIC.pod_state_s
         if self._virtual_clock is None or self._virtual_clock.is_advancing:
-            await unpatched.sleep(REALISTIC.pod_start_s)
+            await unpatched.sleep(delay_s)
             return
         with suppress(TimeoutError):  # a busy cluster is never idle
             async with asyncio.timeout(SKIP_TIMEOUT_S):
-                await self._virtual_clock.advance(REALISTIC.pod_start_s)
+                await self._virtual_clock.advance(delay_s)
 
     async def wait_ready(self, timeout_s: float = READY_S) -> None:
         """Waits until every simulated node is Ready, accepts pods, and has published its devices.

@@ -443,9 +443,20 @@ class PodRules:
             if rule.need.proof is Proof.MATCH:
                 self._ledger.expect_match(rule)
             else:
-                self._ledger.expect_hit(rule, has_grace=method in WITH_GRACE)
+                self._ledger.expect_hit(
+                    rule, has_grace=method in WITH_GRACE, is_delayed=lambda: self._awaits_start(rule)
+                )
         self._on_change(rule)
         return rule
+
+    def _awaits_start(self, rule: PodRule) -> bool:
+        """Returns whether a rule acts without a client, on a pod that may be about to start."""
+        if rule.need.chance is Chance.ON_DEMAND:
+            return False
+        pods = [pod for pod in self.list_pods() if _matches(rule, pod)]
+        if not pods:  # with delays="observed", a pod also waits before it gets a node
+            return True
+        return any(has_chance(Chance.BEFORE_CREATION, pod, rule.pods.container) for pod in pods)
 
     def remove(self, rule: PodRule) -> None:
         self._list_of(rule).remove(rule)

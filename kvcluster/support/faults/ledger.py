@@ -30,7 +30,7 @@ MAX_KEPT_FAILURES = 1_000
 """The different failures that a ledger keeps, in about 1 MB. A further one is counted and logged each time it happens."""
 GRACE_S = 1.0
 """The real time that a rule with `has_grace` gets for its hit. It is an estimate, with room for a busy host."""
-MAX_SKIPS = 4
+MAX_SKIPS = 3
 """The delays that a rule with `has_grace` may skip: enough for a pod to start, and to run an init container."""
 ADVICE = "Pass strict_simulation=False to the cluster, or to the marker kube, to allow this."
 
@@ -60,6 +60,8 @@ class Ledger:
         self.unchecked: dict[CheckedRule, None] = {}
         self.are_optional = False
         self._with_grace: dict[CheckedRule, asyncio.Event] = {}  # each event is set by the rule's hit
+        self._is_delayed: dict[CheckedRule, Callable[[], bool]] = {}
+        self._missed: dict[CheckedRule, str] = {}  # the rules for which a hit comes too late, with their messages
         self._skip_delays = skip_delays
         self._unmatched: dict[CheckedRule, None] = {}
         self._warnings: deque[str] = deque(maxlen=MAX_FAILURES)  # outside a test, nobody takes them
@@ -70,21 +72,32 @@ class Ledger:
 
     # -- faults that need a hit -----------------------------------------------------------------------------------------
 
-    def expect_hit(self, rule: CheckedRule, *, has_grace: bool = False) -> None:
+    def expect_hit(
+        self, rule: CheckedRule, *, has_grace: bool = False, is_delayed: Callable[[], bool] | None = None
+    ) -> None:
         """Makes the next check fail unless `settle` is called for the rule until then.
 
         Use `has_grace` if a correct test has nothing to wait for before it ends the rule. For example, a pod is Pending
-        both before and after `hold` takes effect.
+        both before and after `hold` takes effect. `is_delayed` returns whether the cluster's `delays` may be all that
+        keeps the rule from its hit.
         """
         if self.are_optional:
             return
         self.unchecked[rule] = None
+        if is_delayed is not None:
+            self._is_delayed[rule] = is_delayed
         if has_grace:
             self._with_grace[rule] = asyncio.Event()
 
     def settle(self, rule: CheckedRule) -> None:
         """Notes that a rule has had its effect, or needs none. Call it where the effect happens, and not on a match."""
+        if rule not in self._missed:
+            self._forget(rule)
+
+    def _forget(self, rule: CheckedRule) -> None:
         self.unchecked.pop(rule, None)
+        self._is_delayed.pop(rule, None)
+        self._missed.pop(rule, None)
         self._unmatched.pop(rule, None)
         if (was_hit := self._with_grace.pop(rule, None)) is not None:
             was_hit.set()
@@ -93,27 +106,45 @@ class Ledger:
         """Makes the present rules optional, for example because their test has failed for another reason."""
         for rule in [*self.unchecked, *self._unmatched]:
             if rule not in except_for:
-                self.settle(rule)
+                self._forget(rule)
 
     async def wait_for_hits(self, only: CheckedRule | None = None) -> None:
         """Gives the active rules with `has_grace`, or `only` this one, up to GRACE_S for a hit. Call it before a check.
 
         A verdict must not depend on the cluster's `delays`, so those are then skipped if a rule still lacks its hit.
+        Without `only`, the test is over, and the skipped time does not count for any other rule.
         """
-        await self._wait_for([rule for rule in self._with_grace if only in (None, rule)])
+        rules = [rule for rule in (*self.unchecked, *self._unmatched) if only in (None, rule) and not rule.is_over]
+        await self._grant_grace(rules)
+        if self._skip_delays is None:
+            return
+        for skips in range(MAX_SKIPS):
+            waiting = [rule for rule in rules if self._may_skip_for(rule, skips)]
+            if not waiting:
+                return
+            for rule in rules:
+                if rule in self.unchecked and rule not in waiting and rule not in self._missed:
+                    self._missed[rule] = rule.explain()
+            await self._skip_delays()
 
-    async def _wait_for(self, rules: Sequence[CheckedRule]) -> None:
-        hits = {rule: self._with_grace[rule] for rule in rules if not rule.is_over}
+    async def _grant_grace(self, rules: Sequence[CheckedRule]) -> None:
+        hits = [self._with_grace[rule] for rule in rules if rule in self._with_grace]
         with suppress(TimeoutError):
             async with asyncio.timeout(GRACE_S):
-                for was_hit in hits.values():
+                for was_hit in hits:
                     await was_hit.wait()
-        if self._skip_delays is None or all(was_hit.is_set() for was_hit in hits.values()):
-            return
-        for _ in range(MAX_SKIPS):
-            await self._skip_delays()
-            if not any(rule in self.unchecked for rule in hits):  # for a mere match, the first skip is enough
-                return
+
+    def _may_skip_for(self, rule: CheckedRule, skips: int) -> bool:
+        """Returns whether a rule gets another delay skipped, after this many."""
+        if rule in self._unmatched:
+            return skips == 0  # its pod only has to reach a node
+        if rule not in self.unchecked:
+            return False
+        if rule in self._with_grace:
+            return True
+        # A second skip could give the rule more time than it has without delays.
+        is_delayed = self._is_delayed.get(rule)
+        return skips == 0 and is_delayed is not None and is_delayed()
 
     def check_rule(self, rule: CheckedRule) -> None:
         """Raises UnusedFaultError if this rule still needs a hit."""
@@ -139,9 +170,10 @@ class Ledger:
         _raise_unused(messages)
 
     def _take_messages(self, rules: Sequence[CheckedRule]) -> list[str]:
+        missed = dict(self._missed)
         for rule in rules:
-            self.settle(rule)
-        return [rule.explain() for rule in rules]
+            self._forget(rule)
+        return [missed.get(rule) or rule.explain() for rule in rules]
 
     # -- rules that only set a test up ----------------------------------------------------------------------------------
 
@@ -158,7 +190,10 @@ class Ledger:
 
     async def wait_for_matches(self) -> None:
         """Like `wait_for_hits`, but only for the rules of `expect_match`."""
-        await self._wait_for(list(self._unmatched))
+        if self.unchecked:  # they are checked later, and skipped time must not give them a hit
+            await self._grant_grace([rule for rule in self._unmatched if not rule.is_over])
+        else:
+            await self.wait_for_hits()
 
     def take_warnings(self) -> list[Warning]:
         """Returns a warning for each of these rules that has matched nothing, and forgets the rules."""

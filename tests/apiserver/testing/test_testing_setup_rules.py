@@ -8,6 +8,7 @@ import pytest
 
 from apiserver import LocalCluster
 from kvcluster import Cluster
+from kvcluster.errors import UnusedFaultError
 from kvcluster.support.faults import ledger
 from tests.builders import pod
 
@@ -50,3 +51,28 @@ def test_a_control_row_does_nothing_in_kubernetes():
 def test_a_control_row_needs_no_request_in_the_store():
     with Cluster() as etcd, etcd.fail(times=0), etcd.delay(0):
         pass
+
+
+@pytest.mark.parametrize("delays", ["fast", "realistic", "observed"])
+def test_the_delay_of_a_start_changes_no_verdict(delays):
+    with pytest.raises(UnusedFaultError) as unused, LocalCluster(time="manual", delays=delays) as kube:
+        kube.pods(name="late").fail(seconds=4)
+        kube.create(pod("late"))
+        for method in ("crash_loop", "evict", "fail", "image_pull_error", "not_ready", "out_of_memory"):
+            name = method.replace("_", "-")
+            getattr(kube.pods(name=name), method)()
+            kube.create(pod(name))
+        kube.settle()
+    assert str(unused.value).count("affected no pod") == 1
+    assert "name late affected no pod" in str(unused.value)
+
+
+def test_the_time_that_a_check_skips_counts_for_no_other_fault():
+    with (
+        pytest.raises(UnusedFaultError, match="the fault fail"),
+        LocalCluster(time="manual", delays="realistic") as kube,
+    ):
+        kube.pods().crash_loop()
+        kube.create(pod("web"))
+        kube.settle()
+        kube.fail(503, resource="pods/status", user_agent="kubelet*", times=1)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import unittest
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import wraps
 from typing import Any, TypeVar
@@ -13,6 +13,7 @@ from unittest.mock import patch
 from kvcluster.support.faults.checks import Checks, find_checks, judge_test
 
 AnyCluster = TypeVar("AnyCluster")
+Block = Callable[[], AbstractContextManager[None]]
 
 
 class ClusterTestCase(unittest.TestCase):
@@ -69,7 +70,11 @@ class ClusterTestCase(unittest.TestCase):
             That result, or a new one.
         """
         # unittest does not tell a cleanup how its test has ended, so the methods themselves are wrapped.
-        blocks = {"setUp": self.__excusing, "asyncSetUp": self.__excusing, self.__method_name: self.__checking}
+        blocks: dict[str, Block] = {
+            "setUp": self.__excusing,
+            "asyncSetUp": self.__excusing,
+            self.__method_name: self.__checking,
+        }
         with ExitStack() as patches:
             for name, block in blocks.items():
                 if hasattr(self, name):
@@ -77,12 +82,31 @@ class ClusterTestCase(unittest.TestCase):
             return super().run(result)
 
     @contextmanager
-    def __excusing(self) -> Iterator[None]:
+    def subTest(self, *args: Any, **params: Any) -> Iterator[None]:
+        """Encloses a subtest. If it is skipped or fails, the faults that it has injected need no effect.
+
+        Args:
+            *args: The message, as in unittest.
+            **params: The values that identify the subtest.
+
+        Returns:
+            A context manager.
+        """
+        earlier = list(self.__checks)
+        with super().subTest(*args, **params), self.__excusing(except_for=earlier), ExitStack() as blocks:
+            for checks in earlier:
+                blocks.enter_context(checks.excusing_new_faults())
+            yield
+
+    @contextmanager
+    def __excusing(self, except_for: Container[Checks] = ()) -> Iterator[None]:
         """Turns the checks off if the block fails or skips the test."""
         try:
             yield
         except BaseException as error:
             for checks in self.__checks:
+                if checks in except_for:
+                    continue
                 checks.add_notes_to(error)
                 with suppress(TimeoutError):  # a callback blocks the cluster, which the stop will report
                     checks.waive()
@@ -99,7 +123,7 @@ class ClusterTestCase(unittest.TestCase):
                 self.fail(failure)
 
 
-def _enclose(method: Callable[[], Any], block: Callable[[], AbstractContextManager[None]]) -> Callable[[], Any]:
+def _enclose(method: Callable[[], Any], block: Block) -> Callable[[], Any]:
     """Returns a function that calls a method inside a block. It keeps the marks of decorators such as `unittest.skip`."""
 
     @wraps(method)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import warnings
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from kvcluster.support.errors import SimulationError, UnusedFaultError
 from kvcluster.support.faults.ledger import Ledger
@@ -72,6 +72,17 @@ class Checks:
     def waive_faults(self) -> None:
         """Makes the present faults optional."""
         self._run_in_loop(self._ledger.waive)
+
+    @contextmanager
+    def excusing_new_faults(self) -> Iterator[None]:
+        """Makes the faults that a block injects optional if it raises. All other checks remain."""
+        earlier = self._ledger.unchecked.copy()
+        try:
+            yield
+        except BaseException:
+            with suppress(TimeoutError):  # a callback blocks the cluster, which the stop will report
+                self._run_in_loop(lambda: self._ledger.waive(except_for=earlier))
+            raise
 
     def check_simulation(self) -> None:
         """Raises SimulationError if the simulation has failed since the last check."""

@@ -60,3 +60,23 @@ def test_a_callback_that_raises_fails_its_test(monkeypatch):
                 kube.logs("web")
 
     assert list_failed(Tests) == ["test_typo"]
+
+
+def test_a_skipped_subtest_excuses_only_its_own_faults():
+    class Tests(ClusterTestCase):
+        def setUp(self):
+            self.etcd = self.enter_cluster(Cluster())
+
+        def test_skipped(self):
+            with self.subTest("skipped"):
+                self.etcd.fail()
+                self.enter_cluster(Cluster()).fail()
+                self.skipTest("a tool is missing")
+
+        def test_unused(self):
+            with self.subTest(row=1):
+                self.etcd.fail()
+            with self.subTest(row=2):
+                self.skipTest("a tool is missing")
+
+    assert list_failed(Tests) == ["test_unused"]

@@ -28,34 +28,36 @@ class ReactionReporter:
     def on_response(self, request: Request, response: Response) -> None:
         """Records a request that arrived on a connection, and follows the response if it is a watch."""
         info = request.info
-        if info.group == LEASE_GROUP or is_builtin_component(request.headers.get("user-agent", "")):
+        if is_builtin_component(request.headers.get("user-agent", "")):
             return
-        self._reactions.on_request((info.verb, request.path), self._clock.loop.time())
+        if info.group != LEASE_GROUP:
+            self._reactions.on_request((info.verb, request.path), self._clock.loop.time())
         watch = response.stream
         if not isinstance(watch, OpenStream) or not watch.is_watch:
             return
 
         resource = (info.group, info.resource)
         report = partial(self._report_change, resource)
-        node_changes = None
+        heartbeat_filter = None
         if isinstance(watch.source, WatchBodyStream):
             has_initial_events = watch.source.page is not None and bool(watch.source.page.items)
-            if resource == ("", "nodes"):
-                node_changes = _NodeChanges(watch.source.cache, watch.source.subscriber.after)
+            if summarize := _SUMMARIES.get(resource):
+                heartbeat_filter = _HeartbeatFilter(watch.source.cache, watch.source.subscriber.after, summarize)
         else:  # a conversion webhook or another server produces the events
             has_initial_events = resumed_revision(request.query) == 0
         if has_initial_events:
             report()
-        watch.wrap_sink = partial(_ChangeSink, report=report, node_changes=node_changes)
+        watch.wrap_sink = partial(_ChangeSink, report=report, heartbeat_filter=heartbeat_filter)
 
     def _report_change(self, resource: tuple[str, str]) -> None:
         self._reactions.on_change(resource, self._clock.monotonic_s(), self._clock.loop.time())
 
 
-class _NodeChanges:
-    """Recognizes the periodic status reports in a watch of Nodes that starts after `revision`."""
+class _HeartbeatFilter:
+    """Recognizes the heartbeats in a watch that starts after `revision`: they leave the result of `summarize` as it is."""
 
-    def __init__(self, cache: WatchCache, revision: int) -> None:
+    def __init__(self, cache: WatchCache, revision: int, summarize: Callable[[Stored], object]) -> None:
+        self._summarize = summarize
         self._cache = cache
         self._revision = revision
 
@@ -66,15 +68,17 @@ class _NodeChanges:
         if changes is None:
             return False
         for change in changes:
-            if change.revision <= revision and _without_heartbeat(change.before) != _without_heartbeat(change.now):
+            if change.revision > revision:
+                continue
+            if change.before is None or change.now is None:
+                return False
+            if self._summarize(change.before) != self._summarize(change.now):
                 return False
         return True
 
 
-def _without_heartbeat(stored: Stored | None) -> Object | None:
+def _without_heartbeat(stored: Stored) -> Object:
     """Returns a Node without the fields that each status report changes."""
-    if stored is None:
-        return None
     node = stored.decode()
     node["metadata"].pop("resourceVersion", None)
     node["metadata"].pop("managedFields", None)
@@ -83,21 +87,32 @@ def _without_heartbeat(stored: Stored | None) -> Object | None:
     return node
 
 
+def _read_holder(stored: Stored) -> object:
+    """Returns the holder of a Lease. Clients differ in which other fields a renewal changes."""
+    return (stored.decode().get("spec") or {}).get("holderIdentity")
+
+
+_SUMMARIES: dict[tuple[str, str], Callable[[Stored], object]] = {
+    ("", "nodes"): _without_heartbeat,
+    (LEASE_GROUP, "leases"): _read_holder,
+}
+
+
 class _ChangeSink:
     """A StreamSink that passes everything on, and calls `report` for whatever a client reacts to.
 
     That includes the end of the watch: a client that had no time to resume it would miss all of the next `advance`.
     """
 
-    def __init__(self, sink: StreamSink, report: Callable[[], None], node_changes: _NodeChanges | None) -> None:
+    def __init__(self, sink: StreamSink, report: Callable[[], None], heartbeat_filter: _HeartbeatFilter | None) -> None:
         self._sink = sink
         self._report = report
-        self._node_changes = node_changes
+        self._heartbeat_filter = heartbeat_filter
 
     def deliver(self, lines: EncodedLines) -> bool:
         is_change = lines.count > 0  # a bookmark counts as no event
-        if is_change and self._node_changes is not None:
-            is_change = not self._node_changes.are_heartbeats(lines.revision)
+        if is_change and self._heartbeat_filter is not None:
+            is_change = not self._heartbeat_filter.are_heartbeats(lines.revision)
         if is_change:
             self._report()
         return self._sink.deliver(lines)

@@ -24,6 +24,7 @@ FOREVER_S = 86_400
 """A reaction time that does not pass during a test."""
 PODS = "/api/v1/pods"
 NODES = "/api/v1/nodes"
+LEASES = "/apis/coordination.k8s.io/v1/leases"
 SLEEPER = """
 apiVersion: v1
 kind: Pod
@@ -85,6 +86,14 @@ async def test_a_change_of_a_node_is_no_heartbeat(has_waited: threading.Event):
         assert await advance_until_it_waits(kube, has_waited) <= MAX_LEAD_S
 
 
+async def test_a_new_holder_of_a_lease_is_no_heartbeat(has_waited: threading.Event):
+    with LocalCluster(time="manual", nodes=0, reaction_time_s=FOREVER_S) as kube:
+        kube.create({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "lock"}})
+        with watching(kube, LEASES):
+            kube.patch("lease/lock", {"spec": {"holderIdentity": "other"}})
+            assert await advance_until_it_waits(kube, has_waited) <= MAX_LEAD_S
+
+
 async def test_a_client_has_time_to_resume_its_watch_before_the_next_advance(has_waited: threading.Event):
     with LocalCluster(time="manual", reaction_time_s=FOREVER_S) as kube, watching(kube, PODS):
         kube.advance(minutes=11)
@@ -98,7 +107,7 @@ def test_auto_waits_too(has_waited: threading.Event):
         assert kube.get("pod/sleeper")["status"]["phase"] == "Running"
 
 
-@pytest.mark.parametrize("path", [NODES, "/apis/coordination.k8s.io/v1/leases"])
+@pytest.mark.parametrize("path", [NODES, LEASES])
 def test_heartbeats_and_bookmarks_cause_no_wait(has_waited: threading.Event, path: str):
     with LocalCluster(time="manual") as kube:
         kube.advance(minutes=1)

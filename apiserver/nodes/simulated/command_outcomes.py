@@ -66,7 +66,7 @@ _CONDITIONS = ("test ", "[", "((", "case ", "grep ", "pgrep ", "cmp ")
 _STANDARD_DIRECTORIES = ("/bin", "/dev", "/etc", "/home", "/proc", "/sys", "/tmp", "/usr", "/var")
 """The directories that even the image busybox has."""
 _IMAGES_WITHOUT_WORKDIR = frozenset(("nginx", "node", "postgres", "python", "ruby"))
-"""Official images whose commands start in /, as those of the base images do."""
+"""Official images whose Dockerfiles have no WORKDIR, so their commands start in /, as those of the base images do."""
 _BASE_IMAGES = frozenset(("busybox", "alpine", "debian", "ubuntu"))
 """These images have no entrypoint, and set only PATH. Any other image may have one, and may set any variable."""
 _SUBCOMMANDS = frozenset(("test", "export", "set", "unset", "eval", "exec", "wait", "source", "local", "read"))
@@ -251,7 +251,10 @@ def _find_working_dir(container: Object, image: str) -> str:
     path: str = container.get("workingDir") or ""
     if path.startswith("/"):
         return posixpath.normpath(path)
-    if not path and (image in _BASE_IMAGES or image in _IMAGES_WITHOUT_WORKDIR):
+    # An image such as example/nginx shares only its name with the official one.
+    owner = container.get("image", "").rpartition("/")[0]
+    is_official = owner in ("", "docker.io", "library") or owner.endswith("/library")
+    if not path and (image in _BASE_IMAGES or (is_official and image in _IMAGES_WITHOUT_WORKDIR)):
         return "/"
     return UNKNOWN
 

@@ -227,6 +227,15 @@ def test_a_rejected_script_is_named_by_its_unknown_program(kube: LocalCluster, s
     assert f"exec of `{named}` in" in take_failures(kube)
 
 
+def test_the_working_directory_of_an_unofficial_image_is_not_guessed(kube: LocalCluster):
+    kube.create(pod(containers=[container("c", "example/nginx")]))
+    kube.advance(1)
+    with open_exec(kube, "/bin/sh") as session:
+        send(session, "pwd\n")
+        assert receive(session)[0] == STATUS
+    assert "knows only its workingDir" in take_failures(kube)
+
+
 def test_a_rejected_exec_does_not_show_a_variable(kube: LocalCluster):
     kube.create(pod(containers=[container("c", env=[{"name": "TOKEN", "value": "hunter2"}])]))
     kube.advance(1)

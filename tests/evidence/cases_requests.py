@@ -115,9 +115,9 @@ def the_crd_comes_later(kube: LocalCluster) -> None:
         kube.fail(503, verb="list", resource=name, times=1)
     kube.fail(503, resource="widgets/status", optional=True)
     kube.apply(WIDGET_CRD)
+    kube.advance(minutes=1)  # with delays, the watch cache of a new resource is not ready at first
     statuses = [send(kube, path="/apis/example.com/v1/widgets")[0] for _ in range(5)]
-    assert statuses[:4] == [503, 503, 503, 503]
-    assert statuses[4] in (200, 429)  # with delays, the watch cache of a new resource is not ready at first
+    assert statuses == [503, 503, 503, 503, 200]
 
 
 @without_effect(LocalCluster.fail, "even if it is optional: .* Did you mean widgets.example.com", **BARE)

@@ -111,7 +111,8 @@ def _reject_values_that_are_paths(config: pytest.Config) -> None:
     command_line = [*shlex.split(os.environ.get("PYTEST_ADDOPTS", "")), *config.invocation_params.args]
     for name, value in pairwise(map(str, command_line)):
         if name in OPTIONS and value and os.path.exists(config.invocation_params.dir / value):
-            raise pytest.UsageError(f"write {name}={value}; without the =, pytest takes {value} for a test path")
+            option = shlex.quote(f"{name}={value}")
+            raise pytest.UsageError(f"write {option}; without the =, pytest takes {value} for a test path")
 
 
 def _read_options(config: pytest.Config) -> None:

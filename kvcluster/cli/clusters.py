@@ -213,7 +213,8 @@ def up(
                 subject = "the running cluster"
                 if not any(map(is_running, cluster.members)):
                     subject = f"the cluster in {cluster.data_dir}, which exited,"
-                return fail(f"{subject} {conflict}, or stop it first with: kvcluster down", 1)
+                down_command = _open_dir(state_dir).suggest("kvcluster down")
+                return fail(f"{subject} {conflict}, or stop it first with: {down_command}", 1)
             echo(_describe_started(await cluster.start_exited()), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:

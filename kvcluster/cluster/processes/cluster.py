@@ -447,7 +447,8 @@ class ProcessCluster(ClusterMethods[str]):
             return is_replaced
         if is_responsive(self.member(name)):
             raise ClusterError(f"member {name} is running")
-        raise ClusterError(f"member {name} is paused. To continue it: kvcluster resume {name}")
+        resume = self._directory.suggest("kvcluster resume", name)
+        raise ClusterError(f"member {name} is paused. To continue it: {resume}")
 
     async def _start_if_exited(self, name: str) -> bool | None:
         """Like `start_member`, but returns None if the member is running."""
@@ -476,7 +477,7 @@ class ProcessCluster(ClusterMethods[str]):
         if self.data_dir is not None and len(self.members) == 1 and not self._planner.has_data(name):
             raise ClusterError(
                 f"{name} is the only member, and its data in {process.flags['data-dir']} is gone. Put the directory back. "
-                "For a new cluster: kvcluster down, kvcluster up"
+                f"{self._advise_new_cluster()}"
             )
 
     @checked
@@ -519,13 +520,19 @@ class ProcessCluster(ClusterMethods[str]):
         needed = len(voters) // 2 + 1
         paused = [other.name for other in others if is_running(other) and not is_responsive(other)]
         exited = [other.name for other in others if not is_running(other)]
+        suggest = self._directory.suggest
         if paused and len(others) - len(exited) >= needed:
-            return f"First run: kvcluster resume {' '.join(paused)}"
+            return f"First run: {suggest('kvcluster resume', *paused)}"
         # An exited member can start if it has its data, or if a quorum that includes this member is left to replace it.
         has_quorum = sum(is_running(voter) or self._planner.has_data(voter.name) for voter in voters) >= needed
         if exited and has_quorum and len(others) >= needed:
-            return f"First run: kvcluster start {' '.join(exited)}"
-        return "For a new cluster: kvcluster down, kvcluster up"
+            return f"First run: {suggest('kvcluster start', *exited)}"
+        return self._advise_new_cluster()
+
+    def _advise_new_cluster(self) -> str:
+        down = self._directory.suggest("kvcluster down")
+        up = self._directory.suggest("kvcluster up")
+        return f"For a new cluster: {down} && {up}"
 
     def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
@@ -539,10 +546,11 @@ class ProcessCluster(ClusterMethods[str]):
             )
         other_learners = sorted(set(learners) - {member.name})
         if len(other_learners) >= int(self._planner.flags.get("max-learners", 1)):
-            names = " ".join(other_learners)
+            promotion = self._directory.suggest("kvcluster promote", *other_learners)
+            removal = self._directory.suggest("kvcluster remove", *other_learners)
             raise ClusterError(
                 f"member {member.name} cannot be replaced now: its replacement must join as a learner, and the cluster "
-                f"accepts no more of them. First run: kvcluster promote {names} (or: kvcluster remove {names})"
+                f"accepts no more of them. First run: {promotion} (or: {removal})"
             )
 
     async def _replace(self, member: MemberProcess, *, is_learner: bool) -> None:

@@ -138,8 +138,9 @@ class StateDir:
     ) -> None:
         path = path.absolute()  # the record has paths, and the next command may have another working directory
         self.path = path
-        self._up = format_command(*up.split(), *flags)
-        self._down = format_command(*down.split(), *flags)
+        self._flags = flags
+        self._up = self.suggest(up)
+        self._down = self.suggest(down)
         self._way_out = way_out
         self._file = path / "cluster.json"
         self._cluster_id: str | None = None
@@ -161,6 +162,10 @@ class StateDir:
         self.links_file = path / "links.json"
         self.wanted_links_file = path / "links.wanted.json"
         """The network faults that the proxy must apply next. `links_file` holds the faults in effect (links.py)."""
+
+    def suggest(self, command: str, *arguments: str) -> str:
+        """Returns a command line that acts on this cluster, for example for "kvcluster resume" and "m1"."""
+        return format_command(*command.split(), *arguments, *self._flags)
 
     # -- the lock of the directory ------------------------------------------------------------------------------------
 

@@ -275,10 +275,10 @@ async def test_a_new_cluster_is_only_advised_if_the_quorum_is_lost_for_good(tmp_
     """A user who followed that advice would lose the data, which is in memory."""
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         await cluster.faults.kill("m0")
-        with pytest.raises(ClusterError, match=r"too few to replace it\. First run: kvcluster start m0$"):
+        with pytest.raises(ClusterError, match=r"too few to replace it\. First run: kvcluster start m0 --state-dir "):
             await cluster.restart_member("m1")
         await cluster.faults.pause("m1")
-        with pytest.raises(ClusterError, match=r"too few to replace it\. First run: kvcluster resume m1$"):
+        with pytest.raises(ClusterError, match=r"too few to replace it\. First run: kvcluster resume m1 --state-dir "):
             await cluster.start_member("m0")
         await cluster.faults.kill("m2")
         with pytest.raises(ClusterError, match=r"too few to replace it\. For a new cluster"):

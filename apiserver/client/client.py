@@ -18,7 +18,7 @@ import orjson
 from apiserver.client.models import Model, as_object, encode_model
 from apiserver.client.resources import ResourceLike, path_of, suggest_remedy
 from apiserver.client.responses import WatchStream, build_status_error, decode_body, read_retry_after_s
-from apiserver.client.transport import LineStream, Pairs, Transport
+from apiserver.client.transport import LineStream, Pairs, SharingTransport, Transport
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object, format_time
 from kvcluster.support.configuration.argument_types import check_choice, checked
@@ -214,6 +214,30 @@ class Client:
             token = metadata.get("continue") or ""
             if not token:
                 return items, metadata.get("resourceVersion", "")
+
+    async def list_shared(self, resource: Named, namespace: str | None = None) -> Objects:
+        """Lists the newest objects, for a controller that only reads them and cannot rely on a stale informer.
+
+        In a controller of a fake cluster, nothing is decoded: the objects are those that informers share. They have no
+        managedFields, and you must copy them before changing them. All other clients get the items of `list_all`.
+
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            namespace: The namespace to list. None for all namespaces, or for a cluster-scoped resource.
+        """
+        transport = self.transport
+        if isinstance(transport, SharingTransport) and transport.shares_objects:
+            response, items = await transport.list_shared(path_of(resource, namespace), self._headers)
+            if items is not None:
+                return items
+            if response.status == 200:  # an aggregated API server has responded
+                return _items_with_type_meta(orjson.loads(response.body))
+            retry_after_s = read_retry_after_s(response)
+            if response.status != 429 or retry_after_s is None:
+                raise build_status_error(response.status, decode_body(response.body), response.body)
+            await self._clock.sleep(retry_after_s)
+        items, _ = await self.list_all(resource, namespace)
+        return items
 
     @checked
     async def watch(

@@ -11,7 +11,7 @@ Upstream: Go's http.RoundTripper, as client-go uses it.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
 Pairs = Sequence[tuple[str, str]]
 
@@ -91,3 +91,13 @@ class Transport(Protocol):
 
     async def close(self) -> None:
         """Closes the transport and releases its connections."""
+
+
+@runtime_checkable
+class SharingTransport(Protocol):
+    """A transport to a server in the same process. If `shares_objects` is true, its lists need no encoding."""
+
+    shares_objects: bool
+
+    async def list_shared(self, path: str, headers: Pairs) -> tuple[TransportResponse, list[dict[str, Any]] | None]:
+        """Sends a list request. Returns the response, and the shared objects if the server's cache has served it."""

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError
 from apiserver.features import FeatureSet, using_features
-from apiserver.objects.meta import split_lines
+from apiserver.objects.meta import Object, split_lines
 from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.http import (
     SWEEP_S,
@@ -32,7 +32,7 @@ from apiserver.server.http import (
     request_timeout_s,
     warning_values,
 )
-from apiserver.server.storage import EncodedLines
+from apiserver.server.storage import EncodedLines, Page
 from kvcluster.support.errors import STORE_ERRORS, WrongLoopError
 
 Pairs = Iterable[tuple[str, str]]
@@ -128,6 +128,10 @@ class _Deadlines:
         self._sweeper = loop.call_later(SWEEP_S, self._sweep, loop) if self.limits else None
 
 
+async def _read_body(stream: BodyStream) -> bytes:
+    return b"".join([lines.data async for lines in read_stream(stream)])
+
+
 @dataclass(eq=False)
 class InProcessTransport:
     """Passes a client's requests to the pipeline.
@@ -136,8 +140,8 @@ class InProcessTransport:
         pipeline: The server's request pipeline, or the switch of its listener for a client that outlives the server.
         loop: The server's event loop. Requests from another loop raise WrongLoopError.
         user: The user of all requests.
-        shares_objects: Whether watches yield the server's own objects, without managedFields. The client must not
-            change them. This saves time and memory for clients that cache everything.
+        shares_objects: Whether watches and `list_shared` yield the server's own objects, without managedFields. The
+            client must not change them. This saves time and memory for clients that cache everything.
         running: While this event is not set, new requests and watch events wait, as if SIGSTOP had stopped the client.
             Only the cluster's own components have one.
     """
@@ -152,7 +156,8 @@ class InProcessTransport:
 
     async def _handle(
         self, method: str, path: str, query: Pairs, headers: Pairs, body: bytes, *, shares_objects: bool = False
-    ) -> Response:
+    ) -> tuple[Response, Page | None]:
+        """Returns the response, and the objects that it has served."""
         if asyncio.get_running_loop() is not self.loop:
             raise WrongLoopError
         if self.running is not None and not self.running.is_set():
@@ -162,7 +167,7 @@ class InProcessTransport:
         try:
             request = Request(method, decode_path(path), values, named, body, self.user)
         except StatusError as error:
-            return error_response(error)
+            return error_response(error), None
         request.shares_objects = shares_objects
         request.is_from_component = self.running is not None
         limit = RequestTimeout(request_timeout_s(values))
@@ -171,29 +176,39 @@ class InProcessTransport:
             with limit:
                 response = await self.pipeline.handle(request)
         except TimeoutError as error:
-            return error_response(error)
+            return error_response(error), None
         finally:
             del self._deadlines.limits[limit]
-        if response.stream is None:
-            return response
-        return response._replace(stream=_BodyWithFeatures(response.stream, self.pipeline.registry.features))
+        if response.stream is not None:
+            response = response._replace(stream=_BodyWithFeatures(response.stream, self.pipeline.registry.features))
+        return response, request.served
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
     ) -> InProcessResponse:
         """Sends a request and reads the whole response. Raises ServerUnreachableError if the response is truncated."""
-        response = await self._handle(method, path, query, headers, body)
+        response, _ = await self._handle(method, path, query, headers, body)
         if response.stream is not None:
-            response = response._replace(body=b"".join([lines.data async for lines in read_stream(response.stream)]))
+            response = response._replace(body=await _read_body(response.stream))
         headers_out = dict(response.headers)
         if response.warnings:
             headers_out["Warning"] = ", ".join(warning_values(response.warnings))
         return InProcessResponse(response.status, headers_out, response.whole_body)
 
+    async def list_shared(self, path: str, headers: Pairs) -> tuple[InProcessResponse, list[Object] | None]:
+        """Implements the client's `SharingTransport`. Authorization, faults and the audit log apply as to any list."""
+        response, page = await self._handle("GET", path, (), headers, b"", shares_objects=self.shares_objects)
+        if response.stream is not None:
+            response = response._replace(body=await _read_body(response.stream))
+        objects = None
+        if self.shares_objects and response.status == 200 and page is not None:
+            objects = [stored.shared for stored in page.items]
+        return InProcessResponse(response.status, dict(response.headers), response.whole_body), objects
+
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> InProcessStream:
         query = tuple(query)
         shares_objects = self.shares_objects and ("watch", "true") in query
-        response = await self._handle(method, path, query, headers, b"", shares_objects=shares_objects)
+        response, _ = await self._handle(method, path, query, headers, b"", shares_objects=shares_objects)
         if shares_objects and response.stream is not None:
             return SharedWatch(response, self.running)
         return InProcessStream(response)

@@ -51,6 +51,8 @@ class Auditor:
         rule = self._policy.find(request, user)
         if not rule.level:
             return await serve(request)
+        if rule.level >= REQUEST_RESPONSE and request.info.verb == "list":
+            request.shares_objects = False  # the log needs the items in the body
         entry = _RequestEvents(self, request, user, rule, received_s)
         entry.log(RECEIVED, None)
         response = None

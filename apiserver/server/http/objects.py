@@ -120,6 +120,8 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
         accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms, lag=request.lag,
     )  # fmt: skip
     request.served = page
+    if request.shares_objects:  # the caller takes the items from `served`
+        return await responder.page(Page([], page.revision))
     return await responder.page(page)
 
 

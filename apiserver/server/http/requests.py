@@ -149,7 +149,7 @@ class Request:
         address: The client's address, for the audit log; "" for an in-process caller.
         transport: The client's connection; None for an in-process caller.
         http2_connection: That connection, if it uses HTTP/2; otherwise None.
-        shares_objects: Whether a watch may yield the server's own objects instead of lines to an in-process caller.
+        shares_objects: Whether a watch or a list may give the server's own objects instead of bytes to an in-process caller.
         served: The objects in the response to a get, a list or a create; otherwise None.
     """
 

@@ -168,3 +168,15 @@ async def test_requests_with_unusual_bodies_are_served_and_logged(tmp_path: Path
     assert response.status == status
     logged = [json.loads(line) for line in (tmp_path / "audit.log").read_text().splitlines()]
     assert [event["responseStatus"]["code"] for event in logged if event["requestURI"] == path] == [status]
+
+
+async def test_a_list_of_shared_objects_is_logged_with_its_items(tmp_path: Path):
+    (tmp_path / "policy.yaml").write_text(POLICY)
+    log = tmp_path / "audit.log"
+    config = ApiServerConfig(audit=AuditConfig(str(log), str(tmp_path / "policy.yaml")))
+    async with AsyncCluster(members=1) as store, running(ApiServer(config, store.client())) as server:
+        client = Client(server.in_process_transport(shares_objects=True), user_agent="test/1")
+        await client.create("configmaps", {"metadata": {"name": "one"}}, "default")
+        assert len(await client.list_shared("configmaps", "default")) == 1
+    _, listed = [event for event in map(json.loads, log.read_text().splitlines()) if event.get("userAgent") == "test/1"]
+    assert len(listed["responseObject"]["items"]) == 1

@@ -24,6 +24,7 @@ clouds/             cloud-controller-manager and the cloud providers
 garbage_collector/  cascading deletion by owner references
 namespace/          the default objects of a new namespace, and the deletion of a namespace
 resource_quota      the usage of ResourceQuotas
+quota_usage         sums that usage
 auth/               certificates, tokens and aggregated ClusterRoles
 policy_types        type-checks ValidatingAdmissionPolicies
 

@@ -15,6 +15,7 @@ from math import inf
 from apiserver.client import Informer, Object, Objects, ResourceName, discover, key_of, path_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.polls import DISCOVERY, Polls
+from apiserver.controllers.quota_usage import UsageCounter
 from apiserver.errors import StatusError
 from apiserver.objects.placement.quotas import (
     QUOTAS_IGNORE,
@@ -23,8 +24,6 @@ from apiserver.objects.placement.quotas import (
     add_usage,
     counted_resources,
     counted_until_s,
-    is_in_scope,
-    usage_of,
 )
 
 QUOTAS = "resourcequotas"
@@ -68,6 +67,7 @@ class ResourceQuotaController(Controller):
         self._served: dict[str, ResourceName] = {}
         self._watched: dict[str, Informer] = {}
         self._crds: Informer | None = None
+        self._counters: dict[str, UsageCounter] = {}  # by key
         self._quotas.add_handler(on_change=self._quota_changed)
 
     def _quota_changed(self, quota: Object) -> None:
@@ -98,6 +98,7 @@ class ResourceQuotaController(Controller):
         except StatusError as error:
             if error.reason != "NotFound":
                 raise
+            self._counters.pop(key, None)
             return
         hard = (quota.get("spec") or {}).get("hard") or {}
         used: Object = {}
@@ -129,25 +130,27 @@ class ResourceQuotaController(Controller):
 
     async def _count(self, resource: ResourceName, resource_name: str, quota: Object) -> tuple[Object, float]:
         """Returns the usage of a resource, and the seconds for which it stays the same unless an object changes."""
-        needs_full_objects = resource_name in _FULL_OBJECT_RESOURCES
-        objects, _ = await self._client.list_all(
-            resource, quota["metadata"]["namespace"], metadata_only=not needs_full_objects
-        )
-        total: Object = {}
+        namespace = quota["metadata"]["namespace"]
+        if resource_name in _FULL_OBJECT_RESOURCES:
+            objects = await self._client.list_shared(resource, namespace)
+        else:
+            objects, _ = await self._client.list_all(resource, namespace, metadata_only=True)
         now_s = self._clock.now_s()
         devices = await self._list_device_objects(objects, quota) if resource_name == RESOURCE_CLAIMS else None
-        for obj in objects:
-            if is_in_scope(quota, resource_name, obj):
-                total = add_usage(total, usage_of(resource_name, obj, now_s, devices))
+        counter = self._counters.get(key_of(quota))
+        if counter is None or counter.quota["spec"] != quota["spec"]:
+            counter = self._counters[key_of(quota)] = UsageCounter(quota)
+        total = counter.count(resource_name, objects, now_s, devices)
         pods = objects if devices is None else devices.pods.values()
-        ends_s = [end_s for end_s in map(counted_until_s, pods) if end_s >= now_s]
+        terminating = [pod for pod in pods if "deletionTimestamp" in pod["metadata"]]
+        ends_s = [end_s for end_s in map(counted_until_s, terminating) if end_s >= now_s]
         return total, min(ends_s, default=inf) - now_s
 
     async def _list_device_objects(self, claims: Objects, quota: Object) -> DeviceObjects:
         if not claims:
             return DeviceObjects([], {}, [])
         classes, _ = await self._client.list_all(CLASSES)
-        pods, _ = await self._client.list_all("pods", quota["metadata"]["namespace"])
+        pods = await self._client.list_shared("pods", quota["metadata"]["namespace"])
         return DeviceObjects(classes, {pod["metadata"]["uid"]: pod for pod in pods}, claims)
 
     async def _watch(self, name: str) -> ResourceName | None:

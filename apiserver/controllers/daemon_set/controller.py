@@ -20,6 +20,7 @@ from apiserver.controllers.daemon_set.pods import (
     node_of,
     plan_update,
 )
+from apiserver.controllers.daemon_set.steady import SteadyNode, SteadyNodes
 from apiserver.controllers.workload import revisions
 from apiserver.controllers.workload.ownership import claim, index_orphans
 from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating
@@ -48,6 +49,7 @@ class DaemonSetController(PodOwnerController):
         self._revisions = context.informers.informer(revisions.REVISIONS)
         # The time of the last failure and the failure count, by (DaemonSet UID, node name).
         self._failed: dict[tuple[str, str], tuple[float, int]] = {}
+        self._steady: dict[str, SteadyNodes] = {}  # by key
         index_orphans(self._revisions)
         self._nodes.add_handler(on_add=self._node_changed, on_update=self._node_updated, on_delete=self._node_changed)
 
@@ -80,6 +82,7 @@ class DaemonSetController(PodOwnerController):
         owner = self._owners.store.find(key)
         if owner is None:
             self._expectations.forget(key)
+            self._steady.pop(key, None)
             return
         selector = label_selector_of(owner["spec"]["selector"])
         if selector.is_everything:
@@ -92,21 +95,35 @@ class DaemonSetController(PodOwnerController):
         now_s = self._clock.now_s()
         history = await revisions.ensure_revision(self._client, owner, self._revisions, revisions.REVISION_LABEL)
         hash_value = revisions.hash_of(history.current)
-        pods = await claim(self._client, PODS, owner, self._pods, self.matcher(owner))
+
+        # Find the nodes and the pods that need to be examined.
+        steady = self._steady.get(key)
+        if steady is None or not steady.is_valid_for(owner, hash_value):
+            steady = self._steady[key] = SteadyNodes(owner, hash_value)
+        owned = steady.find_other_pods(self._pods.owned_by(owner["metadata"]["uid"]))
+        claimed = await claim(self._client, PODS, owner, self._pods, self.matcher(owner), owned=owned)
+        nodes, pods, skipped = steady.split(self._nodes.list(), claimed)
         by_node: dict[str, Objects] = {}
         for pod in oldest_first(pods):
             by_node.setdefault(node_of(pod), []).append(pod)
-        eligibilities = {node["metadata"]["name"]: node_eligibility(owner, node) for node in self._nodes.list()}
+        eligibilities: dict[str, NodeEligibility] = {}
+        for node in nodes:
+            name = node["metadata"]["name"]
+            eligibilities[name] = node_eligibility(owner, node)
+            if eligibilities[name].run:
+                steady.remember(node, by_node.get(name, []), now_s)
+
         failure: StatusError | None = None
         if self._expectations.satisfied(key):
             try:
-                await self._manage(key, owner, eligibilities, by_node, hash_value, now_s)
+                await self._manage(key, owner, eligibilities, by_node, skipped, hash_value, now_s)
             except StatusError as error:
                 failure = error
-        await self._write_status(owner, eligibilities, by_node, hash_value, history.collisions, now_s)
+        await self._write_status(owner, eligibilities, by_node, skipped, hash_value, history.collisions, now_s)
         if failure is not None and not is_namespace_terminating(failure):
             raise failure
-        live_hashes = {(pod["metadata"].get("labels") or {}).get(revisions.REVISION_LABEL) for pod in pods}
+        all_pods = pods + [node.pod for node in skipped]
+        live_hashes = {(pod["metadata"].get("labels") or {}).get(revisions.REVISION_LABEL) for pod in all_pods}
         live = [r["metadata"]["name"] for r in history.revisions if revisions.hash_of(r) in live_hashes]
         await revisions.truncate(self._client, owner, history, live)
         self._reconcile_when_available(key, owner, pods, now_s)
@@ -117,10 +134,11 @@ class DaemonSetController(PodOwnerController):
         owner: Object,
         eligibilities: dict[str, NodeEligibility],
         by_node: dict[str, Objects],
+        skipped: list[SteadyNode],
         hash_value: str,
         now_s: float,
     ) -> None:
-        """Creates and deletes daemon pods. `by_node` has the pods of each node, oldest first."""
+        """Creates and deletes daemon pods. `by_node` has the pods of each examined node, oldest first."""
         nodes_needing_pods: list[str] = []
         to_delete: Objects = []
         for node, eligibility in eligibilities.items():
@@ -138,7 +156,7 @@ class DaemonSetController(PodOwnerController):
         ):
             wanted = {node: by_node.get(node, []) for node, eligibility in eligibilities.items() if eligibility.run}
             to_delete, nodes_needing_pods = plan_update(
-                owner, wanted, hash_value, len(wanted), lambda pod: _is_available(owner, pod, now_s)
+                owner, wanted, hash_value, len(wanted) + len(skipped), lambda pod: _is_available(owner, pod, now_s)
             )
         nodes_needing_pods, to_delete = nodes_needing_pods[:BURST], to_delete[:BURST]
         if not nodes_needing_pods and not to_delete:
@@ -198,6 +216,7 @@ class DaemonSetController(PodOwnerController):
         owner: Object,
         eligibilities: dict[str, NodeEligibility],
         by_node: dict[str, Objects],
+        skipped: list[SteadyNode],
         hash_value: str,
         collisions: int,
         now_s: float,
@@ -205,16 +224,18 @@ class DaemonSetController(PodOwnerController):
         wanted = [node for node, eligibility in eligibilities.items() if eligibility.run]
         oldest = [by_node[node][0] for node in wanted if node in by_node]
         available = sum(_is_available(owner, pod, now_s) for pod in oldest)
+        updated = sum(is_updated(owner, pod, hash_value) for pod in oldest)
+        skipped_updated = [node for node in skipped if node.is_updated]
         status: Object = {
-            "currentNumberScheduled": len(oldest),
+            "currentNumberScheduled": len(oldest) + len(skipped),
             "numberMisscheduled": sum(
                 node in by_node for node, eligibility in eligibilities.items() if not eligibility.run
             ),
-            "desiredNumberScheduled": len(wanted),
-            "numberReady": sum(map(is_ready, oldest)),
+            "desiredNumberScheduled": len(wanted) + len(skipped),
+            "numberReady": sum(map(is_ready, oldest)) + len(skipped),
             "observedGeneration": owner["metadata"].get("generation", 0),
-            "updatedNumberScheduled": sum(is_updated(owner, pod, hash_value) for pod in oldest),
-            "numberAvailable": available,
+            "updatedNumberScheduled": updated + len(skipped_updated),
+            "numberAvailable": available + len(skipped),
             "numberUnavailable": len(wanted) - available,
             "collisionCount": collisions,
         }

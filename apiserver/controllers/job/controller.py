@@ -39,6 +39,7 @@ from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import batch_period_s, restarts, without_zeros
 from apiserver.errors import ORDINARY_ERRORS, InvalidNameError, StatusError, ignoring
 from apiserver.objects.meta import format_time
+from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 from kvcluster.support.process.tasks import finish_all
 
 JOBS = "batch/v1/jobs"
@@ -67,6 +68,7 @@ class JobController(PodOwnerController[OrphanedPod]):
         super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
         self._batch_ends_s: dict[str, float] = {}  # by key: when the pods that have finished are counted
         self._released: set[str] = set()  # UIDs of pods whose finalizer removal is not in the cache yet
+        self._counted: set[str] = set()  # UIDs of the pods that `_claim_uncounted_pods` skips
         self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
         self._replaced: dict[str, set[str]] = {}  # by Job UID: the resourceVersions that status writes have replaced
 
@@ -101,6 +103,7 @@ class JobController(PodOwnerController[OrphanedPod]):
             self._release_orphan(pod)
 
     def _pod_updated(self, old: Object, pod: Object) -> None:
+        self._counted.discard(pod["metadata"]["uid"])
         if not _is_tracked(pod):
             self._released.discard(pod["metadata"]["uid"])
         if self._delays.job_batch_s and is_pod_finished(pod) and not is_pod_finished(old):
@@ -124,6 +127,7 @@ class JobController(PodOwnerController[OrphanedPod]):
 
     def _pod_deleted(self, pod: Object) -> None:
         self._released.discard(pod["metadata"]["uid"])
+        self._counted.discard(pod["metadata"]["uid"])
         super()._pod_deleted(pod)
 
     def _release_orphan(self, pod: Object) -> None:
@@ -162,8 +166,24 @@ class JobController(PodOwnerController[OrphanedPod]):
         if self._is_held(self.kind, cached):
             return
         job = copy.deepcopy(cached)
-        pods = await claim(self._client, PODS, job, self._pods, self.matcher(job))
-        await self._sync(key, job, pods)
+        await self._sync(key, job, await self._claim_uncounted_pods(job))
+
+    async def _claim_uncounted_pods(self, job: Object) -> Objects:
+        """Adopts and releases pods, and returns those that can still affect the Job.
+
+        Most pods of a long Job have finished and are counted. Such a pod is checked once more after each change, because it
+        must be released if its labels no longer match.
+        """
+        owned = self._pods.owned_by(job["metadata"]["uid"])
+        uncounted = [pod for pod in owned if pod["metadata"]["uid"] not in self._counted]
+        pods = await claim(self._client, PODS, job, self._pods, self.matcher(job), owned=uncounted)
+        for pod in pods:
+            if (pod.get("status") or {}).get("reason") == OUTCOME_UNKNOWN:
+                continue  # it fails the Job even without the finalizer
+            # The pod may have changed while `claim` waited for the server.
+            if is_pod_finished(pod) and not _is_tracked(pod) and self._pods.store.find(key_of(pod)) is pod:
+                self._counted.add(pod["metadata"]["uid"])
+        return pods
 
     async def _sync(self, key: str, job: Object, pods: Objects) -> None:
         now_s = self._clock.now_s()

@@ -88,7 +88,8 @@ class PvcProtectionController(ObjectController):
         ):
             return None
         pods = pods_with_claim(key_of(claim), self._pods)
-        new = _UNUSED if all(map(is_finished, pods)) else _USED
+        # In a queue of pods, the newest one finishes last, and so ends the search at once.
+        new = _UNUSED if all(map(is_finished, reversed(pods))) else _USED
         return None if (find_condition(claim, "Unused") or {}).get("status") == new["status"] else new
 
     async def reconcile_object(self, key: str, claim: Object) -> None:
@@ -102,8 +103,7 @@ class PvcProtectionController(ObjectController):
             await patch_status(self._client, CLAIMS, claim, {"conditions": [condition]})
 
     async def _is_used_on_server(self, key: str) -> bool:
-        pods, _ = await self._client.list_all(PODS, split_key(key)[0])
-        return _is_used(key, pods)
+        return _is_used(key, await self._client.list_shared(PODS, split_key(key)[0]))
 
 
 class PvProtectionController(ObjectController):

@@ -60,7 +60,13 @@ def selector_matches(owner: Object) -> Callable[[Object], bool]:
 
 
 async def claim(
-    client: Client, resource: str, owner: Object, children: Informer, matches: Callable[[Object], bool]
+    client: Client,
+    resource: str,
+    owner: Object,
+    children: Informer,
+    matches: Callable[[Object], bool],
+    *,
+    owned: Objects | None = None,
 ) -> Objects:
     """Adopts and releases objects, and returns those that the owner controls afterward.
 
@@ -69,10 +75,14 @@ async def claim(
     An owner that is being deleted neither adopts nor releases. Raises StatusError if there are orphans to adopt, but
     the server reports that the owner is terminating or gone: `kubectl delete --cascade=orphan` has released its objects
     permanently.
+
+    `owned` limits the owner's objects that are checked and returned, for a caller that knows the others to be unchanged.
     """
     uid, deleting = owner["metadata"]["uid"], is_deleting(owner)
     claimed: Objects = []
-    for child in children.owned_by(uid):
+    if owned is None:
+        owned = children.owned_by(uid)
+    for child in owned:
         if (controller_of(child) or {}).get("uid") != uid:
             continue
         if matches(child):

@@ -62,7 +62,7 @@ async def _select_pods(registry: Registry, target: RequestTarget, label_selector
     page = await registry.list(
         resource, target.namespace, PageRequest(revision=0), accepts=selection.namespace_filter, terms=selection.terms
     )
-    return [stored.obj for stored in page.items]
+    return [stored.content for stored in page.items]
 
 
 async def _collect_metrics(

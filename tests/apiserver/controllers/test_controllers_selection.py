@@ -10,6 +10,7 @@ from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.nodes.simulated import pod_access
 from apiserver.objects.meta import LabelSelector
+from kvcluster.version import build_version
 from tests import builders
 from tests.call_counter import CountedCalls
 
@@ -28,6 +29,7 @@ def build_application(name: str) -> list[Object]:
 
 
 @pytest.mark.integration
+@pytest.mark.skipif(build_version().endswith("compiled"), reason="does not apply: needs the pure Python build")
 def test_the_sync_of_an_hpa_neither_matches_nor_measures_other_pods():
     with LocalCluster(nodes=1, time="manual") as kube:
         kube.create(build_application("web"))

@@ -48,6 +48,7 @@ from kvcluster.bench.measurements import (
 from kvcluster.bench.metrics import METRICS, FailCondition, format_number, is_latency, metrics_of
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watched, Watchers, Writers
 from kvcluster.bench.model_file import read_model_file
+from kvcluster.bench.outage_rule import Outage
 from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.plan import CLIENT_WORKLOAD, Plan, PlanError
 from kvcluster.bench.progress import progress_display

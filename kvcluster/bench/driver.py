@@ -61,7 +61,7 @@ class DriverContext:
         fail: Counts an error with this message. The run continues.
         interrupt: Ends the run early, for this reason.
         count: Adds 1 to the counter with this name, such as "relists". The result has the sum of all workers.
-        member_failed: Reports that a server has failed, and that the driver moves to another: (endpoint's index, reason).
+        member_failed: Reports a lost connection, which the driver replaces (outage_rule.py): (endpoint's index, reason).
     """
 
     plan: Plan

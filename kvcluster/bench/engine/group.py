@@ -109,7 +109,8 @@ class Group:
         """Handles a message with the topic INCIDENT (incidents.py)."""
         index, revision = data
         if index is None:
-            self._catch_up(revision)
+            if self._is_connected and not self._is_throttled:  # a failover does not end an incident of the model
+                self._catch_up(revision)
             return
         incident = self._model.incidents[index]
         if not incident.affects(self._settings):

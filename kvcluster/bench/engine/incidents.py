@@ -2,19 +2,20 @@
 
 An incident of the server is a request of the driver. An incident of watchers is a message to their processes (group.py).
 
-    a member fails ─▶ the drivers move to other members ─▶ a new write succeeds ─▶ catch-up of all watchers
+    a member fails ─▶ the drivers reconnect ─▶ a new write succeeds ─▶ catch-up of all watchers
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import Driver
 from kvcluster.bench.engine.clients import Writer
 from kvcluster.bench.engine.peers import Peers
-from kvcluster.bench.measurements import ScenarioStep
+from kvcluster.bench.measurements import WRITES, ScenarioStep
 from kvcluster.bench.model import Incident, Model
 from kvcluster.bench.workload import WorkerContext
 
@@ -22,6 +23,8 @@ INCIDENT = "incident"
 """The topic of [the incident's index, or None after a failover; the revision up to which the watchers must catch up]."""
 MEMBER_FAILED = "member failed"
 """The topic of [the endpoint's index, the reason]."""
+SAME_FAILURE_S = 5.0
+"""Reports about one endpoint within this time are one incident. Each connection notices a silent member by itself."""
 
 
 class Conductor:
@@ -48,7 +51,8 @@ class Conductor:
         self._peers = peers
         self._writer = writer
         self._begun_s: float | None = None
-        self._failed_endpoint: int | None = None
+        self._reported_s: dict[int, float] = {}
+        """When the last failure of each endpoint was recorded."""
         peers.handlers[MEMBER_FAILED] = self._on_member_failed
 
     async def run(self, total: int, start_revision: int) -> None:
@@ -76,11 +80,26 @@ class Conductor:
         except LoadError as error:
             self._context.interrupt(str(error))
 
-    def check_recovery(self) -> None:
-        """Interrupts the run if a member has failed, and no write has succeeded since. Call it after the last write."""
-        if self._failed_endpoint is not None and "failover_ms" not in self.durations_ms:
-            endpoint = self._context.plan.endpoints[self._failed_endpoint]
-            self._context.interrupt(f"{endpoint} failed, and no later put succeeded before the end of the run")
+    async def check_recovery(self) -> None:
+        """Interrupts the run if its writes have ended in an outage that outlasts the timeout. Call it after the last write."""
+        writer = self._writer
+        if writer is None or self._context.stop.is_set():
+            return
+        if writer.on_success is None and not self._context.recorder.series(WRITES).final_errors:
+            return
+        acknowledged = writer.highest_revision
+        try:
+            revision = await self._driver.revision()
+        except LoadError as error:
+            self._context.interrupt(f"the server did not recover: {error}")
+        else:
+            self._check_revision(revision, acknowledged)
+
+    def _check_revision(self, revision: int, acknowledged: int) -> None:
+        if revision < acknowledged:
+            self._context.interrupt(
+                f"the store lost writes: it acknowledged revision {acknowledged}, and came back with revision {revision}"
+            )
 
     async def _wait_for(self, incident: Incident, total: int) -> None:
         plan = self._context.plan
@@ -94,24 +113,29 @@ class Conductor:
         await asyncio.sleep(max(self._begun_s + at_s - self._context.now(), 0))
 
     def _on_member_failed(self, data: list[Any]) -> None:
-        endpoint, reason = data
-        if self._begun_s is None or self._writer is None:  # the recovery cannot be measured
-            self._context.interrupt(reason)
-        elif self._failed_endpoint is None:
-            self._failed_endpoint = endpoint
+        endpoint, now_s = data[0], self._context.now()
+        is_new = now_s - self._reported_s.get(endpoint, -math.inf) > SAME_FAILURE_S
+        is_measured = is_new and self._begun_s is not None
+        if is_measured:
+            self._reported_s[endpoint] = now_s
             self._record_step("member-failure")
-            self._await_recovery(self._writer)
-        elif endpoint != self._failed_endpoint:
-            self._context.interrupt(f"a second member failed: {reason}")
+        if self._writer is not None and self._writer.on_success is None:
+            self._await_recovery(self._writer, has_catch_up=is_measured)
 
-    def _await_recovery(self, writer: Writer) -> None:
+    def _await_recovery(self, writer: Writer, *, has_catch_up: bool) -> None:
         failed_s, first_new_ticket = self._context.now(), len(writer.log.keys)
+        acknowledged = writer.highest_revision
 
         def on_success(ticket: int) -> None:
             if ticket < first_new_ticket:
                 return
             writer.on_success = None
-            self._record_duration("failover_ms", failed_s)
+            revisions = [revision for revision in writer.log.revisions[first_new_ticket:] if revision > 0]
+            self._check_revision(min(revisions, default=acknowledged), acknowledged)
+            if self._begun_s is not None:
+                self._record_duration("failover_ms", failed_s)
+            if not has_catch_up:
+                return
             self._record_step("catch-up")
             # The later writes that are in flight became due during the failover, so they are part of the backlog.
             later_writes = len(writer.log.keys) - ticket - 1

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 
 from kvcluster.bench.arrivals import NO_RESPONSE, NOT_SENT
 from kvcluster.bench.backlog import open_loop_duration_s
+from kvcluster.bench.outage_rule import find_check_interval_s
 from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
 from kvcluster.bench.workload import WorkerContext
@@ -92,13 +93,7 @@ class PhaseRunner:
             self._send_next(self._clients)
 
         try:
-            while not self._finished.is_set() and not context.stop.is_set():
-                was_waiting, responses = self.in_flight > 0, self._responses
-                timeout_s = context.plan.timeout_s
-                await race(self._finished.wait(), context.stop.wait(), asyncio.sleep(timeout_s))
-                is_silent = was_waiting and self._responses == responses
-                if is_silent and not self._finished.is_set() and not context.stop.is_set():
-                    context.interrupt(f"no response for {timeout_s:g} s")
+            await race(self._finished.wait(), context.stop.wait(), self._interrupt_after_silence())
             self.finish()
             await race(self._finished.wait(), asyncio.sleep(STOP_GRACE_S))
         finally:
@@ -106,6 +101,20 @@ class PhaseRunner:
         for _ in range(self.in_flight):
             self.fail(NO_RESPONSE, has_response=False)
             self.is_abandoned = not self.in_flight
+
+    async def _interrupt_after_silence(self) -> None:
+        """Interrupts the run when requests have waited for the whole timeout, and none has had a response."""
+        timeout_s = self._context.plan.timeout_s
+        interval_s = find_check_interval_s(timeout_s)
+        silent_intervals = 0  # they are counted, so that a stall of this process is not blamed on the server
+        while silent_intervals * interval_s < timeout_s:
+            was_waiting, responses = self.in_flight > 0, self._responses
+            await asyncio.sleep(interval_s)
+            if was_waiting and self._responses == responses:
+                silent_intervals += 1
+            else:
+                silent_intervals = 0
+        self._context.interrupt(f"no response for {timeout_s:g} s")
 
     def finish(self) -> None:
         """Sends no more requests in this phase."""

@@ -291,7 +291,7 @@ class ModelWorkload(BenchWorkload):
         if conductor is not None and incidents is not None:
             await race(incidents_done.wait(), context.stop.wait())
             incidents.cancel()
-            conductor.check_recovery()
+            await race(conductor.check_recovery(), context.stop.wait())
         return {**message, "entry": self._role.entry, "compacted": conductor.compacted if conductor else 0}
 
     def last_operation_s(self) -> float:

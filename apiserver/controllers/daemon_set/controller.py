@@ -58,6 +58,13 @@ class DaemonSetController(PodOwnerController):
     def _delay_s(self, owner: Object) -> float:
         return batch_period_s(len(self._nodes.store))
 
+    def _owner_updated(self, old: Object, owner: Object) -> None:
+        """A status write joins the next batch of pod changes. A new spec does not wait."""
+        if old["spec"] == owner["spec"]:
+            self.queue.add_after(key_of(owner), self._delay_s(owner))
+        else:
+            self.enqueue(owner)
+
     def _owner_deleted(self, owner: Object) -> None:
         super()._owner_deleted(owner)
         for backoff_key in [backoff_key for backoff_key in self._failed if backoff_key[0] == owner["metadata"]["uid"]]:
@@ -122,8 +129,8 @@ class DaemonSetController(PodOwnerController):
         await self._write_status(owner, eligibilities, by_node, skipped, hash_value, history.collisions, now_s)
         if failure is not None and not is_namespace_terminating(failure):
             raise failure
-        all_pods = pods + [node.pod for node in skipped]
-        live_hashes = {(pod["metadata"].get("labels") or {}).get(revisions.REVISION_LABEL) for pod in all_pods}
+        live_hashes = {(pod["metadata"].get("labels") or {}).get(revisions.REVISION_LABEL) for pod in pods}
+        live_hashes |= {node.hash_value for node in skipped}
         live = [r["metadata"]["name"] for r in history.revisions if revisions.hash_of(r) in live_hashes]
         await revisions.truncate(self._client, owner, history, live)
         self._reconcile_when_available(key, owner, pods, now_s)

@@ -14,14 +14,16 @@ from typing import NamedTuple
 from apiserver.client import Object, Objects
 from apiserver.controllers.daemon_set.pods import is_updated, node_of, rolling_update_counts
 from apiserver.controllers.workload.pods import is_active, is_available
+from apiserver.controllers.workload.revisions import REVISION_LABEL
 
 
 class SteadyNode(NamedTuple):
-    """A steady node, its pod, and whether that pod has the current template."""
+    """A steady node, its pod, whether that pod has the current template, and the hash of the pod's revision."""
 
     node: Object
     pod: Object
     is_updated: bool
+    hash_value: str | None
 
 
 class SteadyNodes:
@@ -77,5 +79,6 @@ class SteadyNodes:
             return
         pod = pods[0]
         if is_active(pod) and is_available(pod, self._owner["spec"].get("minReadySeconds") or 0, now_s):
-            steady = SteadyNode(node, pod, is_updated(self._owner, pod, self._hash_value))
+            pod_hash = (pod["metadata"].get("labels") or {}).get(REVISION_LABEL)
+            steady = SteadyNode(node, pod, is_updated(self._owner, pod, self._hash_value), pod_hash)
             self._by_name[node["metadata"]["name"]] = steady

@@ -14,7 +14,6 @@ Upstream: pkg/controller/job.
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
@@ -38,7 +37,7 @@ from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import batch_period_s, restarts, without_zeros
 from apiserver.errors import ORDINARY_ERRORS, InvalidNameError, StatusError, ignoring
-from apiserver.objects.meta import format_time
+from apiserver.objects.meta import deep_copy, format_time
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 from kvcluster.support.process.tasks import finish_all
 
@@ -165,7 +164,7 @@ class JobController(PodOwnerController[OrphanedPod]):
             return
         if self._is_held(self.kind, cached):
             return
-        job = copy.deepcopy(cached)
+        job = deep_copy(cached)
         await self._sync(key, job, await self._claim_uncounted_pods(job))
 
     async def _claim_uncounted_pods(self, job: Object) -> Objects:
@@ -187,7 +186,7 @@ class JobController(PodOwnerController[OrphanedPod]):
 
     async def _sync(self, key: str, job: Object, pods: Objects) -> None:
         now_s = self._clock.now_s()
-        before = copy.deepcopy(job.get("status") or {})
+        before = deep_copy(job.get("status") or {})
         state = count_pods(job, pods, self._released, self._backoffs.get(job["metadata"]["uid"], NO_BACKOFF))
         status = job.setdefault("status", {})
         if not status.get("startTime") and not is_suspended(job):
@@ -255,7 +254,7 @@ class JobController(PodOwnerController[OrphanedPod]):
             job = await self._write(job, before)
             self._backoffs[job["metadata"]["uid"]] = state.backoff
             await finish_all(*(self._remove_finalizer(pod) for pod in state.finished), expected=ORDINARY_ERRORS)
-            before = copy.deepcopy(job["status"])
+            before = deep_copy(job["status"])
             status = job["status"]
             for name in ("succeeded", "failed"):
                 status[name] = (status.get(name) or 0) + len(uncounted[name])

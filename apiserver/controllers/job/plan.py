@@ -291,9 +291,13 @@ def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
     with ties broken by the lowest index.
     """
     if not is_indexed(job):
-        return rank_for_deletion(state.active, for_job=True)[:min_count]
+        return rank_for_deletion(state.active, for_job=True)[:min_count] if min_count else []
     completions = int(job["spec"]["completions"])
     dead = (state.succeeded_indexes or set()) | (state.failed_indexes or set())
+    indexes = map(index_of, state.active)
+    valid = {index for index in indexes if index is not None and index < completions and index not in dead}
+    if not min_count and len(valid) == len(state.active):
+        return []  # the usual case, in which ranking the pods would be the largest cost of a reconcile
     to_delete: Objects = []
     kept: Objects = []
     seen: set[int] = set()

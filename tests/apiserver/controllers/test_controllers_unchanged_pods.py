@@ -191,7 +191,7 @@ def test_a_rolling_update_plans_the_same_without_the_steady_nodes(surge, unavail
         everything = group(list(nodes.values()), pods)
         assert plan(examined) == plan(everything)
         assert len(examined_pods) + len(skipped) == len(pods)
-        for node, pod, _ in skipped:
+        for node, pod, *_ in skipped:
             assert nodes[node_of(pod)] == node
             assert everything[node_of(pod)] == [pod]
         for name, node_pods in examined.items():

@@ -907,8 +907,12 @@ class LocalBackend:
                 await self._virtual_clock.settle(timeout_s=SETTLE_S)
 
     async def _skip_pod_delay(self) -> None:
-        """Lets a new pod start and pass its first state, if there are delays. An advance also ends waits for the observer."""
-        if self._plane is None or self._plane.server.config.delays == "fast":
+        """Lets a new pod start and pass its first state. An advance also ends waits for the observer."""
+        if self._plane is None:
+            return
+        if self._plane.server.config.delays == "fast":
+            if self._virtual_clock is not None:
+                await self._virtual_clock.wait_at_rest()  # otherwise the check would race with the start
             return
         creation_s = 4 * REALISTIC.controller_reaction_s  # for a chain such as Deployment, ReplicaSet and pod
         delay_s = creation_s + REALISTIC.pod_start_s + REALISTIC.pod_state_s

@@ -444,19 +444,22 @@ class PodRules:
                 self._ledger.expect_match(rule)
             else:
                 self._ledger.expect_hit(
-                    rule, has_grace=method in WITH_GRACE, is_delayed=lambda: self._awaits_start(rule)
+                    rule, has_grace=method in WITH_GRACE, is_delayed=lambda: self._is_imminent(rule)
                 )
         self._on_change(rule)
         return rule
 
-    def _awaits_start(self, rule: PodRule) -> bool:
-        """Returns whether a rule acts without a client, on a pod that may be about to start."""
-        if rule.need.chance is Chance.ON_DEMAND:
+    def _is_imminent(self, rule: PodRule) -> bool:
+        """Returns whether a rule needs neither a client nor time of its own, and a pod may be about to take it."""
+        if rule.need.chance is Chance.ON_DEMAND or not isinstance(rule.action, Override):
             return False
+        outcome = rule.action.fields.get(rule.need.field)
+        if isinstance(outcome, Exit | Eviction) and outcome.after_s > 0:
+            return False  # the test itself must let these seconds pass
         pods = [pod for pod in self.list_pods() if _matches(rule, pod)]
         if not pods:  # with delays="observed", a pod also waits before it gets a node
             return True
-        return any(has_chance(Chance.BEFORE_CREATION, pod, rule.pods.container) for pod in pods)
+        return any(has_chance(rule.need.chance, pod, rule.pods.container) for pod in pods)
 
     def remove(self, rule: PodRule) -> None:
         self._list_of(rule).remove(rule)

@@ -76,3 +76,19 @@ def test_the_time_that_a_check_skips_counts_for_no_other_fault():
         kube.create(pod("web"))
         kube.settle()
         kube.fail(503, resource="pods/status", user_agent="kubelet*", times=1)
+
+
+@pytest.mark.parametrize("delays", ["fast", "realistic"])
+def test_a_check_lets_a_new_pod_start_but_skips_no_seconds_of_a_rule(delays):
+    with LocalCluster(time="manual", delays=delays) as kube:
+        with kube.pods(name="early").fail():
+            kube.create(pod("early"))
+        with pytest.raises(UnusedFaultError), kube.pods(name="late").fail(seconds=1.1):
+            kube.create(pod("late"))
+
+
+@pytest.mark.parametrize("delays", ["fast", "realistic"])
+def test_the_delay_between_a_start_and_a_crash_changes_no_verdict(delays):
+    with LocalCluster(time="manual", delays=delays) as kube, kube.pods().crash_loop():
+        kube.create(pod("web"))
+        kube.advance(2)  # a realistic container starts after 1.5 s, and runs for 1 s

@@ -305,7 +305,6 @@ class WatchResult(Record):
         expiry_ms: The time from the expiry of a lease to these events.
         delivering_s: The time from the first write to the last delivery.
         skew_ms: The time between the first and the last delivery of a revision.
-        lag_revisions: How many revisions a watcher was behind the most advanced one.
         transport: The protocol of the connections, such as "HTTP/1.1".
         flow_control: How API Priority and Fairness treats the user of the test. Empty for etcd.
         notes: Sentences that every report prints.
@@ -341,7 +340,6 @@ class WatchResult(Record):
     events_per_response: float = 0.0
     delivering_s: float = 0.0
     skew_ms: Percentiles = Percentiles()
-    lag_revisions: Percentiles = Percentiles()
     groups: list[GroupResult] = field(default_factory=list)
     scenario: ScenarioResult | None = None
     transport: str = ""

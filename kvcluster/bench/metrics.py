@@ -1,7 +1,7 @@
 """The named metrics of a result, as used in reports, in comparisons and in --fail-if.
 
 throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
-watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
+watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  puts_per_s
             wrong  undelivered  wrong_lists  foreign_events  compacted  compacted_events  terminated  relists
             sync_p50_ms  sync_ms  write_p50_ms  write_p99_ms, and the same for read, healthy and slow
 leases      expiry_p50_ms  expiry_p99_ms  expiry_max_ms
@@ -115,7 +115,6 @@ METRICS: dict[str, Metric] = {
     "fan_out": Metric("events delivered per put", "", ""),
     "events_per_response": Metric("events per response", "", ""),
     "skew_p99_ms": Metric("skew between watchers, p99", "ms", "less"),
-    "lag_p99": Metric("lag behind the newest revision, p99", "revisions", "less"),
     "lost": Metric("events lost", "", "less"),
     "duplicates": Metric("events delivered twice", "", "less"),
     "out_of_order": Metric("events out of order", "", "less"),
@@ -167,9 +166,8 @@ def _metrics_of_watch(watch: WatchResult) -> dict[str, Any]:
         metrics.update(vars(watch.scenario))
         if not watch.scenario.watchers:  # no catch-up has begun
             del metrics["backlog"], metrics["not_caught_up"]
-    if watch.watchers > 1:  # these compare the watchers with each other
+    if watch.watchers > 1:  # the skew compares the watchers with each other
         metrics["skew_p99_ms"] = watch.skew_ms.p99
-        metrics["lag_p99"] = watch.lag_revisions.p99
     if watch.sync_ms is not None:
         metrics["sync_p50_ms"] = watch.sync_ms.p50
         metrics["sync_ms"] = watch.sync_ms.max

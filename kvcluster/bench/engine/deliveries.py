@@ -1,4 +1,4 @@
-"""Records what each watcher of a group receives, and measures latency, lag and skew. checker.py judges the record later.
+"""Records what each watcher of a group receives, and measures latency and skew. checker.py judges the record later.
 
     bytes ─▶ Deliveries.find ─▶ Batch ─▶ Watcher.deliver ─▶ … ─▶ Deliveries.end_turn
              parsed once for all watchers                        once for each read of a socket
@@ -192,7 +192,6 @@ class Deliveries:
         preloaded_ns: Events with a stamp up to this one were written before the test, and have no latency.
         parses: The number of messages that were parsed, because they were not in the cache.
         events: The number of deliveries of events since `begin`.
-        lags: The number of responses by the number of revisions that they were behind the newest one in this worker.
         spreads: For sampled revisions: the time of the first delivery, that of the last, and the number of deliveries.
         sampling: Revisions that are divisible by it are sampled. It doubles when there are too many samples.
     """
@@ -231,7 +230,6 @@ class Deliveries:
         self.responses = 0
         self.events = 0
         self.first_seen_ns = self.last_seen_ns = 0
-        self.lags: defaultdict[int, int] = defaultdict(int)
         self.spreads: dict[int, list[int]] = {}
         self.sampling = 1
 
@@ -317,7 +315,7 @@ class Deliveries:
         now_ns = self.last_seen_ns = received_ns or self.now_ns()
         if not self.first_seen_ns:
             self.first_seen_ns = now_ns
-        recorder, lags, highest = self._recorder, self.lags, self._highest
+        recorder = self._recorder
         counts = self._series.counts
         responses = events = untimed = moved_bytes = 0
         for batch in touched:
@@ -327,7 +325,6 @@ class Deliveries:
             events += deliveries * batch.count
             untimed += deliveries * batch.untimed
             moved_bytes += deliveries * batch.size_bytes
-            lags[highest - batch.revision] += deliveries
             for stamp in batch.stamps:
                 latency_us = (now_ns - stamp) // 1000
                 latency_us &= LATENCY_MASKS[latency_us.bit_length()]

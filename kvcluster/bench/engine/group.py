@@ -197,7 +197,6 @@ class Group:
             last_seen_ns=deliveries.last_seen_ns,
             sampling=deliveries.sampling,
             spreads=deliveries.spreads,
-            lags=deliveries.lags,
             syncs_us=deliveries.syncs_us,
             expiries_ms=self._measure_expiries(),
             catch_up=catch_up,

@@ -48,7 +48,6 @@ class GroupReport:
     last_seen_ns: int = 0
     sampling: int = 1
     spreads: dict[int, list[int]] = field(default_factory=dict)
-    lags: dict[int, int] = field(default_factory=dict)
     syncs_us: list[int] = field(default_factory=list)
     expiries_ms: Counter[float] = field(default_factory=Counter)
     catch_up: CatchUpReport | None = None
@@ -93,12 +92,10 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
     """Merges the reports of all workers that have finished."""
     groups = [worker.group for worker in workers if worker.group is not None]
     tally = Tally()
-    lags: Counter[int] = Counter()
     syncs_ms: Counter[float] = Counter()
     expiries_ms: Counter[float] = Counter()
     for group in groups:
         tally.add(group.tally)
-        lags.update(group.lags)
         expiries_ms.update(group.expiries_ms)
         syncs_ms.update(sync_us / 1e3 for sync_us in group.syncs_us)
     violations = [group.first_violation for group in groups if group.first_violation is not None]
@@ -139,7 +136,6 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         events_per_response=(delivered + tally.foreign) / responses if responses else 0.0,
         delivering_s=max(last_ns - first_ns, 0) / 1e9,
         skew_ms=Percentiles.of(_find_skews_ms(groups)),
-        lag_revisions=Percentiles.of(lags),
         groups=_merge_groups(workers),
         scenario=_merge_scenario(workers, groups),
         flow_control=max(worker.flow_control for worker in workers),  # only one worker has asked

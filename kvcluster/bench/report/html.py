@@ -127,9 +127,8 @@ def _metrics(result: Result) -> str:
 
 def _deliveries(watch: WatchResult) -> str:
     rows = [(name, f"{watch[name]:,}") for name in ("watchers", "streams", "puts", "expected", "delivered")]
-    for name, unit in (("skew_ms", "ms"), ("lag_revisions", "revisions")):
-        for percentile, value in watch[name].to_json().items():
-            rows.append((f"{name.split('_')[0]} {percentile}", f"{format_number(value)} {unit}"))
+    for percentile, value in watch.skew_ms.to_json().items():
+        rows.append((f"skew {percentile}", f"{format_number(value)} ms"))
     return _table(rows)
 
 

@@ -59,7 +59,7 @@ def test_an_open_loop_below_the_capacity_has_its_rate_and_the_delay(
         assert result.mb_per_s == approx(result.throughput * (16 + 256 + 15) / 1e6, rel=0.06, abs=0.0005)
     if result.watch:
         assert (result.watch["fan_out"], result.watch["events_per_response"], result.watch["lost"]) == (WATCHERS, 1, 0)
-        assert (result.watch["skew_ms"]["max"], result.watch["lag_revisions"]["max"]) == (0, 0)
+        assert result.watch["skew_ms"]["max"] == 0
 
 
 @ALL_WORKLOADS

@@ -1,4 +1,4 @@
-"""From the bytes of etcd's watch streams to the measurements: watch ids, the shared parsing, lag, skew, and the cost."""
+"""From the bytes of etcd's watch streams to the measurements: watch ids, the shared parsing, skew, and the cost."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Receiver:
         deliveries = self.deliveries
         group = GroupReport(
             name="group", watchers=len(self.watchers), streams=1, delivered=deliveries.events, spreads=deliveries.spreads,
-            responses=deliveries.responses, last_seen_ns=deliveries.last_seen_ns, lags=deliveries.lags, is_checked=False,
+            responses=deliveries.responses, last_seen_ns=deliveries.last_seen_ns, is_checked=False,
         )  # fmt: skip
         return WorkerReport(group=group)
 
@@ -130,12 +130,6 @@ def test_an_empty_prev_kv_is_not_taken_for_an_absent_one():
     events = CODEC.convert([pb.Event(kv=created), pb.Event(kv=created, prev_kv=pb.KeyValue())])
     has_prev_kv = [previous_revision != 0 for _, _, _, _, previous_revision, *_ in events]
     assert has_prev_kv == [False, True]
-
-
-def test_lag_is_the_distance_to_the_newest_revision_of_any_watcher():
-    receiver = Receiver()
-    receiver.turn(1, response(1, 2), response(2, 2), response(1, 3, 4, 5))
-    assert receiver.deliveries.lags == {3: 2, 0: 1}
 
 
 def test_skew_is_the_time_between_first_and_last_delivery_in_all_processes():

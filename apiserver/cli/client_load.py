@@ -77,7 +77,16 @@ def run_load(
             command = partial(_run, load, [parse_condition(expression) for expression in fail_if], output)
     except (ConfigError, ValueError) as error:
         return fail(str(error), NOT_RUN)
-    return run_command(command, PlanError, LoadError, OSError, stop_s=CLEANUP_S, prog="apiserver", error_code=NOT_RUN)
+    return run_command(
+        command,
+        PlanError,
+        LoadError,
+        OSError,
+        stop_s=CLEANUP_S,
+        prog="apiserver",
+        error_code=NOT_RUN,
+        stops_on_hangup=True,
+    )
 
 
 def _parse_seconds(flag: str, text: str) -> float:
@@ -101,9 +110,9 @@ async def _run(load: ClientLoad, conditions: Sequence[FailCondition], output: Ma
     gate = [judge_condition(condition, result) for condition in conditions]
     unproven = [claim for claim in result.claims if claim.outcome is not Outcome.PASSED]
     result = replace(result, stated_claims=[*result.stated_claims, *gate])
+    file_code = bench.write_files(result, result, output)
     echo(format_client_report(result), end="")
     print_claims([*unproven, *gate], prog="apiserver")
-    file_code = bench.write_files(result, result, output)
     return result.outcome.exit_code or file_code
 
 
@@ -113,15 +122,15 @@ async def _sweep(load: ClientLoad, sweep: Sweep, output: Mapping[str, Any]) -> i
 
     def on_step(step: Step) -> None:
         if not steps:
-            echo(format_step_header(heading))
+            bench.print_progress(format_step_header(heading))
         steps.append(step)
-        echo(format_step(step), flush=True)
+        bench.print_progress(format_step(step))
 
     try:
         curve = await sweep_client_load(load, sweep, on_step, on_progress=_show_progress, tune_gc=True)
     except asyncio.CancelledError:  # Ctrl-C or SIGTERM
         curve = Curve(sweep=sweep, steps=steps, interrupted=STOPPED_BY_USER)
-    echo("")
+    bench.print_progress("")
     name = " ".join(Path(argument).name for argument in load.command[:2])
     report = SweepReport(workload=CLIENT_WORKLOAD, vary=sweep.vary, slo=curve.sweep.slo, curves=[(name, curve)])
     file_code = bench_sweep.write_sweep(report, output)

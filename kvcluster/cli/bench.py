@@ -13,6 +13,7 @@ Upstream: etcd's tools/benchmark/cmd.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
 from collections.abc import Collection, Coroutine, Iterator, Mapping
 from dataclasses import replace
@@ -294,7 +295,7 @@ bench.add_command(compare_command)
 def run_bench(workload: str, values: dict[str, Any]) -> int:
     """Runs a workload and returns the exit code. `values` holds the fields of Plan and the flags in OUTPUT."""
     from kvcluster.bench.claims import claim_starts
-    from kvcluster.bench.report import parse_condition
+    from kvcluster.bench.report import median_run, parse_condition
 
     output = {name: values.pop(name) for name in OUTPUT}
     try:
@@ -323,14 +324,19 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
         unproven = [claim for result in runs for claim in result.claims if claim.outcome is Outcome.INCONCLUSIVE]
         runs = [replace(result, stated_claims=claims) for result, claims in zip(runs, stated, strict=True)]
 
-        file_code = _write(runs, output)
-        print_claims([*unproven, *(claim for claims in stated for claim in claims)])
-        delete_code = await clean_up(plan, should_delete=output["delete"], is_interrupted=bool(runs[-1].interrupted))
+        # Printing fails if the terminal or the pipe is closed. That must cost neither the files nor the cleanup.
+        try:
+            file_code = write_files(median_run(runs), runs if output["runs"] > 1 else runs[0], output)
+            _print_report(runs)
+            print_claims([*unproven, *(claim for claims in stated for claim in claims)])
+        finally:
+            is_interrupted = bool(runs[-1].interrupted)
+            delete_code = await clean_up(plan, should_delete=output["delete"], is_interrupted=is_interrupted)
         claims = [claim for result in runs for claim in result.claims]
         outcome = derive_outcome(claims, has_error=runs[-1].has_lost_worker)
         return outcome.exit_code or file_code or delete_code
 
-    return run_command(run, KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN)
+    return run_command(run, KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN, stops_on_hangup=True)
 
 
 def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> Any:
@@ -495,10 +501,15 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
         if result.outcome is not Outcome.PASSED:
             break
         if output["runs"] > 1:
-            echo(
-                f"Run {number} of {output['runs']}: {result.throughput:,.0f} {result.unit}/s, {result.errors:,} errors"
-            )
+            summary = f"{result.throughput:,.0f} {result.unit}/s, {result.errors:,} errors"
+            print_progress(f"Run {number} of {output['runs']}: {summary}")
     return runs, ""
+
+
+def print_progress(line: str) -> None:
+    """Prints a line between two runs. A closed stdout is ignored, because the results are not in their files yet."""
+    with contextlib.suppress(OSError):
+        echo(line, flush=True)
 
 
 async def stop_on_signal(run: Coroutine[Any, Any, Any], stop: asyncio.Event) -> Any:
@@ -512,17 +523,19 @@ async def stop_on_signal(run: Coroutine[Any, Any, Any], stop: asyncio.Event) -> 
         return await task
 
 
-def _write(runs: list[Result], output: Mapping[str, Any]) -> int:
-    """Writes the report to stdout, and the requested files. With several runs, only the JSON file has them all."""
+def _print_report(runs: list[Result]) -> None:
+    """Prints the report of the median run, and the spread if there are several runs."""
     from kvcluster.bench.report import build_text, median_run, spread_text
 
     result = median_run(runs)
     if len(runs) > 1 and not result.interrupted and not (result.watch and result.watch.violations):
         echo("\nThe run with the median throughput:\n")
-    echo(build_text(result), end="")
+    report = build_text(result)
+    if sys.stdout.encoding != "utf-8":
+        report = report.replace("∎", "#")  # a histogram of escape sequences would be unreadable
+    echo(report, end="")
     if len(runs) > 1:
         echo(f"\n{spread_text(runs)}", end="")
-    return write_files(result, runs if output["runs"] > 1 else result, output)
 
 
 def write_files(result: Result, for_json: Result | list[Result], output: Mapping[str, Any]) -> int:
@@ -531,11 +544,11 @@ def write_files(result: Result, for_json: Result | list[Result], output: Mapping
 
     try:
         if output["json_file"]:
-            output["json_file"].write_text(encode_json(for_json))
+            output["json_file"].write_text(encode_json(for_json), encoding="utf-8")
         if output["csv_file"]:
-            output["csv_file"].write_text(build_csv(result))
+            output["csv_file"].write_text(build_csv(result), encoding="utf-8")
         if output["html_file"]:
-            output["html_file"].write_text(build_html(result))
+            output["html_file"].write_text(build_html(result), encoding="utf-8")
         if output["png_file"]:
             draw_png(result, output["png_file"])
     except OSError as error:

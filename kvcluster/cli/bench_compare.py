@@ -63,12 +63,12 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
         raise ConfigError(f"--html {html} could overwrite a result; give the name of an HTML file")
     conditions = [parse_gate_condition(expression) for expression in expressions]
     comparison = compare(*read_sides(a, b))
-    echo(compare_text(comparison), end="")
     gate = []
     if conditions and not comparison.validity_errors:
         gate = find_gate_claims(comparison, conditions)
     if html is not None:
         html.write_text(compare_html(comparison, gate), encoding="utf-8")
+    echo(compare_text(comparison), end="")
     if not conditions:
         return 0
     if comparison.validity_errors:

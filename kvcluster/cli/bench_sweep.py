@@ -30,6 +30,7 @@ from kvcluster.cli.bench import (
     build_plan,
     check_files,
     clean_up,
+    print_progress,
 )
 from kvcluster.cli.bench_compare import NOT_RUN
 from kvcluster.cli.click_flags import (
@@ -114,7 +115,12 @@ def run_sweeps(workload: str, values: dict[str, Any]) -> int:
         return fail(str(error), 2)
     report = SweepReport(workload=workload, vary=settings.vary, slo=settings.slo)
     return run_command(
-        partial(_run, plans, settings, report, output), KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN
+        partial(_run, plans, settings, report, output),
+        KvClusterError,
+        OSError,
+        stop_s=CLEANUP_S,
+        error_code=NOT_RUN,
+        stops_on_hangup=True,
     )
 
 
@@ -149,11 +155,14 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: SweepReport,
             break
     names = _name_curves(plans, curves)
     report = replace(report, curves=list(zip(names, curves, strict=True)))
-    codes = [report.outcome.exit_code, write_sweep(report, output)]
-    for (_, plan), curve in zip(plans, curves, strict=False):
-        if curve.steps or curve.interrupted == STOPPED_BY_USER:
+    codes = [report.outcome.exit_code]
+    try:
+        codes.append(write_sweep(report, output))
+    finally:  # printing fails if the terminal or the pipe is closed
+        for (_, plan), curve in zip(plans, curves, strict=False):
             is_stopped = curve.interrupted == STOPPED_BY_USER
-            codes.append(await clean_up(plan, should_delete=output["delete"], is_interrupted=is_stopped))
+            if curve.steps or is_stopped:
+                codes.append(await clean_up(plan, should_delete=output["delete"], is_interrupted=is_stopped))
     return next(filter(None, codes), 0)
 
 
@@ -173,8 +182,8 @@ async def _run_curve(
         steps.append(step)
         if not output["no_progress"]:
             if heading:
-                echo(heading.pop())
-            echo(format_step(step), flush=True)
+                print_progress(heading.pop())
+            print_progress(format_step(step))
 
     run = partial(run_on_dask, address=output["dask"], on_progress=lambda _: None) if output["dask"] else run_plan
     try:
@@ -189,7 +198,7 @@ async def _run_curve(
         return Curve(sweep=settings, steps=[], interrupted=str(error))  # the other curves are still reported
     finally:
         if not heading:
-            echo("")
+            print_progress("")
 
 
 def _address(plan: Any) -> str:
@@ -212,7 +221,7 @@ def _name_curves(plans: list[tuple[str, Any]], curves: list[Any]) -> list[str]:
 
 
 def write_sweep(report: SweepReport, output: Mapping[str, Any]) -> int:
-    """Writes the knees to stdout, and the requested files."""
+    """Writes the requested files, and then prints the knees."""
     from kvcluster.bench.report import (
         build_sweep_csv,
         build_sweep_html,
@@ -222,16 +231,17 @@ def write_sweep(report: SweepReport, output: Mapping[str, Any]) -> int:
         encode_json,
     )
 
-    echo(build_sweep_text(report), end="")
     try:
         if output["json_file"]:
-            output["json_file"].write_text(encode_json(report))
+            output["json_file"].write_text(encode_json(report), encoding="utf-8")
         if output["csv_file"]:
-            output["csv_file"].write_text(build_sweep_csv(report))
+            output["csv_file"].write_text(build_sweep_csv(report), encoding="utf-8")
         if output["html_file"]:
-            output["html_file"].write_text(build_sweep_html(report, draw_knee_svg(report)))
+            output["html_file"].write_text(build_sweep_html(report, draw_knee_svg(report)), encoding="utf-8")
         if output["png_file"]:
             draw_knee_png(report, output["png_file"])
     except OSError as error:
         return fail(f"{error.filename}: {error.strerror}", NOT_RUN)
+    finally:
+        echo(build_sweep_text(report), end="")
     return 0

@@ -22,6 +22,7 @@ STOP_S = 1.9
 It is just below the two seconds within which the process must be gone. After it, the process exits with 1.
 """
 STDOUT = 1
+STDERR = 2
 SIGPIPE_EXIT_CODE = 128 + 13
 """The exit code of a process killed by SIGPIPE."""
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
@@ -33,7 +34,11 @@ class UsageError(ValueError):
 
 
 async def _until_stopped(
-    command: Callable[[], Awaitable[int]], stop_s: float, fails_on_signal: bool, drain: Drain | None
+    command: Callable[[], Awaitable[int]],
+    stop_s: float,
+    fails_on_signal: bool,
+    drain: Drain | None,
+    stops_on_hangup: bool,
 ) -> int:
     """Runs the command until SIGINT or SIGTERM cancels it.
 
@@ -67,6 +72,15 @@ async def _until_stopped(
         loop.call_later(stop_s, os._exit, 1)
         task.cancel()
 
+    def on_hangup() -> None:
+        _discard_if_closed(STDOUT)
+        _discard_if_closed(STDERR)
+        # A hangup never cuts the cleanup short. Both the shell and the kernel send SIGHUP when a terminal closes.
+        if stopped_by is None:
+            stop(signal.SIGHUP)
+
+    if stops_on_hangup and hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        loop.add_signal_handler(signal.SIGHUP, on_hangup)
     for signum in (signal.SIGINT, signal.SIGTERM):
         try:
             loop.add_signal_handler(signum, on_signal, signum)
@@ -89,6 +103,7 @@ def run_command(
     error_code: int = 1,
     fails_on_signal: bool = False,
     drain: Drain | None = None,
+    stops_on_hangup: bool = False,
 ) -> int:
     """Runs the command and returns its exit code.
 
@@ -97,30 +112,31 @@ def run_command(
         error_code: The exit code for those exceptions.
         fails_on_signal: Whether signal N gives the exit code 128 + N. By default, a signal is the normal way to stop.
         drain: Awaited after SIGTERM, while the command still runs. Another signal cuts it short.
+        stops_on_hangup: Whether SIGHUP cancels the command too, unless `nohup` has disabled it. By default, it kills the process.
     """
     raise_open_files_limit()
     try:
         with asyncio.Runner(loop_factory=new_event_loop or new_fastest_loop) as runner:
-            code = runner.run(_until_stopped(command, stop_s, fails_on_signal, drain))
-        return code if _is_stdout_open() else SIGPIPE_EXIT_CODE
+            code = runner.run(_until_stopped(command, stop_s, fails_on_signal, drain, stops_on_hangup))
+        return SIGPIPE_EXIT_CODE if _discard_if_closed(STDOUT) else code
     except UsageError as error:
         return fail(str(error), 2, prog)
     except errors as error:
-        if not _is_stdout_open() and isinstance(error, BrokenPipeError):
+        if _discard_if_closed(STDOUT) and isinstance(error, BrokenPipeError):
             return SIGPIPE_EXIT_CODE
         return fail(str(error) or type(error).__name__, error_code, prog)
 
 
-def _is_stdout_open() -> bool:
-    """Returns False if the reader of stdout has closed the pipe, as `head` does. That is not an error."""
+def _discard_if_closed(descriptor: int) -> bool:
+    """Redirects an output to /dev/null if its terminal or its reader, such as `head`, is gone. Returns whether it did."""
     if not hasattr(select, "poll"):  # Windows
-        return True
+        return False
     output = select.poll()
-    output.register(STDOUT, 0)
+    output.register(descriptor, 0)
     if not output.poll(0):
-        return True
-    os.dup2(os.open(os.devnull, os.O_WRONLY), STDOUT)  # discards the output that is still buffered
-    return False
+        return False
+    os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)  # also discards the output that is still buffered
+    return True
 
 
 def fail(message: str, code: int, prog: str = "kvcluster") -> int:

@@ -112,7 +112,7 @@ def run_explore(
         if reason := explain_outcome(exploration):
             return fail(reason, exit_code)
         if rbac is not None:
-            rbac.write_text(format_roles(exploration))
+            rbac.write_text(format_roles(exploration), encoding="utf-8")
     except KeyboardInterrupt:
         return fail("interrupted", interruption.exit_code)
     except (*KNOWN_ERRORS, ManifestError, ExplorationError, ValueError) as error:

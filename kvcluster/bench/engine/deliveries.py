@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 
 from kvcluster.bench.engine.events import DELETE, FOREIGN, Event

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import io
 import os
 import sys
 from collections.abc import Iterator
@@ -19,8 +20,11 @@ def fast_exit() -> Iterator[None]:
     Python itself would free every object one by one, which takes 4 s after 147,000 events. Functions registered with
     atexit still run. Ctrl-C, for example during the imports, exits with INTERRUPTED and without a traceback.
     A standard stream that the parent has closed is opened on /dev/null, so that the exit does not fail.
+    A character that the encoding of stdout lacks is printed as an escape sequence, as Python does on stderr.
     """
     _open_closed_streams()
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding != "utf-8":
+        sys.stdout.reconfigure(errors="backslashreplace")
     code = 1
 
     def exit_now() -> None:

@@ -89,7 +89,7 @@ class WorkerProcess:
 class WorkerPool:
     """Starts workers. The fork server starts with the first worker, and stays until this process exits.
 
-    Workers ignore SIGINT and SIGTERM: their parent decides when they stop, so that it can collect their results.
+    Workers ignore SIGHUP, SIGINT and SIGTERM: their parent decides when they stop, so that it can collect their results.
 
     Args:
         preloaded: The names of the modules that the fork server imports for all workers.
@@ -215,6 +215,8 @@ def _run_worker(connection: Connection) -> NoReturn:
 
 
 def _main(arguments: Sequence[str]) -> None:
+    if hasattr(signal, "SIGHUP"):  # not on Windows
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     *preloaded, descriptor = arguments

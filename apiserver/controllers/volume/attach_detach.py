@@ -16,7 +16,8 @@ from hashlib import sha256
 
 from apiserver.client import Object, Objects, is_deleting, is_finished
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, if_changed
-from apiserver.controllers.volume.protection import CLAIMS, PODS, VOLUMES, index_by_claim, pods_with_claim
+from apiserver.controllers.volume.protection import CLAIMS, PODS, VOLUMES
+from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import ignoring
 from apiserver.objects.placement.volumes import claims_of, describe_multi_attach, is_for_one_node
 
@@ -24,6 +25,17 @@ ATTACHMENTS = "storage.k8s.io/v1/volumeattachments"
 DRIVERS = "storage.k8s.io/v1/csidrivers"
 NODES = "nodes"
 MANAGED = "volumes.kubernetes.io/controller-managed-attach-detach"
+_USERS_INDEX = "claim that a pod needs on its node"
+_VOLUME_INDEX = "volume of an attachment"
+
+
+def _claims_on_node(pod: Object) -> list[str]:
+    return claims_of(pod) if node_name_of(pod) and not is_finished(pod) else []
+
+
+def _volume_of(attachment: Object) -> list[str]:
+    name = attachment["spec"]["source"].get("persistentVolumeName")
+    return [name] if name else []
 
 
 def _unique_name(source: Object) -> str:
@@ -50,7 +62,8 @@ class AttachDetachController(ObjectController):
         self._recorder = context.recorder("attachdetach-controller")
         # The CSI source of each VolumeAttachment that this controller has tried to create, by name.
         self._requested: dict[str, Object] = {}
-        index_by_claim(self._pods)
+        self._pods.store.add_index(_USERS_INDEX, _claims_on_node)
+        self._attachments.store.add_index(_VOLUME_INDEX, _volume_of)
         self._objects.add_handler(on_delete=self.enqueue)
         self._claims.add_handler(on_change=self._on_claim_event)
         self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._on_pod_event)
@@ -68,8 +81,7 @@ class AttachDetachController(ObjectController):
                 self._on_claim_event(claim)
 
     def _on_attachment_event(self, attachment: Object) -> None:
-        volume_name = attachment["spec"]["source"].get("persistentVolumeName")
-        if volume_name:
+        for volume_name in _volume_of(attachment):
             self.queue.add(volume_name)
 
     def _attachment_deleted(self, attachment: Object) -> None:
@@ -118,19 +130,16 @@ class AttachDetachController(ObjectController):
 
     def _attachments_of(self, volume: str) -> dict[str, Object]:
         """Returns the VolumeAttachments of the PV with this name, by node name."""
-        return {
-            attachment["spec"]["nodeName"]: attachment
-            for attachment in self._attachments.store.objects()
-            if attachment["spec"]["source"].get("persistentVolumeName") == volume
-        }
+        attachments = self._attachments.store.by_index(_VOLUME_INDEX, volume)
+        return {attachment["spec"]["nodeName"]: attachment for attachment in attachments}
 
     def _pods_using(self, volume: Object) -> dict[str, Objects]:
         """Returns the pods that use the volume, by node name."""
         claim = volume["spec"].get("claimRef") or {}
         pods_by_node: dict[str, Objects] = {}
-        for pod in pods_with_claim(f"{claim.get('namespace')}/{claim.get('name')}", self._pods):
-            node = self._nodes.get(pod["spec"].get("nodeName") or "")
-            if node is not None and _attach_state(node)[0] and not is_finished(pod):
+        for pod in self._pods.store.by_index(_USERS_INDEX, f"{claim.get('namespace')}/{claim.get('name')}"):
+            node = self._nodes.get(node_name_of(pod))
+            if node is not None and _attach_state(node)[0]:
                 pods_by_node.setdefault(node["metadata"]["name"], []).append(pod)
         return pods_by_node
 

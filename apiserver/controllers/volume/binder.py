@@ -60,6 +60,7 @@ _IS_BETA_DEFAULT = "storageclass.beta.kubernetes.io/is-default-class"
 _PRE_RESIZE_CAPACITY = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _LOST = "Data on the volume is lost!"
 _UNBOUND_INDEX = "class of claims without a volume"
+_UNCLAIMED_INDEX = "class of volumes without a claim"
 _NAMED_INDEX = "volume that a claim names"
 _REFERENCE_INDEX = "claim that a volume names"
 _WAIT_FOR_CONSUMER_MESSAGE = "waiting for first consumer to be created before binding"
@@ -81,6 +82,10 @@ def _class_of_unbound(claim: Object) -> list[str]:
     return [] if claim["spec"].get("volumeName") else [storage_class_of(claim)]
 
 
+def _class_of_unclaimed(volume: Object) -> list[str]:
+    return [] if volume["spec"].get("claimRef") else [storage_class_of(volume)]
+
+
 def _volume_named_by(claim: Object) -> list[str]:
     return [claim["spec"]["volumeName"]] if claim["spec"].get("volumeName") else []
 
@@ -94,7 +99,7 @@ def _claim_named_by(volume: Object) -> list[str]:
     )
 
 
-def _best_volume(volumes: list[Object], claim: Object, *, only_reserved: bool) -> Object | None:
+def _best_volume(volumes: list[Object], claim: Object) -> Object | None:
     """Returns the best PV for a PVC, or None. Upstream: findByClaim.
 
     The PVs with the fewest access modes come first, even before a PV that is reserved for the PVC. Among them, a
@@ -105,8 +110,7 @@ def _best_volume(volumes: list[Object], claim: Object, *, only_reserved: bool) -
         modes = len(set(volume["spec"]["accessModes"]))
         return modes, not is_prebound_to(volume, claim), size_of_volume(volume), volume["metadata"]["name"]
 
-    allowed = [volume for volume in volumes if is_prebound_to(volume, claim)] if only_reserved else volumes
-    matching = (volume for volume in allowed if volume_matches_claim(volume, claim) and has_access_modes(volume, claim))
+    matching = (volume for volume in volumes if volume_matches_claim(volume, claim) and has_access_modes(volume, claim))
     return min(matching, key=rank, default=None)
 
 
@@ -155,6 +159,7 @@ class VolumeBinder(Controller[VolumeKey]):
         self._claims.store.add_index(_UNBOUND_INDEX, _class_of_unbound)
         self._claims.store.add_index(_NAMED_INDEX, _volume_named_by)
         self._volumes.store.add_index(_REFERENCE_INDEX, _claim_named_by)
+        self._volumes.store.add_index(_UNCLAIMED_INDEX, _class_of_unclaimed)
         index_by_claim(self._pods)
         self._classes.add_handler(on_change=self._class_changed)
         self._claims.add_handler(on_change=self._claim_changed, on_delete=self._claim_changed)
@@ -277,10 +282,12 @@ class VolumeBinder(Controller[VolumeKey]):
         """Binds the PVC to a PV, or records an Event that explains why it is pending."""
         is_delayed = self._is_delayed(claim)
         has_class = "storageClassName" in claim["spec"] or BETA_CLASS in _annotations(claim)
-        volumes = self._volumes.list()
-        if (volume := _best_volume(volumes, claim, only_reserved=is_delayed)) is not None:
+        volumes = self._volumes.store.by_index(_REFERENCE_INDEX, key_of(claim))
+        if not is_delayed:  # otherwise the scheduler chooses among the free PVs
+            volumes += self._volumes.store.by_index(_UNCLAIMED_INDEX, storage_class_of(claim))
+        if (volume := _best_volume(volumes, claim)) is not None:
             await self._bind(claim, volume)
-        elif not is_delayed and any(_is_about_to_match(volume, claim) for volume in volumes):
+        elif any(_is_about_to_match(volume, claim) for volume in volumes):
             # The PV enqueues the PVC when it is Available. The timer is for a PV that is deleted or reserved before that.
             self.reconcile_after(key_of(claim), RESYNC_S)
         elif not has_class and (default := self._default_class()) is not None:

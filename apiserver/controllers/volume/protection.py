@@ -33,6 +33,7 @@ CLAIM_FINALIZER = "kubernetes.io/pvc-protection"
 VOLUME_FINALIZER = "kubernetes.io/pv-protection"
 ATTRIBUTES_FINALIZER = "kubernetes.io/vac-protection"
 _CLAIM_INDEX = "claim"
+_UNFINISHED_INDEX = "claim of an unfinished pod"
 _ATTRIBUTES_INDEX = "volume attributes class"
 _ATTRIBUTES_FIELDS = (
     "spec.volumeAttributesClassName",
@@ -53,6 +54,10 @@ _USED = {
 }
 
 
+def _claims_of_unfinished(pod: Object) -> list[str]:
+    return [] if is_finished(pod) else claims_of(pod)
+
+
 class PvcProtectionController(ObjectController):
     resource = CLAIMS
     workers = 2
@@ -61,6 +66,7 @@ class PvcProtectionController(ObjectController):
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         index_by_claim(self._pods)
+        self._pods.store.add_index(_UNFINISHED_INDEX, _claims_of_unfinished)
         self._pods.add_handler(on_add=self._on_pod_event, on_update=self._pod_updated, on_delete=self._on_pod_event)
 
     def _changed(self, claim: Object) -> None:
@@ -87,9 +93,7 @@ class PvcProtectionController(ObjectController):
             or not is_enabled("PersistentVolumeClaimUnusedSinceTime")
         ):
             return None
-        pods = pods_with_claim(key_of(claim), self._pods)
-        # In a queue of pods, the newest one finishes last, and so ends the search at once.
-        new = _UNUSED if all(map(is_finished, reversed(pods))) else _USED
+        new = _USED if self._pods.store.count(_UNFINISHED_INDEX, key_of(claim)) else _UNUSED
         return None if (find_condition(claim, "Unused") or {}).get("status") == new["status"] else new
 
     async def reconcile_object(self, key: str, claim: Object) -> None:

@@ -3,11 +3,11 @@
     plan = Plan(workload="put", endpoints=["127.0.0.1:2379"], clients=32, conns=4, total=40_000)
     result = asyncio.run(run_plan(plan))
 
-plan          the settings            workloads/        the requests            arrivals    closed loop, open loop
+plan          the settings            workloads/        the requests            outage_rule when a client gives up
 connections   gRPC channels           worker, workers   worker processes        recorder    latencies and errors
 model         what a watch test does  model_file        its YAML file           result      the merged metrics
 engine/       runs and checks a model driver            a protocol's interface  etcd/       the driver for etcd
-tokens        auth tokens             permissions       a check before the run
+tokens        auth tokens             permissions       a check before the run  reconnecting  the channel of all roles
 backlog       the growth of latency   usage             who uses the CPUs       doubts      what distorts a result
 sweep/        the search for the knee leader            --target-leader         cleanup     deletes the keys
 measurements  the result's components records           results as JSON         server_metrics  reads /metrics

@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterable
 from typing import Protocol
 
-from kvcluster.bench.measurements import READS, STOPPED_BY_USER, WRITES, Series, WatchResult
+from kvcluster.bench.measurements import READS, STOPPED_BY_USER, WRITES, ScenarioStep, Series, TimelineRow, WatchResult
 from kvcluster.bench.model import Model, Watchers
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.support.claims import Claim, Statement
@@ -47,6 +47,10 @@ class Run(Protocol):
     def final_errors(self) -> int: ...
     @property
     def series(self) -> dict[str, Series]: ...
+    @property
+    def timeline(self) -> list[TimelineRow]: ...
+    @property
+    def incidents(self) -> list[ScenarioStep]: ...
     @property
     def watch(self) -> WatchResult | None: ...
     @property
@@ -88,7 +92,9 @@ def _claim_completion(run: Run) -> Claim:
         completed = run.operations
         if run.watch is not None and run.watch.watchers:  # a test without writers has only the lists of its watchers
             completed += run.watch.lists
-        kinds = {"operations": Series(operations=completed, errors=run.errors, final_errors=run.final_errors)}
+        kinds["operations"] = Series(
+            operations=completed, errors=run.errors, final_errors=run.final_errors, timeline=run.timeline
+        )
     claim = BenchStatement.COMPLETES.claim(right=sum(series.operations for series in kinds.values()))
 
     if run.interrupted == STOPPED_BY_USER or run.has_lost_worker:
@@ -126,14 +132,17 @@ def _may_be_due_to_incident(run: Run, series: Series) -> bool:
 
     An incident of watchers counts too, because their catch-up or their lists can overload the server.
     """
-    if run.watch is None or (scenario := run.watch.scenario) is None:
+    # A request that was sent during an incident or its catch-up may take the whole timeout to fail.
+    if run.watch is not None and (scenario := run.watch.scenario) is not None:
+        times_s = [step.s for step in scenario.steps] or [0.0]
+        start_s, end_s = min(times_s), math.inf
+        # Slow watchers may burden the server until the end of the run.
+        if scenario.catch_up_ms is not None and not any(step.name == "slow" for step in scenario.steps):
+            end_s = max(times_s) + scenario.catch_up_ms / 1e3 + run.plan.timeout_s
+    elif run.incidents:
+        start_s, end_s = run.incidents[0].s, run.incidents[-1].s + run.plan.timeout_s
+    else:
         return False
-    times_s = [step.s for step in scenario.steps] or [0.0]
-    start_s, end_s = min(times_s), math.inf
-    # Slow watchers may burden the server until the end of the run.
-    if scenario.catch_up_ms is not None and not any(step.name == "slow" for step in scenario.steps):
-        # A request that was sent during the catch-up may take the whole timeout to fail.
-        end_s = max(times_s) + scenario.catch_up_ms / 1e3 + run.plan.timeout_s
 
     unexplained = 0
     for row in series.timeline:

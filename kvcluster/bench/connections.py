@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Protocol
 
-from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.tokens import AuthenticatedConnection, Done, MetadataConnection, Token
 from kvcluster.client import Channel, Endpoint, open_channel, parse_endpoints
@@ -17,6 +17,7 @@ from kvcluster.errors import AuthFailedError, ConnectionLostError, KvClusterErro
 from kvcluster.support.security.tls import build_grpc_client_context
 from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, Pipeline, WireLimits
 
+RANGE = "/etcdserverpb.KV/Range"
 STATUS = "/etcdserverpb.Maintenance/Status"
 CONNECT_TIMEOUT_S = 5.0
 """It allows for two retransmitted SYNs (after 1 and 3 s), when many connections open at once. Then the attempt fails."""
@@ -26,15 +27,23 @@ class LoadError(KvClusterError):
     """The load test cannot start, or cannot continue."""
 
 
+class UnaryConnection(Protocol):
+    """Sends requests, and calls `done` once for each."""
+
+    def call_unary(self, path: str, payload: bytes, done: Done, /) -> object: ...
+
+
 class BenchChannel:
     """A channel whose calls carry the auth token of the plan's user, if it has one.
 
     Attributes:
         channel: The underlying channel, for its callbacks. Calls made directly on it have no token.
         connection: Sends unary calls.
+        endpoint_index: The place of its endpoint in the plan.
     """
 
-    def __init__(self, channel: Channel, token: Token | None) -> None:
+    def __init__(self, channel: Channel, token: Token | None, endpoint_index: int) -> None:
+        self.endpoint_index = endpoint_index
         self.channel = channel
         self._token = token
         self.connection = self.authenticate(channel.connection)
@@ -124,9 +133,11 @@ async def open_channels(
     channels: list[BenchChannel] = []
     try:
         for number in range(count):
-            endpoint = endpoints[(offset + number) % len(endpoints)]
+            index = (offset + number) % len(endpoints)
+            endpoint = endpoints[index]
             channel = await open_channel(endpoint, context, timeout_s=CONNECT_TIMEOUT_S, limits=limits)
-            channels.append(BenchChannel(channel, tokens.get(endpoint)))
+            channel.ping_timeout_s = plan.timeout_s  # the keepalive must not end a stall before the timeout does
+            channels.append(BenchChannel(channel, tokens.get(endpoint), index))
         for first in channels[: len(endpoints)]:
             await first.log_in(plan.timeout_s)
     except BaseException as error:

@@ -17,6 +17,8 @@ MIN_BACKOFF_S = 0.05
 """5 % of etcd's default election timeout."""
 MAX_CHECK_INTERVAL_S = 0.5
 """A server is silent after three checks without data. That is longer than etcd's default election timeout."""
+SAME_FAILURE_S = 5.0
+"""Reports about one endpoint within this time are one incident. Each connection notices a silent member by itself."""
 CHECKS_PER_TIMEOUT = 10
 """With a short timeout, this leaves more than half of it for the move to another endpoint."""
 

@@ -165,17 +165,9 @@ class Recorder:
             message = OTHER_ERRORS
         self.error_messages[message] += 1
 
-    def slowest_s(self) -> float:
-        """Returns the highest latency so far."""
-        latencies_us = [0, *self._totals, *self.counts]
-        for name, series in self._series.items():
-            if name in self.headline:
-                latencies_us.extend(series.counts)
-        return max(latencies_us) / 1e6
-
-    def has_recent_success(self) -> bool:
-        """Returns whether an operation has succeeded in the current second or in the one before it."""
-        return bool(self.counts or (self.timeline and self.timeline[-1].ops))
+    def ends_with_errors(self) -> bool:
+        """Returns whether this recorder or one of its series has `final_errors`."""
+        return any(recorder.final_errors for recorder in (self, *self._series.values()))
 
     def tick(self) -> None:
         """Flushes the counts since the last call to the totals and the timeline. Call it once a second."""

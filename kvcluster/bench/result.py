@@ -18,12 +18,14 @@ from kvcluster.bench.measurements import (
     GeneratorUsage,
     Host,
     Latency,
+    ScenarioStep,
     Series,
     ServerMetrics,
     ServerProcess,
     TimelineRow,
     WatchResult,
 )
+from kvcluster.bench.outage_rule import SAME_FAILURE_S
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recording, merge, merge_histograms, merge_series
 from kvcluster.bench.records import Record, RecordError, to_json
@@ -51,6 +53,7 @@ class Result(Record):
         servers: The processes in `plan.server_pids`.
         server_metrics: What the servers reported at /metrics during the run.
         watch: The deliveries of a watch test, otherwise None.
+        incidents: Why and when clients had to reconnect. A time in the warm-up is negative.
         metrics: Further metrics of a workload, by their names in `--fail-if`.
         open_watches: For `apiserver load`, pairs of a second of the run and the number of the client's watches from then on.
         notes: Sentences that every report prints.
@@ -79,6 +82,7 @@ class Result(Record):
     servers: list[ServerProcess] = field(default_factory=list)
     server_metrics: list[ServerMetrics] = field(default_factory=list)
     watch: WatchResult | None = None
+    incidents: list[ScenarioStep] = field(default_factory=list)
     metrics: dict[str, float] = field(default_factory=dict)
     open_watches: list[list[float]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -165,6 +169,7 @@ class WorkerResult:
     """What one worker returns. The times are in the clock of the plan, and GeneratorUsage explains the others.
 
     Attributes:
+        moves: As in WorkerContext.
         extra: What the workload's `extra` has returned, for the workload's `merge`.
     """
 
@@ -177,6 +182,7 @@ class WorkerResult:
     waited_share: float = 0.0
     longest_delay_s: float = 0.0
     interrupted: str | None = None
+    moves: Sequence[tuple[float, int, str]] = ()
     extra: Any = None
 
 
@@ -220,6 +226,7 @@ def build_result(
     # The highest, because a backlog may affect only some workers, or only the events and not the puts.
     growth = max((recording.latency_growth for recording in recordings), default=0.0)
     moved_bytes = sum(recording.moved_bytes for recording in recordings)
+    incidents = _list_incidents(workers)
     return Result(
         plan=plan,
         unit=workers[0].unit if workers else "operations",
@@ -238,6 +245,8 @@ def build_result(
         servers=[replace(server, cpu_us_per_op=round(server.cpu_s / (operations or 1) * 1e6, 3)) for server in servers],
         server_metrics=list(server_metrics),
         watch=watch,
+        incidents=incidents,
+        notes=[f"Incident at {incident.s:.2f} s: {incident.name}." for incident in incidents],
         interrupted=interrupted,
         has_lost_worker=has_lost_worker,
         histogram=merge_histograms(recordings).encode(),
@@ -246,6 +255,20 @@ def build_result(
         server_version=server_version,
         tool=tool,
     )
+
+
+def _list_incidents(workers: Sequence[WorkerResult]) -> list[ScenarioStep]:
+    """Returns one incident for all connections that have left an endpoint at about the same time."""
+    moves = []
+    for worker in workers:
+        moves += [(time_s - worker.begun_s, endpoint, reason) for time_s, endpoint, reason in worker.moves]
+    incidents = []
+    failed_s: dict[int, float] = {}
+    for time_s, endpoint, reason in sorted(moves):
+        if endpoint not in failed_s or time_s - failed_s[endpoint] > SAME_FAILURE_S:
+            failed_s[endpoint] = time_s
+            incidents.append(ScenarioStep(name=reason, s=round(time_s, 3)))
+    return incidents
 
 
 def _summarize_generator(workers: Sequence[WorkerResult]) -> GeneratorUsage:

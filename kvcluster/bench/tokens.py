@@ -64,23 +64,16 @@ class Token:
 class MetadataConnection(Protocol):
     """A transport for requests with metadata: a ClientConnection, or one stream of it (workloads/lease.py)."""
 
-    @property
-    def is_closed(self) -> bool: ...
-
     def call_unary(self, path: str, payload: bytes, done: Done, metadata: Any = None, /) -> object: ...
 
 
 class AuthenticatedConnection:
-    """An arrivals.UnaryConnection that sends the token with each call on `transport`, and renews it on `connection`."""
+    """A UnaryConnection that sends the token with each call on `transport`, and renews it on `connection`."""
 
     def __init__(self, transport: MetadataConnection, connection: ClientConnection, token: Token) -> None:
         self._transport = transport
         self._connection = connection
         self._token = token
-
-    @property
-    def is_closed(self) -> bool:
-        return self._transport.is_closed
 
     def call_unary(self, path: str, payload: bytes, done: Done, retries: int = MAX_RETRIES) -> None:
         metadata = self._token.metadata

@@ -11,10 +11,8 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Callable
 from typing import Any, Protocol
 
-from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
@@ -132,15 +130,12 @@ async def _measure(
 
     def begin_measurement() -> None:
         meter.begin()
-        workload.begin()
         channel.send("measuring")
-        tasks.start(_run_timer(workload, context, channel, meter.begun_s), "timer of the measurement")
+        tasks.start(_run_timer(context, channel, meter.begun_s), "timer of the measurement")
 
     context.begin_measurement = begin_measurement
     if not plan.warm_up_s:
         begin_measurement()
-    elif workload.is_timed:
-        tasks.start(_call_after(plan.warm_up_s, begin_measurement), "timer of the warm-up")
     tasks.start(meter.sample_lag(), "event loop lag")
     try:
         await workload.run()
@@ -155,38 +150,20 @@ async def _measure(
         begun_s=meter.begun_s,
         finished_s=finished_s,
         interrupted=context.interrupted,
+        moves=context.moves,
         extra=extra,
         **measurements,
     )
 
 
-async def _call_after(delay_s: float, function: Callable[[], object]) -> None:
-    await asyncio.sleep(delay_s)
-    function()
-
-
-async def _run_timer(workload: BenchWorkload, context: WorkerContext, channel: WorkerChannel, begun_s: float) -> None:
-    """Times the measurement, ticks once a second, and interrupts the run if responses time out."""
-    plan = context.plan
+async def _run_timer(context: WorkerContext, channel: WorkerChannel, begun_s: float) -> None:
+    """Ticks and reports the progress once a second."""
     recorder = context.recorder
     now = context.now
     next_s = begun_s + TICK_S
-    deadline = begun_s + plan.limit_s if plan.limit_s and workload.is_timed else math.inf
-    done, responded_s = 0, now()
     while True:
-        await asyncio.sleep(max(min(next_s, deadline) - now(), 0))
-        if deadline <= max(next_s, now()):
-            deadline = math.inf
-            workload.finish()
-            continue
+        await asyncio.sleep(max(next_s - now(), 0))
         next_s += TICK_S * max(1, math.ceil((now() - next_s) / TICK_S))  # skips missed ticks
         recorder.tick()
-        # A request that was never sent does not show that the server is alive.
-        responses = recorder.finished + recorder.errors - recorder.error_messages[NOT_SENT]
-        if responses > done:
-            done, responded_s = responses, now()
-        elif workload.is_timed and now() - responded_s > plan.timeout_s:
-            context.interrupt(f"no response for {plan.timeout_s:g} s")
-            return
         rate = recorder.timeline[-1].ops / (recorder.timeline[-1].span_s or TICK_S)
         channel.send("progress", {"operations": recorder.finished, "errors": recorder.errors, "rate": rate})

@@ -12,6 +12,9 @@ from typing import Any
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 
+MAX_MOVES = 100_000
+"""A hundred restarts under a thousand connections. A worker does not record further moves."""
+
 
 def clock_of(plan: Plan) -> Callable[[], float]:
     """Returns the clock that all processes of a run share, in seconds."""
@@ -35,10 +38,17 @@ class WorkerContext:
         self.inbox: asyncio.Queue[Any] = asyncio.Queue()
         self.stop = asyncio.Event()
         self.interrupted: str | None = None
+        self.moves: list[tuple[float, int, str]] = []
+        """The time, the index of the endpoint and the reason, for each connection that was left."""
         self.begin_measurement: Callable[[], object] = recorder.begin
-        """Discards what was measured so far. A workload that times its own warm-up calls it at the end of that."""
+        """Discards what was measured so far. A workload calls it at the end of its warm-up."""
         self.now = clock_of(plan)
         self.now_ns: Callable[[], int] = time.perf_counter_ns if plan.clock == "perf_counter" else time.time_ns
+
+    def member_failed(self, endpoint: int, reason: str) -> None:
+        """Records that a connection to the endpoint with this index is being replaced."""
+        if len(self.moves) < MAX_MOVES:
+            self.moves.append((self.now(), endpoint, reason))
 
     def interrupt(self, reason: str) -> None:
         """Stops the run early; the result contains what was measured until now."""
@@ -52,8 +62,6 @@ class BenchWorkload(ABC):
 
     unit = "events"
     """Name of the operations, in the plural: "puts"."""
-    is_timed = False
-    """Whether the plan's warm-up and duration apply. If not, the workload stops by itself (engine/workload.py)."""
 
     @abstractmethod
     async def prepare(self) -> None:
@@ -61,14 +69,6 @@ class BenchWorkload(ABC):
 
     @abstractmethod
     async def run(self) -> None: ...
-
-    def begin(self) -> None:
-        """Starts the measurement. Called at the end of the warm-up, after the recorder was reset."""
-        return
-
-    def finish(self) -> None:
-        """Ends the measurement of a timed workload. `run` returns when the responses that belong to it have arrived."""
-        return
 
     def last_operation_s(self) -> float:
         """Returns the time of the last measured operation, if `run` does other work after it."""

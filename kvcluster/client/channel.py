@@ -202,7 +202,7 @@ class Channel(asyncio.Protocol):
             raise ConnectionLostError(f"{self.endpoint}: {cause}") from cause
         return stream
 
-    async def probe(self) -> bool:
+    async def probe(self, interval_s: float | None = None) -> bool:
         """Returns whether the server sends any data soon. If it is silent for one interval, it is sent a request.
 
         The request is a gRPC health check, which a client may send more often than a ping. Any response counts.
@@ -211,7 +211,7 @@ class Channel(asyncio.Protocol):
         for silent_intervals in range(SILENT_PROBE_INTERVALS):
             if silent_intervals == 1:
                 self.connection.call_unary(HEALTH_CHECK, b"", lambda outcome: None)
-            await unpatched.sleep(PROBE_INTERVAL_S)
+            await unpatched.sleep(interval_s or PROBE_INTERVAL_S)
             if self._read_count != read_count:
                 return True
         return False
@@ -220,6 +220,12 @@ class Channel(asyncio.Protocol):
         """Probes the server again and again, and returns once it has not responded."""
         while await self.probe():
             pass
+
+    async def wait_responsive(self) -> None:
+        """Returns when the server has sent any response to a health check, or the connection accepts no calls."""
+        ended = asyncio.Event()
+        self.connection.call_unary(HEALTH_CHECK, b"", lambda outcome: ended.set())
+        await ended.wait()
 
     def drain(self) -> None:
         """Makes the channel unusable for new calls. It closes within KEEPALIVE_S after its last call has finished."""

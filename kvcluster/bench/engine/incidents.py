@@ -17,14 +17,13 @@ from kvcluster.bench.engine.clients import Writer
 from kvcluster.bench.engine.peers import Peers
 from kvcluster.bench.measurements import WRITES, ScenarioStep
 from kvcluster.bench.model import Incident, Model
+from kvcluster.bench.outage_rule import SAME_FAILURE_S
 from kvcluster.bench.workload import WorkerContext
 
 INCIDENT = "incident"
 """The topic of [the incident's index, or None after a failover; the revision up to which the watchers must catch up]."""
 MEMBER_FAILED = "member failed"
 """The topic of [the endpoint's index, the reason]."""
-SAME_FAILURE_S = 5.0
-"""Reports about one endpoint within this time are one incident. Each connection notices a silent member by itself."""
 
 
 class Conductor:

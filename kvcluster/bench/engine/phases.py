@@ -1,4 +1,4 @@
-"""Sends the requests of a writer or a reader, one phase at a time, and waits for their responses.
+"""Sends the requests of every workload, one phase at a time, and waits for their responses.
 
 closed loop   `clients` callers, each with one request in flight; a request is due when it is sent
 open loop     request i is due at start + i / rate (pacer.py), so its latency shows when the server stalls
@@ -10,8 +10,8 @@ import asyncio
 import math
 from collections.abc import Callable, Sequence
 
-from kvcluster.bench.arrivals import NO_RESPONSE, NOT_SENT
 from kvcluster.bench.backlog import open_loop_duration_s
+from kvcluster.bench.claims import MIN_FINAL_ERRORS
 from kvcluster.bench.outage_rule import find_check_interval_s
 from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
@@ -23,6 +23,8 @@ MAX_IN_FLIGHT = 10_000
 
 It bounds the memory if the server stalls: ten seconds of 1,000 requests per second.
 """
+NOT_SENT = "not sent: the generator has too many requests in flight"
+NO_RESPONSE = "no response before the end of the run"
 STOP_GRACE_S = 1.0
 """The grace period for responses after the run was stopped. It must be well below STOP_S (workers.py)."""
 
@@ -34,6 +36,8 @@ class PhaseRunner:
         recorder: Gets the latencies and the errors.
         rate: The requests per second of an open loop, or 0 for a closed loop.
         offset_s: The first request of an open loop is due after this time, so that workers take turns.
+        max_in_flight: The limit of an open loop.
+        draw_series: For a mix of requests: returns the series of one that was not sent, or was abandoned.
 
     Attributes:
         sent: The number of requests of the current phase, including those that have failed.
@@ -51,6 +55,8 @@ class PhaseRunner:
         rate: float = 0.0,
         clients: int = 1,
         offset_s: float = 0.0,
+        max_in_flight: int = MAX_IN_FLIGHT,
+        draw_series: Callable[[], Recorder | None] = lambda: None,
     ) -> None:
         self.sent = self.failed = self.in_flight = 0
         self.first_ns = self.last_ns = 0
@@ -61,6 +67,8 @@ class PhaseRunner:
         self._rate = rate
         self._clients = clients
         self._offset_s = offset_s
+        self._max_in_flight = max_in_flight
+        self._draw_series = draw_series
         self._responses = 0
         self._limit: float = 0
         self._deadline_ns: float = 0
@@ -93,14 +101,30 @@ class PhaseRunner:
             self._send_next(self._clients)
 
         try:
-            await race(self._finished.wait(), context.stop.wait(), self._interrupt_after_silence())
+            await race(self._wait_for_end(total), context.stop.wait(), self._interrupt_after_silence())
             self.finish()
             await race(self._finished.wait(), asyncio.sleep(STOP_GRACE_S))
         finally:
             self.finish()
         for _ in range(self.in_flight):
-            self.fail(NO_RESPONSE, has_response=False)
+            self.fail(NO_RESPONSE, has_response=False, series=self._draw_series())
             self.is_abandoned = not self.in_flight
+
+    async def _wait_for_end(self, total: float) -> None:
+        await self._finished.wait()
+        if self._rate or self._until_failure:
+            return
+        # The callers of a closed loop may have spent the rest of the phase on requests that an election has lost. Only
+        # further requests tell that from a server that fails them all.
+        for _ in range(MIN_FINAL_ERRORS):
+            if not self._recorder.ends_with_errors() or self.sent >= total or self._context.stop.is_set():
+                return
+            self._finished.clear()
+            self.sent += 1
+            self.in_flight += 1
+            now_ns = self._now_ns()
+            self._send(range(now_ns, now_ns + 1))
+            await self._finished.wait()
 
     async def _interrupt_after_silence(self) -> None:
         """Interrupts the run when requests have waited for the whole timeout, and none has had a response."""
@@ -132,16 +156,17 @@ class PhaseRunner:
             self._milestone_reached.clear()
             await self._milestone_reached.wait()
 
-    def succeed(self, due_times_ns: Sequence[int]) -> None:
-        """Counts the responses to the requests that were due at these times."""
+    def succeed(self, due_times_ns: Sequence[int], series: Recorder | None = None) -> None:
+        """Counts the responses to the requests that were due at these times, in `series` if it is given."""
         if self.is_abandoned:
             return
         self.in_flight -= len(due_times_ns)
         self._responses += len(due_times_ns)
         now_ns = self.last_ns = self._now_ns()
-        self._recorder.last_success = due_times_ns[-1]
-        self._recorder.final_errors = 0
-        counts = self._recorder.counts
+        recorder = series or self._recorder
+        recorder.last_success = due_times_ns[-1]
+        recorder.final_errors = 0
+        counts = recorder.counts
         for due_ns in due_times_ns:
             latency_us = (now_ns - due_ns) // 1000
             counts[latency_us & LATENCY_MASKS[latency_us.bit_length()]] += 1
@@ -155,12 +180,15 @@ class PhaseRunner:
         if not self.in_flight and not self._limit:
             self._finished.set()
 
-    def fail(self, message: str, due_ns: int | None = None, *, has_response: bool = True) -> None:
+    def fail(
+        self, message: str, due_ns: int | None = None, *, has_response: bool = True, series: Recorder | None = None
+    ) -> None:
         """Counts a request that has failed.
 
         Args:
             due_ns: When it was due, if the server has rejected or ignored it.
             has_response: False if the failure does not show that the server is alive, as with a timeout.
+            series: Counts the failure instead of the runner's recorder.
         """
         if self.is_abandoned:
             return
@@ -168,7 +196,7 @@ class PhaseRunner:
         self.failed += 1
         if has_response:
             self._responses += 1
-        self._recorder.fail(message, due_ns)
+        (series or self._recorder).fail(message, due_ns)
         if not self._limit or self._until_failure:
             self.finish()
         elif not self._rate:
@@ -198,13 +226,13 @@ class PhaseRunner:
         """Sends the requests of an open loop that are due, and schedules its next call."""
         now_ns = self._now_ns()
         due_times_ns = pacer.take_due(now_ns)
-        allowed = due_times_ns[: MAX_IN_FLIGHT - self.in_flight]
+        allowed = due_times_ns[: self._max_in_flight - self.in_flight]
         self.sent += len(due_times_ns)
         self.in_flight += len(due_times_ns)
         if allowed:
             self._send(allowed)
         for _ in range(len(due_times_ns) - len(allowed)):
-            self.fail(NOT_SENT, has_response=False)
+            self.fail(NOT_SENT, has_response=False, series=self._draw_series())
 
         if pacer.is_over or not self._limit:
             self.finish()

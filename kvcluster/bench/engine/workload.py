@@ -91,7 +91,7 @@ class ModelWorkload(BenchWorkload):
                 fail=context.recorder.fail,
                 interrupt=context.interrupt,
                 count=lambda name: self._counters.update((name,)),
-                member_failed=lambda endpoint, reason: self._peers.send(MEMBER_FAILED, [endpoint, reason]),
+                member_failed=self._on_member_failed,
             )
         )
         if not model.watchers:
@@ -119,6 +119,10 @@ class ModelWorkload(BenchWorkload):
         self._conductor: Conductor | None = None
         if writer_index == 0:
             self._conductor = Conductor(context, model, self._driver, self._peers, self._writer)
+
+    def _on_member_failed(self, endpoint: int, reason: str) -> None:
+        self._context.member_failed(endpoint, reason)
+        self._peers.send(MEMBER_FAILED, [endpoint, reason])
 
     async def prepare(self) -> None:
         if self._conductor is not None:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 
 from kvcluster import pb
-from kvcluster.bench.connections import STATUS, BenchChannel, LoadError, open_channels
+from kvcluster.bench.connections import RANGE, STATUS, BenchChannel, LoadError, open_channels
 from kvcluster.bench.driver import (
     Deliveries,
     DriverContext,
@@ -22,15 +22,14 @@ from kvcluster.bench.driver import (
     WriteDone,
 )
 from kvcluster.bench.etcd.codec import Codec
-from kvcluster.bench.etcd.failover import find_other_endpoint, read_key
 from kvcluster.bench.etcd.watchers import EtcdWatchers
 from kvcluster.bench.etcd.writing import LeasePutter, Putter, TransactionWriter
 from kvcluster.bench.model import Readers, Watchers, Writers
 from kvcluster.bench.ownership import check_compaction, check_overwrites
 from kvcluster.bench.permissions import check_permissions
-from kvcluster.bench.workloads.unary import RANGE
+from kvcluster.bench.reconnecting import ReconnectingChannel, connect_to_any
 from kvcluster.client import prefix_end
-from kvcluster.wire import Outcome
+from kvcluster.wire import Outcome, codes
 
 MOVE_LEADER = "/etcdserverpb.Maintenance/MoveLeader"
 COMPACT = "/etcdserverpb.KV/Compact"
@@ -52,7 +51,7 @@ class EtcdDriver:
         self._codec = Codec(context.plan, context.model.data.keys)
         self._writers: list[Putter | LeasePutter | TransactionWriter] = []
         self._watchers: EtcdWatchers | None = None
-        self._read_channels: list[BenchChannel] = []
+        self._read_channels: list[ReconnectingChannel] = []
 
     async def set_up(self) -> None:
         await check_permissions(self._plan)
@@ -90,14 +89,13 @@ class EtcdDriver:
             assert self._watchers is not None
             channels = list(self._watchers.channels.values())
         else:
-            channels = await open_channels(self._plan, readers.conns)
+            opened = await open_channels(self._plan, readers.conns)
+            channels = [ReconnectingChannel(self._context, channel) for channel in opened]
             self._read_channels += channels
-            for channel in channels:
-                channel.channel.on_lost = self._context.interrupt
 
         def send(ticket: int, request: pb.RangeRequest, items: list[tuple[int, bytes]]) -> None:
-            connection = channels[ticket % len(channels)].connection
-            connection.call_unary(RANGE, request.SerializeToString(), partial(on_response, ticket, request, items))
+            channel = channels[ticket % len(channels)]
+            channel.call_unary(RANGE, request.SerializeToString(), partial(on_response, ticket, request, items))
 
         def on_response(
             ticket: int, request: pb.RangeRequest, items: list[tuple[int, bytes]], outcome: Outcome
@@ -134,13 +132,11 @@ class EtcdDriver:
 
     async def revision(self) -> int:
         # A read gives the revision to every user; in etcd 3.6 a status request requires the root role.
-        async with self._connect() as channel:
-            response = await read_key(self._plan, channel, self._codec.keys[0])
+        response = await self._read_key(0)
         return int(response.header.revision)
 
     async def has_key(self, key: int) -> bool:
-        async with self._connect() as channel:
-            response = await read_key(self._plan, channel, self._codec.keys[key])
+        response = await self._read_key(key)
         return bool(response.kvs)
 
     async def describe_flow_control(self) -> str:
@@ -173,15 +169,26 @@ class EtcdDriver:
         for channel in self._read_channels:
             channel.close()
 
+    async def _read_key(self, key: int) -> pb.RangeResponse:
+        """Makes a linearizable read, which waits for the end of an outage. Raises LoadError."""
+        request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()
+        async with self._connect() as channel:
+            outcome = await channel.call(RANGE, request, self._plan.timeout_s)
+        if outcome.ok:
+            return pb.RangeResponse.FromString(outcome.payload)
+        reason = f"reading a key failed at {channel.channel.endpoint}: {outcome.details} (code {outcome.code})"
+        if outcome.code != codes.UNAVAILABLE:
+            raise LoadError(reason)
+        with contextlib.closing(await connect_to_any(self._plan, reason)) as channel:
+            return pb.RangeResponse.FromString(await self._call(channel, RANGE, request, "reading a key"))
+
     @contextlib.asynccontextmanager
     async def _connect(self) -> AsyncIterator[BenchChannel]:
-        """Connects to the first endpoint, or to another one if the first has failed."""
+        """Connects to the first endpoint, or to any that works if that fails."""
         try:
             (channel,) = await open_channels(self._plan, 1)
-        except LoadError:
-            if len(self._plan.endpoints) == 1:
-                raise
-            _, channel = await find_other_endpoint(self._plan, 0)
+        except LoadError as error:
+            channel = await connect_to_any(self._plan, str(error))
         with contextlib.closing(channel):
             yield channel
 

@@ -1,4 +1,4 @@
-"""The connections of one worker's watchers. If a member fails, its streams move to another one."""
+"""The connections of one worker's watchers. If a member fails, its streams resume on the next connection."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from functools import partial
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.driver import Deliveries, DriverContext, Watcher, make_tasks
 from kvcluster.bench.etcd.codec import Codec
-from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
 from kvcluster.bench.etcd.stream import StreamContext, WatchStream
 from kvcluster.bench.model import Watchers
+from kvcluster.bench.reconnecting import ReconnectingChannel, connect_to_any
 from kvcluster.support.process.tasks import run_all
 from kvcluster.wire import CLIENT_LIMITS, Outcome, Pipeline, codes
 
@@ -40,7 +40,7 @@ class EtcdWatchers:
         codec: Codec,
         read_revision: Callable[[], Awaitable[int]],
     ) -> None:
-        self.channels: dict[int, BenchChannel] = {}
+        self.channels: dict[int, ReconnectingChannel] = {}
         self._context = context
         self._group = group
         self._watchers = watchers
@@ -55,7 +55,8 @@ class EtcdWatchers:
             number = stream_number * min(group.conns, group.streams) // group.streams
             self._layout.setdefault(number, []).append(watchers[first : first + group.per_stream])
         self._streams: dict[int, list[WatchStream]] = {}
-        self._moved: set[int] = set()
+        self._is_preparing = group.connected
+        """Whether `connect` runs before the test. An unreachable member then is an error, and not an outage."""
         self._read_rate: float | None = None
         self._tasks = make_tasks(context.interrupt)
         self._confirmed: asyncio.Future[None] | None = None
@@ -75,6 +76,7 @@ class EtcdWatchers:
         except LoadError:
             confirmed.cancel()
             raise
+        self._is_preparing = False
         if self._group.progress_request_s:
             self._tasks.start(self._request_progress(), "progress requests")
         if self._read_rate is not None:  # a slow stream reads its confirmations slowly, too
@@ -105,14 +107,19 @@ class EtcdWatchers:
         limits = CLIENT_LIMITS
         if self._group.read_rate is not None or "slow" in actions:
             limits = replace(CLIENT_LIMITS, stream_window_bytes=SLOW_WINDOW_BYTES)
-        (channel,) = await open_channels(self._context.plan, 1, offset=number, limits=limits)
-        self._open_streams(number, channel)
+        try:
+            (channel,) = await open_channels(self._context.plan, 1, offset=number, limits=limits)
+        except LoadError as error:
+            if self._is_preparing:
+                raise
+            channel = await connect_to_any(self._context.plan, str(error), limits=limits)
+        self.channels[number] = ReconnectingChannel(
+            self._context, channel, partial(self._open_streams, number), partial(self._close_streams, number)
+        )
 
     def _open_streams(self, number: int, channel: BenchChannel) -> None:
-        self.channels[number] = channel
         Pipeline(channel.channel.connection)
         channel.channel.after_read = self._shared.deliveries.end_turn
-        channel.channel.on_lost = partial(self._on_lost, number)
         streams = self._streams[number] = []
         for watchers in self._layout[number]:
             try:
@@ -121,9 +128,15 @@ class EtcdWatchers:
                 raise LoadError(f"{channel.channel.endpoint}: {error}") from error
             streams[-1].throttle(self._read_rate)
 
-    def _close_connection(self, number: int) -> None:
-        for stream in self._streams.pop(number):
+    def _close_streams(self, number: int) -> None:
+        for stream in self._streams.pop(number, ()):
             stream.close()
+        for watchers in self._layout[number]:
+            for watcher in watchers:
+                watcher.is_confirmed = False
+
+    def _close_connection(self, number: int) -> None:
+        self._close_streams(number)
         self.channels.pop(number).close()
 
     async def _request_progress(self) -> None:
@@ -152,7 +165,8 @@ class EtcdWatchers:
     def _on_end(self, number: int, outcome: Outcome) -> None:
         reason = f"a watch stream ended: {outcome.details} (code {outcome.code})"
         if outcome.code == codes.UNAVAILABLE:
-            self._on_lost(number, reason)
+            channel = self.channels[number]
+            channel.leave(f"{channel.current.channel.endpoint}: {outcome.details}")
         elif self._read_rate is not None:  # etcd's grpc-proxy ends the stream of a slow watcher
             self._context.count("terminated")
             self._close_connection(number)
@@ -164,26 +178,5 @@ class EtcdWatchers:
         await asyncio.sleep(REOPEN_S)
         try:
             await self._open_connection(number)
-        except LoadError as error:
-            self._context.interrupt(str(error))
-
-    def _on_lost(self, number: int, reason: str) -> None:
-        if number not in self.channels or self._fail_connect(reason):
-            return
-        if not can_fail_over(self._context) or number in self._moved:
-            self._context.interrupt(reason)
-            return
-        self._moved.add(number)
-        self._close_connection(number)
-        for watchers in self._layout[number]:
-            for watcher in watchers:
-                watcher.is_confirmed = False
-        self._context.member_failed(number % len(self._context.plan.endpoints), reason)
-        self._tasks.start(self._move(number), "failover of the watchers")
-
-    async def _move(self, number: int) -> None:
-        try:
-            _, channel = await find_other_endpoint(self._context.plan, number)
-            self._open_streams(number, channel)
         except LoadError as error:
             self._context.interrupt(str(error))

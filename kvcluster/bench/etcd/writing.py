@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -10,13 +11,12 @@ from functools import partial
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.arrivals import UnaryConnection
-from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.connections import RANGE, BenchChannel, LoadError, open_channels
 from kvcluster.bench.driver import CREATE, DriverContext, Failure, Grant, PutsDone, WriteDone, make_tasks
 from kvcluster.bench.etcd.codec import Codec
-from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint, read_key
 from kvcluster.bench.model import Writers
 from kvcluster.bench.ownership import NOT_OURS, is_marked
+from kvcluster.bench.reconnecting import ReconnectingChannel, connect_to_any
 from kvcluster.bench.workloads import unary
 from kvcluster.support.encoding.varints import read_varint
 from kvcluster.wire import Outcome
@@ -27,74 +27,51 @@ _REVISION_TAG = b"\x18"
 
 
 class _Connections:
-    """The connections of one writer. If their member fails, writes in flight fail, and new ones wait for another member.
-
-    Any member that fails may have been the leader, so new writes also wait until a read has succeeded. A follower would
-    forward them to the dead leader, and fail them only after its request timeout.
-    """
+    """The channels of one writer. If any member fails, new writes wait until there is a leader."""
 
     def __init__(self, context: DriverContext, settings: Writers, codec: Codec) -> None:
         self._context = context
         self._codec = codec
         self._conns = max(settings.conns, 1) if settings.rate else min(max(settings.conns, 1), settings.clients)
-        self._all_channels: list[BenchChannel] = []
-        self._channels: list[BenchChannel] = []
-        self._waiting: list[Callable[[], None]] | None = None
-        """During a failover: the writes that wait for its end. They count as in flight, which bounds them."""
-        self._has_failed_over = False
+        self._channels: list[ReconnectingChannel] = []
+        self._observed: list[BenchChannel] = []
         self._tasks = make_tasks(context.interrupt)
 
     async def connect(self) -> None:
         plan = self._context.plan
-        channels = await open_channels(replace(plan, endpoints=plan.endpoints[:1]), self._conns)
-        if not can_fail_over(self._context):
-            self._use(channels, self._context.interrupt)
-            return
-        self._use(channels, partial(self._on_member_failed, 0))
-        # A connection to every member shows the failure of a leader that has none of our other connections.
-        for number, channel in enumerate(await open_channels(plan, len(plan.endpoints))):
-            channel.channel.on_lost = partial(self._on_member_failed, number)
-            self._all_channels.append(channel)
+        for index, channel in enumerate(await open_channels(replace(plan, endpoints=plan.endpoints[:1]), self._conns)):
+            self._channels.append(ReconnectingChannel(self._context, channel, partial(self._on_connected, index)))
+        if len(plan.endpoints) > 1:
+            # A connection to every member shows the failure of a leader that has none of our other connections.
+            self._observed = await open_channels(plan, len(plan.endpoints))
+            for channel in self._observed:
+                self._observe(channel)
 
     async def close(self) -> None:
-        await self._tasks.stop()
-        for channel in self._all_channels:
-            channel.close()
-
-    def _use(self, channels: list[BenchChannel], on_lost: Callable[[str], object]) -> None:
-        self._all_channels += channels
-        self._channels = channels
-        for channel in channels:
-            channel.channel.on_lost = on_lost
-
-    def _on_member_failed(self, endpoint: int, reason: str) -> None:
-        # Each connection to the member reports its failure. The failure of a second member interrupts the run.
-        if not self._has_failed_over:
-            self._has_failed_over = True
-            self._waiting = []
-            self._tasks.start(self._fail_over(endpoint), "failover of the writers")
-        self._context.member_failed(endpoint, reason)
-
-    async def _fail_over(self, failed: int) -> None:
-        try:
-            if failed == 0:
-                await self._move()
-            await read_key(self._context.plan, self._channels[0], self._codec.keys[0])
-        except LoadError as error:
-            self._context.interrupt(str(error))
-            return
-        waiting, self._waiting = self._waiting or [], None
-        for write in waiting:
-            write()
-
-    async def _move(self) -> None:
-        plan = self._context.plan
+        for observed in self._observed:
+            observed.close()
         for channel in self._channels:
             channel.close()
-        endpoint, first = await find_other_endpoint(plan, 0)
-        self._all_channels.append(first)  # so that it is closed if the others fail
-        others = await open_channels(replace(plan, endpoints=[plan.endpoints[endpoint]]), self._conns - 1)
-        self._use([first, *others], self._context.interrupt)
+        await self._tasks.stop()
+
+    def _on_connected(self, index: int, channel: BenchChannel) -> None:
+        """Prepares a new connection of the channel with this index."""
+
+    def _observe(self, channel: BenchChannel) -> None:
+        self._observed[channel.endpoint_index] = channel
+        channel.channel.on_lost = partial(self._on_member_failed, channel.endpoint_index)
+
+    def _on_member_failed(self, endpoint: int, reason: str) -> None:
+        self._context.member_failed(endpoint, reason)
+        for channel in self._channels:
+            channel.wait_for_leader()
+        self._tasks.start(self._observe_again(endpoint, reason), "wait for a failed member")
+
+    async def _observe_again(self, endpoint: int, reason: str) -> None:
+        while True:
+            with contextlib.suppress(LoadError):  # the run does not need this member
+                self._observe(await connect_to_any(self._context.plan, reason, [endpoint]))
+                return
 
 
 class Putter(_Connections):
@@ -117,14 +94,11 @@ class Putter(_Connections):
         self._failed = failed
         self._callers_per_conn = 0 if settings.rate else math.ceil(settings.clients / self._conns)
         self._in_flight = [0] * self._conns
-        self._calls: list[Callable[[Sequence[int], Sequence[bytes]], object]] = []
+        self._calls: dict[int, Callable[[Sequence[int], Sequence[bytes]], object]] = {}
         self._before_revision = b""
 
     def put(self, tickets: range, keys: Sequence[int], stamps: Sequence[int]) -> None:
         """A driver.Put."""
-        if self._waiting is not None:
-            self._waiting.append(partial(self.put, tickets, keys, stamps))
-            return
         requests = self._codec.puts(keys, stamps)
         while requests:
             index = self._in_flight.index(min(self._in_flight))
@@ -132,15 +106,20 @@ class Putter(_Connections):
             if self._callers_per_conn:
                 count = min(count, max(self._callers_per_conn - self._in_flight[index], 1))
             self._in_flight[index] += count
-            self._calls[index](tickets[:count], requests[:count])
+            self._send(index, tickets[:count], requests[:count])
             tickets, requests = tickets[count:], requests[count:]
 
-    def _use(self, channels: list[BenchChannel], on_lost: Callable[[str], object]) -> None:
-        super()._use(channels, on_lost)
-        self._calls = [
-            channel.open_pipeline(unary.PUT, partial(self._on_responses, index), partial(self._on_failure, index))
-            for index, channel in enumerate(channels)
-        ]
+    def _send(self, index: int, tickets: range, requests: Sequence[bytes]) -> None:
+        channel = self._channels[index]
+        if channel.is_ready():
+            self._calls[index](tickets, requests)
+        else:
+            channel.defer(partial(self._send, index, tickets, requests))
+
+    def _on_connected(self, index: int, channel: BenchChannel) -> None:
+        self._calls[index] = channel.open_pipeline(
+            unary.PUT, partial(self._on_responses, index), partial(self._on_failure, index)
+        )
 
     def _on_responses(self, index: int, tickets: list[int], responses: list[bytes]) -> None:
         self._in_flight[index] -= len(tickets)
@@ -184,13 +163,9 @@ class LeasePutter(_Connections):
         return int(pb.PutResponse.FromString(outcome.payload).header.revision)
 
     async def _call(self, path: str, request: bytes) -> Outcome:
-        if self._waiting is not None:
-            failed_over = asyncio.Event()
-            self._waiting.append(failed_over.set)
-            await failed_over.wait()
         self._call_count += 1
         outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._channels[self._call_count % self._conns].connection.call_unary(path, request, outcome.set_result)
+        self._channels[self._call_count % self._conns].call_unary(path, request, outcome.set_result)
         return await asyncio.shield(outcome)  # the connection also completes a call whose task was cancelled
 
 
@@ -203,14 +178,11 @@ class TransactionWriter(_Connections):
 
     def write(self, ticket: int, verb: int, key: int, stamp: int, revision: int) -> None:
         """A driver.Write."""
-        if self._waiting is not None:
-            self._waiting.append(partial(self.write, ticket, verb, key, stamp, revision))
-            return
         request = self._codec.transaction(verb, key, stamp, revision)
         self._connection(ticket).call_unary(unary.TXN, request, partial(self._on_txn, ticket, verb, key))
 
-    def _connection(self, ticket: int) -> UnaryConnection:
-        return self._channels[ticket % self._conns].connection
+    def _connection(self, ticket: int) -> ReconnectingChannel:
+        return self._channels[ticket % self._conns]
 
     def _on_txn(self, ticket: int, verb: int, key: int, outcome: Outcome) -> None:
         if outcome.code:
@@ -221,7 +193,7 @@ class TransactionWriter(_Connections):
             self._done(ticket, response.header.revision, None)
         elif verb == CREATE:
             request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()
-            self._connection(ticket).call_unary(unary.RANGE, request, partial(self._on_existing_key, ticket))
+            self._connection(ticket).call_unary(RANGE, request, partial(self._on_existing_key, ticket))
         else:
             kvs = [kv for operation in response.responses for kv in operation.response_range.kvs]
             self._report_conflict(ticket, kvs)

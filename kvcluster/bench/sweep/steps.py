@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR
+from kvcluster.bench.engine.phases import NOT_SENT
 from kvcluster.bench.metrics import FailCondition, format_number, is_about_condition, metrics_of
 from kvcluster.bench.plan import PlanError
 from kvcluster.bench.result import Result
@@ -94,7 +94,7 @@ def _find_errors(result: Result) -> list[str]:
         messages = result.error_messages
         errors.append(f"{result.errors:,} errors: {max(messages, key=messages.__getitem__)}")
     metrics = metrics_of(result)
-    if "failover_ms" in metrics:
+    if result.incidents or "failover_ms" in metrics:
         errors.append("a member failed")
     if result.watch and any(group.is_slow for group in result.watch.groups):
         metrics.pop("compacted_events", None)  # watchers that are slow on purpose may fall behind a compaction

@@ -10,14 +10,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
 from itertools import cycle
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.arrivals import UnaryConnection
-from kvcluster.bench.connections import LoadError
-from kvcluster.bench.tokens import is_token_error
+from kvcluster.bench.connections import BenchChannel, LoadError
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import FILL_AHEAD, Unary, fill
 from kvcluster.client import UNAVAILABLE
@@ -35,32 +32,26 @@ OK = Outcome(0, "")
 
 
 class KeepAliveConnection:
-    """An arrivals.UnaryConnection over one stream: `call_unary` sends a message, and the next one received is its response.
+    """A UnaryConnection that sends keep-alives over one stream. The next message that it receives is the response.
 
-    The stream has the metadata of its first call. If the server rejects that token, the next call opens a new stream.
+    The stream has the metadata of its first call. If it ends, as when that token expires, the next call opens a new one.
     """
 
     def __init__(self, connection: ClientConnection) -> None:
         self._waiting: deque[Any] = deque()
-        self._error: Outcome | None = None
         self._connection = connection
         self._stream: ClientStream | None = None
 
-    @property
-    def is_closed(self) -> bool:
-        return self._error is not None
-
     def call_unary(self, path: str, payload: bytes, done: Any, metadata: Any = None) -> None:
+        if path != KEEP_ALIVE:
+            self._connection.call_unary(path, payload, done, metadata)
+            return
         if self._stream is None:
             try:
                 self._stream = self._connection.open_stream(path, self._on_message, self._on_stream_closed, metadata)
             except ConnectionError as error:
-                self._error = Outcome(UNAVAILABLE, str(error), was_sent=False)
-                done(self._error)
+                done(Outcome(UNAVAILABLE, str(error), was_sent=False))
                 return
-        if self._error is not None:
-            done(self._error)
-            return
         self._waiting.append(done)
         self._stream.send(payload)
 
@@ -69,12 +60,8 @@ class KeepAliveConnection:
             self._waiting.popleft()(OK._replace(payload=payload))
 
     def _on_stream_closed(self, outcome: Outcome) -> None:
-        if is_token_error(outcome):
-            self._stream = None
-        else:
-            self._error = outcome = outcome._replace(
-                code=outcome.code or UNAVAILABLE, details=outcome.details or "the stream ended", was_sent=False
-            )
+        self._stream = None
+        outcome = outcome._replace(code=outcome.code or UNAVAILABLE, details=outcome.details or "the stream ended")
         waiting, self._waiting = self._waiting, deque()
         for done in waiting:
             done(outcome)
@@ -94,20 +81,21 @@ class KeepAlives(Unary):
         plan, index = self._context.plan, self._context.index
         grant = pb.LeaseGrantRequest(TTL=TTL_S).SerializeToString()
         for left in range(max(plan.worker_share(plan.leases, index), 1), 0, -FILL_AHEAD):
-            calls = [self._channels[0].call(GRANT, grant, plan.timeout_s) for _ in range(min(left, FILL_AHEAD))]
+            calls = [self._channels[0].current.call(GRANT, grant, plan.timeout_s) for _ in range(min(left, FILL_AHEAD))]
             outcomes = await run_all(*calls)
             self._ids += [pb.LeaseGrantResponse.FromString(outcome.payload).ID for outcome in outcomes if outcome.ok]
             if failed := [outcome for outcome in outcomes if not outcome.ok]:
                 raise LoadError(f"granting leases: {failed[0].details} (code {failed[0].code})")
         self._requests = cycle([pb.LeaseKeepAliveRequest(ID=id).SerializeToString() for id in self._ids])
 
-    def connections(self) -> Sequence[UnaryConnection]:
-        return [channel.authenticate(KeepAliveConnection(channel.channel.connection)) for channel in self._channels]
+    def _on_connected(self, channel: BenchChannel) -> None:
+        super()._on_connected(channel)
+        channel.connection = channel.authenticate(KeepAliveConnection(channel.channel.connection))
 
     async def close(self) -> None:
-        """Revokes the leases, if the server can still be reached."""
-        alive = [channel.connection for channel in self._channels if not channel.connection.is_closed]
-        if alive and self._ids:
+        """Revokes the leases, unless an outage has ended the run."""
+        alive = [channel for channel in self._channels if channel.is_ready()]
+        if alive and self._ids and not self._context.interrupted:
             revokes = [pb.LeaseRevokeRequest(ID=id).SerializeToString() for id in self._ids]
             try:
                 async with asyncio.timeout(self._context.plan.timeout_s):

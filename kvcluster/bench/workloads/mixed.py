@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from random import Random
 
+from kvcluster.bench.connections import RANGE
 from kvcluster.bench.measurements import READS, WRITES
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.range import build_range_request, fill_requests
-from kvcluster.bench.workloads.unary import PUT, RANGE, Unary, draw_keys, put_template
+from kvcluster.bench.workloads.unary import PUT, Unary, draw_keys, put_template
 
 
 def make(context: WorkerContext) -> BenchWorkload:

@@ -7,28 +7,36 @@ message for an invalid response, or None.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+import math
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache, partial
 from itertools import count
 from random import Random
 
 from kvcluster import pb
-from kvcluster.bench.arrivals import Arrivals, Check, ClosedLoop, OpenLoop, Source, UnaryConnection
-from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.connections import BenchChannel, LoadError, UnaryConnection, open_channels
+from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.ownership import MARK, check_overwrites
 from kvcluster.bench.plan import Plan
+from kvcluster.bench.reconnecting import ReconnectingChannel, connect_to_any
+from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.support.process.tasks import race
 from kvcluster.wire import Outcome
 
+Source = Callable[[int], tuple[str, bytes]]
+Check = Callable[[int, bytes], str | None]
+
 PUT = "/etcdserverpb.KV/Put"
-RANGE = "/etcdserverpb.KV/Range"
 TXN = "/etcdserverpb.KV/Txn"
 CACHED_KEYS = 16_384
 """Number of keys, or requests without a value, that a worker keeps. It builds the others each time.
 
 It covers the default key space (1,000) many times, and bounds the memory for millions of keys.
 """
+MAX_IN_FLIGHT = 100_000
+"""As in engine/phases.py, for the higher rates of these workloads: ten seconds of 10,000 requests per second."""
 FILL_AHEAD = 256
 """Enough concurrent puts to share the server's fsyncs, and few enough that none of them times out in its queue."""
 
@@ -40,8 +48,6 @@ class Unary(BenchWorkload):
         fill: The puts that worker 0 sends once before the run.
         series: For a workload with several kinds of requests: the name of the series of each method path.
     """
-
-    is_timed = True
 
     def __init__(
         self,
@@ -62,57 +68,94 @@ class Unary(BenchWorkload):
         if series:
             context.recorder.headline = tuple(series.values())
             self._series = {path: context.recorder.series(name) for path, name in series.items()}
-        self._channels: list[BenchChannel] = []
-        self._arrivals: Arrivals | None = None
-        self._limit = 0
-        """Number of operations to count; set when the warm-up is over."""
+        self._channels: list[ReconnectingChannel] = []
+        self._succeeded: defaultdict[str, list[int]] = defaultdict(list)
+        """The due times of the requests that the current read from a socket has completed, by method path."""
+        plan = context.plan
+        clients = max(plan.worker_share(plan.clients, context.index), 1)
+        self._idle_callers = deque(range(clients), maxlen=clients)
+        # In an open loop, each request has a caller of its own.
+        self._take_caller = partial(next, count()) if plan.rate else self._idle_callers.popleft
+        self._runner = PhaseRunner(
+            context,
+            context.recorder,
+            self._send,
+            rate=plan.rate / plan.workers,
+            clients=clients,
+            offset_s=context.index / plan.rate if plan.rate else 0.0,
+            max_in_flight=MAX_IN_FLIGHT,
+            draw_series=self._draw_series,
+        )
 
     async def prepare(self) -> None:
         plan, index = self._context.plan, self._context.index
         # Each worker opens its share of the connections, at least one; together they are spread over all endpoints.
         counts = [max(plan.worker_share(plan.conns, worker), 1) for worker in range(plan.workers)]
-        self._channels = await open_channels(plan, counts[index], offset=sum(counts[:index]))
+        for channel in await open_channels(plan, counts[index], offset=sum(counts[:index])):
+            self._channels.append(ReconnectingChannel(self._context, channel, self._on_connected))
         if index == 0:  # the other workers write nothing until all are ready
             await check_overwrites(plan)
-            await fill(self._channels[0].connection, self._fill)
-
-    def connections(self) -> Sequence[UnaryConnection]:
-        """Returns the connections that requests are sent on, one for each channel, in order."""
-        return [channel.connection for channel in self._channels]
+            await fill(self._channels[0].current.connection, self._fill)
 
     async def run(self) -> None:
-        context = self._context
-        plan = self._context.plan
-        connections = self.connections()
-        if plan.rate:
-            arrivals: Arrivals = OpenLoop(
-                connections, self._source, context.recorder, rate=plan.rate / plan.workers, now=context.now,
-                later=asyncio.get_running_loop().call_later, check=self._check, offset_s=context.index / plan.rate,
-            )  # fmt: skip
+        context, plan = self._context, self._context.plan
+        if plan.warm_up_s:
+            end_s = context.now() + plan.warm_up_s
+            await self._runner.run(seconds=plan.warm_up_s)
+            # An open loop ends with its last response. The workers must begin together, to take turns.
+            await race(asyncio.sleep(end_s - context.now()), context.stop.wait())
+            if context.stop.is_set():  # the errors of the warm-up say why the run has stopped
+                return
+            context.begin_measurement()
+        total = plan.worker_share(plan.total, context.index)
+        await self._runner.run(total=total or math.inf, seconds=plan.limit_s or math.inf)
+        if context.recorder.ends_with_errors():
+            await race(self._check_recovery(), context.stop.wait())
+
+    async def _check_recovery(self) -> None:
+        """Interrupts the run if it has ended in an outage that outlasts the timeout."""
+        try:
+            channel = await connect_to_any(self._context.plan, "the last request failed")
+        except LoadError as error:
+            self._context.interrupt(str(error))
         else:
-            arrivals = ClosedLoop(
-                connections, self._source, context.recorder, clients=max(plan.worker_share(plan.clients, context.index), 1),
-                now=context.now, check=self._check,
-            )  # fmt: skip
-        self._arrivals = arrivals
-        for channel, connection in zip(self._channels, connections, strict=True):
-            channel.channel.on_lost = partial(arrivals.on_connection_lost, connection)
-        arrivals.series = self._series
-        arrivals.on_dead = context.interrupt
-        arrivals.begin(self._limit)
-        arrivals.start()
-        await race(arrivals.finished.wait(), context.stop.wait())
-        arrivals.stop()
+            channel.close()
 
-    def begin(self) -> None:
-        self._limit = self._context.plan.worker_share(self._context.plan.total, self._context.index)
-        if self._arrivals is not None:
-            self._arrivals.begin(self._limit)
+    def _on_connected(self, channel: BenchChannel) -> None:
+        channel.channel.after_read = self._report_successes
 
-    def finish(self) -> None:
-        if self._arrivals is not None:
-            self._arrivals.finish()
-            asyncio.get_running_loop().call_later(self._context.plan.timeout_s, self._arrivals.abandon)
+    def _draw_series(self) -> Recorder | None:
+        if not self._series:
+            return None
+        path, _ = self._source(0)
+        return self._series[path]
+
+    def _send(self, due_times_ns: range) -> None:
+        channels = self._channels
+        for due_ns in due_times_ns:
+            caller = self._take_caller()
+            path, payload = self._source(caller)
+            done = partial(self._on_outcome, caller, due_ns, path, len(payload))
+            channels[caller % len(channels)].call_unary(path, payload, done)
+
+    def _on_outcome(self, caller: int, due_ns: int, path: str, sent_bytes: int, outcome: Outcome) -> None:
+        self._idle_callers.append(caller)
+        error = None
+        if outcome.code:
+            error = f"{outcome.details or 'no message'} (code {outcome.code})"
+        elif self._check is not None:
+            error = self._check(caller, outcome.payload)
+        if error is None:
+            self._context.recorder.moved_bytes += sent_bytes + len(outcome.payload)
+            self._succeeded[path].append(due_ns)
+        else:
+            self._report_successes()  # only the errors after the last success are final
+            self._runner.fail(error, due_ns, series=self._series.get(path))
+
+    def _report_successes(self) -> None:
+        while self._succeeded:
+            path, due_times_ns = self._succeeded.popitem()
+            self._runner.succeed(due_times_ns, self._series.get(path))
 
     async def close(self) -> None:
         for channel in self._channels:

@@ -77,7 +77,7 @@ class Stub:
             b"/etcdserverpb.Watch/Watch": RpcMethod(BIDI, partial(_stream, self._watch)),
         }  # fmt: skip
 
-    def accept(self) -> asyncio.Protocol:
+    def accept(self, port: int = 0) -> asyncio.Protocol:
         """The protocol factory of the stub's server."""
         return _Connection(self._methods)
 
@@ -178,7 +178,7 @@ class _VirtualLoop(asyncio.SelectorEventLoop):
         return self._skipper.now_s
 
     async def create_connection(self, protocol_factory: Any, *address: Any, **options: Any) -> Any:
-        client, server = protocol_factory(), self._stub.accept()
+        client, server = protocol_factory(), self._stub.accept(address[1])
         transport = _Pipe(client, server)
         client.connection_made(transport)
         server.connection_made(_Pipe(server, client))

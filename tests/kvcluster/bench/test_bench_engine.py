@@ -12,10 +12,9 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.bench import Model, Plan, Readers, Result, Watchers, Writers
-from kvcluster.bench.arrivals import NOT_SENT, OpenLoop
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import Failure, Write, WriteDone
-from kvcluster.bench.engine.phases import PhaseRunner
+from kvcluster.bench.engine.phases import NOT_SENT, PhaseRunner
 from kvcluster.bench.etcd.driver import EtcdDriver
 from kvcluster.bench.pacer import MAX_PER_TURN
 from kvcluster.bench.recorder import Recorder
@@ -184,7 +183,7 @@ def test_timeouts_of_the_driver_do_not_count_as_responses(
 
 
 def test_requests_that_were_not_sent_do_not_count_as_responses(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setitem(OpenLoop.__init__.__kwdefaults__, "max_in_flight", 5)
+    monkeypatch.setattr("kvcluster.bench.workloads.unary.MAX_IN_FLIGHT", 5)
     plan = Plan(workload="put", rate=10, total=600, warm_up_s=0.0, timeout_s=2)
     result = in_virtual_time(Stub(Queue(0.01, pause=(1, 1000))), run_workers(plan))
     assert result.interrupted == "no response for 2 s"

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvcluster.bench.arrivals import OpenLoop
 from kvcluster.bench.pacer import MAX_PER_TURN, Pacer
-from kvcluster.bench.recorder import Recorder
 
 START_NS = 5_000_000_000
 
@@ -45,15 +43,3 @@ def test_a_caller_that_is_behind_ends_at_the_duration(rate: float):
     _, last_turn_ns = follow(pacer, turn_ns=100_000_000)
     assert last_turn_ns == START_NS + 2_000_000_000
     assert not pacer.take_due(last_turn_ns + 1)
-
-
-async def test_unary_requests_that_are_behind_let_the_timers_of_the_run_fire():
-    times_s = (number / 1000 for number in range(10 * MAX_PER_TURN))
-    delays_s: list[float] = []
-    recorder = Recorder()
-    loop = OpenLoop(
-        [], lambda _: ("", b""), recorder, rate=1e9, now=lambda: next(times_s), max_in_flight=0,
-        later=lambda delay_s, _: delays_s.append(delay_s),
-    )  # fmt: skip
-    loop.start()
-    assert (recorder.errors, delays_s) == (MAX_PER_TURN, [0])

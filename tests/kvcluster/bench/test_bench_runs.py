@@ -175,18 +175,6 @@ async def test_server_of_another_protocol_is_named_in_the_error(data: bytes, tex
             await run_plan(replace(SMALL, endpoints=[endpoint]))
 
 
-async def test_result_of_a_run_whose_server_stops_is_kept():
-    async with AsyncCluster(members=1) as cluster:
-        plan = replace(SMALL, endpoints=[await cluster.listen()], total=0, duration_s=60.0)
-        running = asyncio.ensure_future(run_plan(plan))
-        store = cluster.client()
-        while (await store.range(b"\0", b"\0", count_only=True)).count < 50:  # noqa: ASYNC110 - written by another process
-            await asyncio.sleep(0)
-    result = await running
-    assert result.interrupted is not None and "connection lost" in result.interrupted
-    assert result.operations > 0 and result.latency_ms["p99"] > 0
-
-
 async def test_result_of_a_stopped_run_is_kept(url: str):
     stop = asyncio.Event()
     plan = replace(SMALL, endpoints=[url], total=0, duration_s=600.0, rate=50.0)

@@ -23,7 +23,7 @@ from kvcluster.bench import (
     build_result,
     run_sweep,
 )
-from kvcluster.bench.arrivals import NOT_SENT
+from kvcluster.bench.engine.phases import NOT_SENT
 from kvcluster.bench.report import SweepReport, build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
 
 pytestmark = pytest.mark.integration

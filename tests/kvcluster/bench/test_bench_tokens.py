@@ -14,8 +14,6 @@ pytestmark = pytest.mark.integration
 class RejectingConnection:
     """Rejects calls without the token that it issues."""
 
-    is_closed = False
-
     def __init__(self, rejection: Outcome) -> None:
         self._rejection = rejection
 

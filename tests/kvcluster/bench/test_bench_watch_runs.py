@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.bench import BenchProgress, LoadError, Plan, Result, run_plan
+from kvcluster.bench import LoadError, Plan, Result, run_plan
 from kvcluster.bench.report import build_text
 from kvcluster.client import connect, prefix_end
 from tests.waiting import WAIT_S
@@ -94,22 +94,6 @@ async def test_writing_stops_after_the_duration():
 # -- failures ----------------------------------------------------------------------------------------------------------
 
 
-async def test_result_of_a_run_whose_server_stops_is_kept():
-    async with AsyncCluster(members=1) as cluster:
-        plan = replace(SMALL, endpoints=[await cluster.listen()], duration_s=60.0)
-        stopping: list[asyncio.Task[None]] = []
-
-        def on_progress(progress: BenchProgress) -> None:
-            if progress.operations and not stopping:
-                stopping.append(asyncio.ensure_future(cluster.kill(0)))
-
-        result = await run_plan(plan, on_progress)
-        await stopping[0]
-    assert result.interrupted is not None
-    assert result.watch is not None and result.watch["delivered"] > 0
-    assert result.watch["duplicates"] == result.watch["out_of_order"] == 0
-
-
 async def test_result_of_a_stopped_run_has_no_lost_events():
     async with AsyncCluster(members=1) as cluster:
         stop = asyncio.Event()
@@ -151,9 +135,3 @@ async def test_run_survives_the_failure_of_the_leader():
     assert scenario["failover_ms"] > 0 and "catch_up_ms" in scenario
     assert not any("timed out" in message for message in result.error_messages), "a put went to the dead leader"
     assert "A member failed" in build_text(result)
-
-
-async def test_failure_of_two_members_interrupts_the_run():
-    async with AsyncCluster(members=3) as cluster:
-        result = await run_and_stop_members(cluster, [0, 1, 2], 2)
-    assert result.interrupted is not None

@@ -152,7 +152,7 @@ def test_a_pause_is_no_backlog(pause: tuple[float, float]):
     assert measure(Queue(0.4, 1000, pause), rate=20, warm_up_s=0).latency_growth < 0.001
 
 
-@pytest.mark.parametrize("seeds", [20, slow(100)])
+@pytest.mark.parametrize("seeds", [40, slow(100)])
 def test_jitter_is_rarely_taken_for_a_backlog_and_does_not_hide_one(seeds: int):
     def growth(capacity: int, seed: int) -> float:
         return measure(Queue(0.2, capacity, jitter_s=partial(Random(seed).uniform, 0, 0.4)), rate=50).latency_growth

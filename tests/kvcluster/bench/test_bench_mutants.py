@@ -100,15 +100,15 @@ def test_the_reads_of_a_mixed_run_do_not_hide_its_failed_puts(rate: float):
 
 
 @pytest.mark.parametrize(("plan", "first"), [(PUTS, 80), (MIXED, 15)], ids=["put", "mixed"])
-def test_a_server_that_stops_responding_to_puts_fails_but_one_that_loses_a_few_passes(plan: Plan, first: int):
+def test_a_server_that_never_responds_to_some_puts_fails(plan: Plan, first: int):
     assert run_once(plan, Bug(ignored_puts=range(first, FOR_EVER))).outcome is Outcome.FAILED
-    assert run_once(plan, Bug(ignored_puts=range(3, 7))).outcome is Outcome.PASSED
+    assert run_once(plan, Bug(ignored_puts=range(3, 7))).outcome is Outcome.FAILED
 
 
 def test_a_backlog_that_outlasts_the_timeout_is_no_outage():
     stub = Stub(Queue(0.001, capacity=15))
     result = in_virtual_time(stub, run_workers(replace(PUTS, timeout_s=3)))
-    assert result.errors > 0
+    assert (result.operations, result.errors) == (100, 0)
     assert result.outcome is Outcome.PASSED
 
 

@@ -10,7 +10,7 @@ from kvcluster.bench.metrics import LATENCIES, FailCondition, metrics_of, parse_
 from kvcluster.bench.report.plots import (
     COLORS,
     GRAY,
-    add_footer,
+    add_captions,
     format_log_axis,
     load_pyplot,
     save_png,
@@ -63,7 +63,7 @@ def _draw(report: SweepReport) -> Any:
     axes.set_title(describe_workload(report), loc="left", fontsize=11)
     axes.legend(frameon=False, loc="upper center", bbox_to_anchor=(0.5, -0.13), ncols=2)
     warnings = [f"{name}: {warning}" for name, curve in report.curves for warning in describe_curve_doubts(curve)]
-    add_footer(figure, "; ".join(describe_sweep_host(report)), warnings)
+    add_captions(figure, "; ".join(describe_sweep_host(report)), warnings)
     return figure
 
 

@@ -10,25 +10,31 @@ from __future__ import annotations
 
 import io
 import math
+import textwrap
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import cycle
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
+from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
-from kvcluster.bench.measurements import TimelineRow
+from kvcluster.bench.measurements import Series, TimelineRow
+from kvcluster.bench.metrics import format_number
 from kvcluster.bench.report.notes import describe_environment
 from kvcluster.bench.report.tables import titled_series
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
+from kvcluster.support.claims import Outcome
 
 BLUE = "#2f6fb4"
 ORANGE = "#d9822b"
 RED = "#b4372f"
 GRAY = "#8a8f98"
-COLORS = (BLUE, ORANGE, "#3a9155", "#8659b5", RED, "#2a9aa5")
+GREEN = "#3a9155"
+OUTCOME_COLORS = {Outcome.PASSED: GREEN, Outcome.FAILED: RED, Outcome.ERROR: RED, Outcome.INCONCLUSIVE: ORANGE}
+COLORS = (BLUE, ORANGE, GREEN, "#8659b5", RED, "#2a9aa5")
 PERCENTILES = (0, 50, 75, 90, 95, 99, 99.5, 99.9, 99.95, 99.99, 99.999)
 TICKS = (0, 90, 99, 99.9, 99.99, 99.999)
 SERVER_PLOTS = {
@@ -39,7 +45,20 @@ SERVER_PLOTS = {
 }
 """The fields of ServerSample, and the titles of their plots."""
 
+MARGIN_INCHES = 0.1
+MAX_CAPTION_LINES = 3
+"""A caption may quote a server's error of any length. The text report has all of it."""
+
 Plot = Callable[[Any, Result], None]
+
+
+class Caption(NamedTuple):
+    """A paragraph above or below the plots. `size` is in points."""
+
+    text: str
+    size: int = 9
+    color: str = "black"
+    weight: str = "normal"
 
 
 class PlotsMissingError(ConfigError):
@@ -101,7 +120,8 @@ def _draw_time_axis(axes: Any, result: Result) -> None:
     for number, step in enumerate(result.watch.scenario.steps):
         axes.axvline(step.s, color=GRAY, linewidth=1, linestyle=":")
         position = (step.s, 0.04 + 0.08 * (number % 4))  # staggered, because steps are close
-        axes.annotate(f" {step.name}", position, xycoords=("data", "axes fraction"), fontsize=8)
+        side = "left" if step.s < end_s / 2 else "right"  # the label extends toward the middle
+        axes.annotate(f" {step.name} ", position, ha=side, xycoords=("data", "axes fraction"), fontsize=8)
 
 
 def plot_throughput(axes: Any, result: Result) -> None:
@@ -120,20 +140,36 @@ def plot_throughput(axes: Any, result: Result) -> None:
 def plot_latency(axes: Any, result: Result) -> None:
     timeline = _timeline(result)
     seconds = _midpoints(timeline)
-    for name, color in (("p50_ms", BLUE), ("p99_ms", ORANGE), ("max_ms", RED)):
+    # The maximum is dotted, because at low rates it equals the p99 and would hide it.
+    for name, color, style in (("p50_ms", BLUE, "-"), ("p99_ms", ORANGE, "-"), ("max_ms", RED, ":")):
         values = [max(row[name], 1e-3) if row.max_ms else math.nan for row in timeline]
-        axes.plot(seconds, values, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
-    axes.set_title("latency per second, ms", loc="left")
+        axes.plot(seconds, values, style, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
+    axes.set_title(f"latency of {result.unit}, ms", loc="left")
     axes.set_yscale("log")
     format_log_axis(axes.yaxis)
-    axes.legend(frameon=False, ncols=3, loc="lower right", bbox_to_anchor=(1.0, 0.99), borderaxespad=0)
+    axes.legend(
+        frameon=False,
+        ncols=3,
+        columnspacing=0.8,
+        handletextpad=0.3,
+        fontsize=8,
+        loc="lower right",
+        bbox_to_anchor=(1.0, 0.99),
+        borderaxespad=0,
+    )
+
+
+def _distinct_series(result: Result) -> dict[str, Series]:
+    """Returns the series that have latencies, except one that `plot_latency` already shows."""
+    titled = titled_series(result).items()
+    return {title: series for title, series in titled if series.operations and series.latency_ms != result.latency_ms}
 
 
 def plot_series(axes: Any, result: Result) -> None:
-    for (title, series), color in zip(titled_series(result).items(), cycle(COLORS)):
+    for (title, series), color in zip(_distinct_series(result).items(), cycle(COLORS)):
         values = [max(row.p99_ms, 1e-3) if row.max_ms else math.nan for row in series.timeline]
         axes.plot(_midpoints(series.timeline), values, color=color, marker="o", markersize=3, label=title)
-    axes.set_title("p99 latency per second, ms", loc="left")
+    axes.set_title("p99 latency by kind of operation, ms", loc="left")
     axes.set_yscale("log")
     format_log_axis(axes.yaxis)
     axes.legend(frameon=False, fontsize=8)
@@ -174,26 +210,35 @@ def plot_percentiles(axes: Any, result: Result) -> None:
 
 def format_log_axis(axis: Any) -> None:
     """Gives a logarithmic axis plain numbers at 1, 2 and 5, and grid lines."""
-    from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
+    from matplotlib.ticker import FuncFormatter, LogLocator, MaxNLocator, NullFormatter
 
-    axis.set_major_locator(LogLocator(base=10, subs=(1.0, 2.0, 5.0), numticks=12))
+    low, high = axis.get_view_interval()
+    if high < 5 * low:  # such a range may contain fewer than two of these numbers
+        axis.set_major_locator(MaxNLocator(5))
+    else:
+        axis.set_major_locator(LogLocator(base=10, subs=(1.0, 2.0, 5.0), numticks=12))
     axis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.10g}"))
     axis.set_minor_formatter(NullFormatter())
     axis.grid(alpha=0.25)
 
 
 def _available_plots(result: Result) -> list[Plot]:
-    """Returns the plots for which the result has data."""
-    if not any(row.ops for row in result.timeline):
+    """Returns the plots for which the result has values other than 0."""
+    if not result.timeline:
         return []
-    plots: list[Plot] = [plot_throughput, plot_latency]
-    if len(result.series) > 1:
+    plots: list[Plot] = []
+    if any(row.ops or row.errors for row in result.timeline):
+        plots.append(plot_throughput)
+    has_latencies = any(row.max_ms for row in result.timeline)
+    if has_latencies:
+        plots.append(plot_latency)
+    if _distinct_series(result):
         plots.append(plot_series)
     samples = [sample for server in result.server_metrics for sample in server.samples]
     for name in SERVER_PLOTS:
-        if any(sample[name] is not None for sample in samples):
+        if any(sample[name] for sample in samples):
             plots.append(partial(plot_server_metric, name))
-    if result.histogram:
+    if has_latencies and result.histogram:
         plots.append(plot_percentiles)
     return plots
 
@@ -205,28 +250,44 @@ def _draw_plot(plot: Plot, axes: Any, result: Result) -> None:
 
 
 def draw_png(result: Result, path: Path) -> None:
-    """Draws all plots into one PNG file, in rows of three. Raises PlotsMissingError, OSError."""
+    """Draws all plots into one PNG file, below the verdict. Raises PlotsMissingError, OSError."""
     plots = _available_plots(result)
-    columns = max(min(len(plots), 3), 1)
+    columns = 2 if len(plots) in (0, 1, 2, 4) else 3
     rows = max(math.ceil(len(plots) / columns), 1)
-    figure = load_pyplot().figure(figsize=(5 * columns, 0.6 + 3 * rows))
-    figure.suptitle(_headline(result), x=0.01, ha="left", fontsize=11)
+    figure = load_pyplot().figure(figsize=(5 * columns, 3 * rows))
     for number, plot in enumerate(plots, start=1):
         _draw_plot(plot, figure.add_subplot(rows, columns, number), result)
     if not plots:
         figure.text(0.5, 0.5, "nothing was measured", ha="center")
     doubts = [f"Doubtful: {doubt}." for doubt in find_doubts(result)]
-    add_footer(figure, "; ".join(describe_environment(result)), doubts)
+    add_captions(figure, "; ".join(describe_environment(result)), doubts, _build_header(result))
     save_png(figure, path)
 
 
-def add_footer(figure: Any, environment: str, warnings: Sequence[str]) -> None:
-    """Lays out a figure above a line for each warning, and one for the environment."""
-    line_height = 0.18 / figure.get_figheight()
-    figure.text(0.01, 0.01, environment, fontsize=7, color=GRAY)
-    for number, warning in enumerate(reversed(warnings), start=1):
-        figure.text(0.01, 0.01 + number * line_height, warning, color=RED, fontweight="bold")
-    figure.tight_layout(rect=(0, (len(warnings) + 1) * line_height, 1, 1))
+def add_captions(figure: Any, environment: str, warnings: Sequence[str], header: Sequence[Caption] = ()) -> None:
+    """Makes a figure taller, for a header above its plots, and for the warnings and the environment below them."""
+    footer = [Caption(warning, color=RED, weight="bold") for warning in warnings]
+    footer.append(Caption(environment, size=7, color=GRAY))
+    bottom_inches = _stack_captions(figure, footer, MARGIN_INCHES)
+    top_inches = bottom_inches + figure.get_figheight()
+    height_inches = _stack_captions(figure, header, top_inches)
+    figure.set_figheight(height_inches)
+    figure.tight_layout(rect=(0, bottom_inches / height_inches, 1, top_inches / height_inches))
+
+
+def _stack_captions(figure: Any, captions: Sequence[Caption], y_inches: float) -> float:
+    """Draws captions above a height, wrapped to the width of the figure. Returns the height at which they end."""
+    # A renderer at another resolution makes small text up to a tenth wider.
+    max_width = 0.9 * figure.bbox.width
+    for caption in reversed(captions):
+        text = figure.text(MARGIN_INCHES, y_inches, caption.text, transform=figure.dpi_scale_trans, va="bottom")
+        text.set(fontsize=caption.size, color=caption.color, fontweight=caption.weight, parse_math=False)
+        columns = len(caption.text)
+        while (width := text.get_window_extent().width) > max_width:
+            columns = int(columns * max_width / width)
+            text.set_text(textwrap.fill(caption.text, columns, max_lines=MAX_CAPTION_LINES))
+        y_inches += text.get_window_extent().height / figure.dpi + MARGIN_INCHES
+    return y_inches
 
 
 def save_png(figure: Any, path: Path) -> None:
@@ -258,10 +319,29 @@ def draw_svgs(result: Result) -> list[str]:
     return svgs
 
 
-def _headline(result: Result) -> str:
-    latency = result.latency_ms
-    headline = (
-        f"{result.workload}: {result.throughput:,.0f} {result.unit}/s, p50 {latency.p50:g} ms, "
-        f"p99 {latency.p99:g} ms, {result.errors:,} errors"
-    )
-    return headline + (f"  (interrupted: {result.interrupted})" if result.interrupted else "")
+def _build_header(result: Result) -> list[Caption]:
+    """Returns the verdict, the load, the deliveries, and why the run did not pass."""
+    color = OUTCOME_COLORS[result.outcome]
+    title = f"{result.outcome.upper()}: {result.workload}"
+    facts = [f"{result.throughput:,.0f} {result.unit}/s"]
+    if result.latency_ms.max:
+        facts.append(f"p50 {format_number(result.latency_ms.p50)} ms, p99 {format_number(result.latency_ms.p99)} ms")
+    facts.append(f"{result.errors:,} errors")
+    lines = [", ".join(facts)]
+    if watch := result.watch:
+        title += f", {watch.watchers:,} watchers, {format_number(watch.puts_per_s)} writes/s"
+        if watch.unchecked:
+            lines.append(f"{watch.delivered:,} events delivered; the number of undelivered events is unknown")
+        elif watch.watchers:
+            lines.append(
+                f"{watch.delivered:,} of {watch.expected:,} events delivered: {watch.undelivered:,} undelivered, "
+                f"{watch.lost:,} lost, {watch.duplicates:,} duplicates, {watch.out_of_order:,} out of order, "
+                f"{watch.wrong:,} wrong"
+            )
+
+    header = [Caption(title, size=14, color=color, weight="bold")]
+    header += [Caption(line, size=11) for line in lines]
+    for claim in result.claims:
+        if claim.outcome is not Outcome.PASSED:
+            header.append(Caption(explain_claim(claim), size=10, color=color))
+    return header

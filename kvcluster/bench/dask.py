@@ -1,9 +1,10 @@
 """Distributed load generation on a Dask cluster, for `--dask ADDRESS`. Requires the `distributed` package.
 
 Each worker is a Dask task that runs `run_worker`. Messages go through Dask's queues, so the Dask cluster needs only
-kvcluster. The wall clock is the only clock that hosts share, so the workers use it (plan.clock): the delivery latencies
-of watches are only as accurate as the clock synchronization. The servers' CPU time and memory come only from their
-/metrics, because the servers run elsewhere.
+kvcluster. The workers use their wall clocks, corrected for their offsets from that of Dask's scheduler (clocks.py).
+The servers' CPU time and memory come only from their /metrics, because the servers run elsewhere.
+
+Dask cannot stop a task that is running. So the coordinator sends heartbeats, and a task that gets none ends by itself.
 
 If a Dask worker dies, Dask starts its tasks again on another one, or keeps them until there is one. Neither helps a run that
 has begun. So a task runs only once, and the coordinator checks that the Dask worker of each task is still there.
@@ -14,23 +15,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import time
 import uuid
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
+from kvcluster.bench.clocks import ClockOffset, ClockSample, estimate_offset
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import prepared
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
-from kvcluster.bench.result import Result
+from kvcluster.bench.result import Result, WorkerResult
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workers import STOP_S, BenchRun, OnProgress, Worker
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import ConfigError
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.process.tasks import Nursery, Tasks
 
 CONNECT_TIMEOUT_S = 10
 """A third of Dask's default, so that a wrong address is reported soon."""
@@ -41,6 +45,14 @@ POLL_S = 0.2
 LIVENESS_S = 1.0
 """How often the coordinator asks for the Dask workers. It delays only the end of a run that has failed."""
 WORKER_LOST = "a Dask worker was lost"
+HEARTBEAT_S = 1.0
+SILENCE_S = 9.0
+"""A task ends its load after this long without a message. It is many heartbeats, because the coordinator may be busy."""
+ORPHAN_CLEANUP_S = 4.0
+"""The time that such a task then has to delete its leases and objects, so that its thread is free within 15 s."""
+COORDINATOR_LOST = "a Dask worker lost contact with the command"
+CLOCK_SAMPLES = 10
+"""The round trips for an offset. Only the fastest counts, so a few may meet a busy scheduler."""
 
 
 class _DaskChannel:
@@ -53,13 +65,52 @@ class _DaskChannel:
         self._index = index
         self._out = Queue(f"{run}-out", client=client)
         self._in = Queue(f"{run}-in-{index}", client=client)
+        self._received: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
+        self.is_orphaned = False
 
     def send(self, kind: str, data: Any = None) -> None:
-        self._out.put([self._index, kind, data])
+        if not self.is_orphaned:
+            self._out.put([self._index, kind, data])
 
     async def receive(self) -> tuple[str, Any]:
-        kind, data = await asyncio.to_thread(self._in.get)
-        return kind, data
+        return await self._received.get()
+
+    async def listen(self, deadline: asyncio.Timeout) -> None:
+        """Reads the coordinator's messages. If they cease, it sets the deadline of the cleanup and raises LoadError."""
+        while True:
+            try:
+                kind, data = await asyncio.to_thread(self._in.get, timeout=SILENCE_S)
+            except OSError as error:  # the timeout, or the scheduler is gone
+                self.is_orphaned = True
+                deadline.reschedule(asyncio.get_running_loop().time() + ORPHAN_CLEANUP_S)
+                raise LoadError(COORDINATOR_LOST) from error
+            if kind != "heartbeat":
+                self._received.put_nowait((kind, data))
+
+
+def _read_wall_clock_ns() -> int:
+    return time.time_ns()
+
+
+async def _measure_clock_offset(run_on_scheduler: Callable[[Callable[[], int]], Awaitable[int]]) -> ClockOffset:
+    """The scheduler has the reference clock, because it is near the workers, while the command may run far away."""
+    samples = []
+    for _ in range(CLOCK_SAMPLES):
+        sent_ns = time.time_ns()
+        reference_ns = await run_on_scheduler(_read_wall_clock_ns)
+        samples.append(ClockSample(sent_ns, reference_ns, time.time_ns()))
+    return estimate_offset(samples)
+
+
+async def _run_with_corrected_clock(plan: Plan, index: int, channel: _DaskChannel) -> WorkerResult:
+    from distributed import get_client  # noqa: PLC0415 - Dask is optional
+
+    run_on_scheduler = partial(asyncio.to_thread, get_client().run_on_scheduler)
+    offset = await _measure_clock_offset(run_on_scheduler)
+    result = await run_worker(plan, index, channel, offset)
+    # A clock that moves can also raise the latencies of events, or lower them without making one negative.
+    has_moved = plan.workload in WATCH_WORKLOADS and offset.contradicts(await _measure_clock_offset(run_on_scheduler))
+    return replace(result, clock_offset=offset, has_clock_moved=has_moved)
 
 
 def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
@@ -76,8 +127,12 @@ def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
         channel = _DaskChannel(run, index)
         channel.send("started", address)
         try:
-            return "result", await run_worker(plan, index, channel)
+            async with asyncio.timeout(None) as deadline, Nursery() as nursery:
+                nursery.start(channel.listen(deadline), "queue of the coordinator", is_daemon=True)
+                return "result", await _run_with_corrected_clock(plan, index, channel)
         except (LoadError, ConfigError, OSError) as error:
+            if channel.is_orphaned:
+                return "lost", COORDINATOR_LOST
             return "failed", str(error)
         finally:
             channel.send("over")
@@ -111,7 +166,7 @@ async def run_on_dask(
     """Runs a load test on a Dask cluster, to generate load from several hosts.
 
     Args:
-        plan: The settings. Set its `clock` to "time".
+        plan: The settings. Its `clock` is replaced by "time".
         address: The address of the Dask scheduler.
         on_progress: Called once a second with the progress.
         stop: When it is set, the run ends and returns what was measured.
@@ -135,16 +190,19 @@ async def run_on_dask(
         raise LoadError(f"no Dask scheduler at {address}: {error}") from error
     async with client, contextlib.AsyncExitStack() as stack:
         await _wait_for_threads(client, plan)
+        plan = replace(plan, clock="time")
+        clock_offset = await _measure_clock_offset(client.run_on_scheduler)
         plan = await stack.enter_async_context(prepared(await target_leader(plan)))
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)
-        run = BenchRun(plan, on_progress, stop, lead_s=LEAD_S)
+        run = BenchRun(plan, on_progress, stop, lead_s=LEAD_S, clock_offset=clock_offset)
         tasks = make_tasks(run.interrupt)
         stack.push_async_callback(tasks.stop)
         queues = [await Queue(f"{name}-in-{index}", client=client) for index in range(count_processes(plan))]
         workers = [_DaskWorker(queue, tasks) for queue in queues]
         tasks.start(_listen(run, messages, workers), "messages of the workers")
         tasks.start(_report_lost_workers(client, run, workers), "liveness of the workers")
+        tasks.start(_send_heartbeats(workers), "heartbeats")
         finish_tasks = []
         for index, worker in enumerate(workers):
             key = f"{name}-{index}"
@@ -200,6 +258,14 @@ async def _listen(run: BenchRun, messages: Any, workers: Sequence[_DaskWorker]) 
             workers[index].send("stop")  # every worker waits for a message until it gets this one
         else:
             run.on_message(workers[index], kind, data)
+
+
+async def _send_heartbeats(workers: Sequence[_DaskWorker]) -> None:
+    while True:
+        await asyncio.sleep(HEARTBEAT_S)
+        for worker in workers:
+            if not worker.is_finished:
+                worker.send("heartbeat")
 
 
 async def _report_lost_workers(client: Any, run: BenchRun, workers: Sequence[_DaskWorker]) -> None:

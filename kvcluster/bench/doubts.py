@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from kvcluster.bench.measurements import GeneratorUsage, Host, Latency, WatchResult
+from kvcluster.bench.measurements import CpuQuota, GeneratorUsage, Host, Latency, WatchResult
 
 BUSY_HOST = "the host is busy"
 SATURATED_GENERATOR = "the generator is saturated"
 STALLED_GENERATOR = "the generator stalled"
+THROTTLED = "a CPU quota throttled the run"
+NEGATIVE_LATENCY = "a latency is negative, so the clocks of the workers disagree"
+MOVED_CLOCK = "a clock jumped or drifted during the run"
 
 MAX_WAITED_SHARE = 0.1
 """The generator competes for a CPU if it waited for one for more than this fraction of the time.
@@ -32,6 +35,8 @@ class Evidence(Protocol):
     @property
     def host(self) -> Host | None: ...
     @property
+    def cpu_quota(self) -> CpuQuota | None: ...
+    @property
     def latency_ms(self) -> Latency: ...
     @property
     def watch(self) -> WatchResult | None: ...
@@ -43,6 +48,8 @@ def find_doubts(result: Evidence) -> list[str]:
     """Returns the reasons to doubt the throughput and the latencies of a result."""
     doubts = []
     scenario = result.watch.scenario if result.watch else None
+    if result.cpu_quota is not None and result.cpu_quota.throttled_periods:
+        doubts.append(THROTTLED)
     if _is_host_busy(result):
         doubts.append(BUSY_HOST)
     if result.generator.saturated or (scenario is not None and scenario.generator_saturated):
@@ -64,7 +71,10 @@ def explain_doubts(result: Evidence) -> list[str]:
     cause = f"other processes used {other_cores:.1f} cores" if other_cores else "the generator often waited for a CPU"
     # More workers need free cores, and a worker that waits for a CPU shows that there are none.
     remedy = "an idle host" if BUSY_HOST in doubts else "more cores" if _has_waited(result) else "more --workers"
+    if THROTTLED in doubts:
+        remedy = "a higher CPU quota"
     warnings = {
+        THROTTLED: "A CPU quota throttled the run: the result may measure the quota. Raise the container's CPU limit.",
         BUSY_HOST: f"The host is busy: {cause}. Use an idle host.",
         SATURATED_GENERATOR: f"The generator is saturated: the server may be faster than this. Use {remedy}.",
         STALLED_GENERATOR: "The generator stalled: the highest latencies may be its own. Repeat the run.",

@@ -162,6 +162,14 @@ class Host(Record):
 
 
 @dataclass(frozen=True, kw_only=True)
+class CpuQuota(Record):
+    """The CPU quota of a container, and in how many scheduling periods of the measurement Linux paused the container."""
+
+    cores: float
+    throttled_periods: int = 0
+
+
+@dataclass(frozen=True, kw_only=True)
 class ServerProcess(Record):
     """The CPU time that a local server used during the measurement, and its resident memory at the end."""
 

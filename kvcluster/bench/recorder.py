@@ -26,8 +26,6 @@ from kvcluster.bench.backlog import LatencyTrend
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, Latency, Percentiles, Series, TimelineRow
 
-HIGHEST_US = 60_000_000
-"""Twice the default timeout of a run. Longer latencies are recorded as this value."""
 PRECISION_BITS = 11
 """The leading bits of a latency that are kept. Callers clear the other bits, which lowers a latency by at most 0.1 %.
 
@@ -72,7 +70,10 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Recording:
-    """What one worker has recorded, for `merge`. `histogram` is encoded (histogram.py)."""
+    """What one worker has recorded, for `merge`. `histogram` is encoded (histogram.py).
+
+    The histogram and the rows begin at 1 µs. `lowest_us` is the lowest latency as it was measured, which may be negative.
+    """
 
     operations: int
     errors: int
@@ -82,6 +83,7 @@ class Recording:
     histogram: str
     rows: list[Row]
     final_errors: int = 0
+    lowest_us: int = 0
     series: dict[str, Recording] = field(default_factory=dict)
 
 
@@ -181,7 +183,7 @@ class Recorder:
         _add_counts(self._totals, counts)
         ascending_us = sorted(counts)
         sums = [0, *accumulate(map(counts.__getitem__, ascending_us))]
-        latencies_us = array("I")
+        latencies_us = array("Q")
         bucket_counts = array("Q")
         start = 0
         while start < len(ascending_us):
@@ -189,7 +191,7 @@ class Recorder:
             low_bits = max(lowest_us.bit_length() - ROW_PRECISION_BITS, 0)
             stop = bisect_right(ascending_us, lowest_us | ((1 << low_bits) - 1), start)
             # A bucket of the row is represented by its highest latency, so the maximum of the row is exact.
-            latencies_us.append(min(max(ascending_us[stop - 1], 1), HIGHEST_US))
+            latencies_us.append(max(ascending_us[stop - 1], 1))
             bucket_counts.append(sums[stop] - sums[start])
             start = stop
 
@@ -215,7 +217,7 @@ class Recorder:
             self.tick()
         histogram = Histogram()
         for latency_us, count in self._totals.items():
-            histogram.add(min(max(latency_us, 1), HIGHEST_US), count)
+            histogram.add(max(latency_us, 1), count)
         return Recording(
             operations=self.operations,
             errors=self.errors,
@@ -224,6 +226,7 @@ class Recorder:
             moved_bytes=self.moved_bytes,
             latency_growth=self.trend.growth() if self.trend else 0.0,
             histogram=histogram.encode(),
+            lowest_us=min(self._totals, default=0),
             rows=self.timeline,
             series={name: series.recording() for name, series in self._series.items()},
         )

@@ -9,12 +9,14 @@ from typing import Any, Self
 
 from kvcluster.bench.backlog import open_loop_duration_s
 from kvcluster.bench.claims import find_claims
-from kvcluster.bench.doubts import find_doubts
+from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset, find_uncertainty_ns
+from kvcluster.bench.doubts import MOVED_CLOCK, NEGATIVE_LATENCY, find_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import (
     READS,
     SATURATED,
     WRITES,
+    CpuQuota,
     GeneratorUsage,
     Host,
     Latency,
@@ -36,6 +38,8 @@ VERSION = 2
 """The version of the JSON. A file with another version is rejected."""
 REQUIRED_KEYS = ("version", "workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 """The keys without which a file is no result."""
+ROUNDING_US = 1
+"""Stamps are moved by nanoseconds to make them unique, and latencies are rounded down. So 0 can become -1 µs."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,6 +67,9 @@ class Result(Record):
         interrupted: Why the run stopped early, or None. The other fields contain what was measured until then.
         histogram: The latencies as a DDSketch in protobuf, compressed with zlib, in base64.
         host: The host of the generator, or None if the workers ran on Dask.
+        cpu_quota: Of the quotas of the workers and of local servers, the one that throttled most, or else the lowest.
+        clock_offset_ms: On Dask, the largest difference between the clocks of two workers. The latencies are corrected for it.
+        clock_uncertainty_ms: The error that may remain in the latency of an event after that correction.
     """
 
     plan: Plan
@@ -93,6 +100,9 @@ class Result(Record):
     histogram: str = ""
     started_at: str = ""
     host: Host | None = None
+    cpu_quota: CpuQuota | None = None
+    clock_offset_ms: float = 0.0
+    clock_uncertainty_ms: float = 0.0
     server_version: str = ""
     tool: str = "kvcluster"
 
@@ -171,6 +181,7 @@ class WorkerResult:
     Attributes:
         moves: As in WorkerContext.
         extra: What the workload's `extra` has returned, for the workload's `merge`.
+        has_clock_moved: Whether `clock_offset` no longer held after the run.
     """
 
     recording: Recording
@@ -184,6 +195,9 @@ class WorkerResult:
     interrupted: str | None = None
     moves: Sequence[tuple[float, int, str]] = ()
     extra: Any = None
+    cpu_quotas: Sequence[CpuQuota] = ()
+    clock_offset: ClockOffset = SAME_CLOCK
+    has_clock_moved: bool = False
 
 
 def build_result(
@@ -191,6 +205,7 @@ def build_result(
     workers: Sequence[WorkerResult],
     *,
     servers: Sequence[ServerProcess] = (),
+    cpu_quotas: Sequence[CpuQuota] = (),
     server_metrics: Sequence[ServerMetrics] = (),
     interrupted: str | None = None,
     has_lost_worker: bool = False,
@@ -227,6 +242,9 @@ def build_result(
     growth = max((recording.latency_growth for recording in recordings), default=0.0)
     moved_bytes = sum(recording.moved_bytes for recording in recordings)
     incidents = _list_incidents(workers)
+    quotas = [*cpu_quotas, *(quota for worker in workers for quota in worker.cpu_quotas)]
+    offsets_ns = [worker.clock_offset.offset_ns for worker in workers] or [0]
+    uncertainty_ns = find_uncertainty_ns(worker.clock_offset for worker in workers)
     return Result(
         plan=plan,
         unit=workers[0].unit if workers else "operations",
@@ -252,6 +270,10 @@ def build_result(
         histogram=merge_histograms(recordings).encode(),
         started_at=started_at,
         host=host,
+        cpu_quota=max(quotas, key=lambda quota: (quota.throttled_periods, -quota.cores), default=None),
+        clock_offset_ms=(max(offsets_ns) - min(offsets_ns)) / 1e6,
+        clock_uncertainty_ms=uncertainty_ns / 1e6,
+        stated_doubts=_find_clock_doubts(workers, uncertainty_ns),
         server_version=server_version,
         tool=tool,
     )
@@ -269,6 +291,19 @@ def _list_incidents(workers: Sequence[WorkerResult]) -> list[ScenarioStep]:
             failed_s[endpoint] = time_s
             incidents.append(ScenarioStep(name=reason, s=round(time_s, 3)))
     return incidents
+
+
+def _find_clock_doubts(workers: Sequence[WorkerResult], uncertainty_ns: int) -> list[str]:
+    doubts = []
+    lowest_us = 0
+    for worker in workers:
+        for recording in (worker.recording, *worker.recording.series.values()):
+            lowest_us = min(lowest_us, recording.lowest_us)
+    if -lowest_us > uncertainty_ns / 1e3 + ROUNDING_US:
+        doubts.append(NEGATIVE_LATENCY)
+    if any(worker.has_clock_moved for worker in workers):
+        doubts.append(MOVED_CLOCK)
+    return doubts
 
 
 def _summarize_generator(workers: Sequence[WorkerResult]) -> GeneratorUsage:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
+from kvcluster.bench.cpu_quota import QuotaMeter
 from kvcluster.bench.measurements import Host, ServerProcess
 from kvcluster.support.process import inspection, pool
 
@@ -43,15 +44,18 @@ class CpuUsage:
         self._server_pids = server_pids
         self._pids = {os.getpid(), *worker_pids, *server_pids, *find_servers(worker_pids)}
         self._cpus = {cpu for pid in self._pids for cpu in inspection.read_affinity(pid)}
+        self._quota_meter = QuotaMeter(self._pids)
         self.begin()
 
     def begin(self) -> None:
         self._last: dict[int, inspection.Usage] = {}
+        self._quota_meter.begin()
         self.sample()
         self._first, self._first_host = dict(self._last), self._last_host
 
     def sample(self) -> None:
         """Reads the counters. A process that has exited keeps those of its last sample."""
+        self.quotas = self._quota_meter.read()
         self._last_host = _read_host(self._cpus)
         self._last.update((pid, usage) for pid in self._pids if (usage := inspection.read_usage(pid)) is not None)
 

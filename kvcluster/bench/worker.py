@@ -10,9 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import time
 from typing import Any, Protocol
 
+from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset
+from kvcluster.bench.cpu_quota import QuotaMeter
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
@@ -43,11 +46,15 @@ class WorkerChannel(Protocol):
         """Returns ("go", start time in the plan's clock), ("message", data of a broadcast) or ("stop", None)."""
 
 
-async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> WorkerResult:
+async def run_worker(
+    plan: Plan, index: int, channel: WorkerChannel, clock_offset: ClockOffset = SAME_CLOCK
+) -> WorkerResult:
     """Runs worker `index` and returns its result. Raises LoadError or ConfigError if it cannot start."""
     await check_permissions(plan)
-    recorder = Recorder(clock_of(plan), sending_s=plan.sending_s)
-    context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
+    recorder = Recorder(clock_of(plan, clock_offset), sending_s=plan.sending_s)
+    context = WorkerContext(
+        plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data), clock_offset
+    )
     workload: BenchWorkload = import_workload(plan.workload).make(context)
     go: asyncio.Future[float] = asyncio.get_running_loop().create_future()
     try:
@@ -87,8 +94,10 @@ class GeneratorMeter:
         """The start and the length of each delay that was longer than all before it."""
         self._cpu_s = 0.0
         self._waited_s = 0.0
+        self.quota = QuotaMeter([os.getpid()])
 
     def begin(self) -> None:
+        self.quota.begin()
         self._context.recorder.begin()
         self.begun_s = self._context.now()
         self._delays = []
@@ -104,7 +113,7 @@ class GeneratorMeter:
             if (delay_s := now() - due_s) > (self._delays[-1][1] if self._delays else 0.0):
                 self._delays.append((due_s, delay_s))
 
-    def measurements(self, finished_s: float, last_operation_s: float) -> dict[str, float]:
+    def measurements(self, finished_s: float, last_operation_s: float) -> dict[str, Any]:
         """Returns the measurements. `cpu_share` and `waited_share` are fractions of one core.
 
         A delay after the last operation, such as that of counting the lost events, is in no latency and is left out.
@@ -142,6 +151,7 @@ async def _measure(
         finished_s = context.now()
     finally:
         await tasks.stop()
+    cpu_quotas = meter.quota.read()
     extra = workload.extra()
     measurements = meter.measurements(finished_s, workload.last_operation_s())
     return WorkerResult(
@@ -152,6 +162,7 @@ async def _measure(
         interrupted=context.interrupted,
         moves=context.moves,
         extra=extra,
+        cpu_quotas=cpu_quotas,
         **measurements,
     )
 

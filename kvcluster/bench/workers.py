@@ -25,6 +25,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
+from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import DRIVERS, prepared
@@ -169,15 +170,23 @@ class BenchRun:
     Args:
         stop: Ends the run early.
         lead_s: The delay between "go" and the start.
+        clock_offset: The offset of this host from the clock of the workers.
     """
 
     def __init__(
-        self, plan: Plan, on_progress: OnProgress, stop: asyncio.Event | None, *, lead_s: float = LEAD_S
+        self,
+        plan: Plan,
+        on_progress: OnProgress,
+        stop: asyncio.Event | None,
+        *,
+        lead_s: float = LEAD_S,
+        clock_offset: ClockOffset = SAME_CLOCK,
     ) -> None:
         self._plan = plan
         self._on_progress = on_progress
         self._stop = stop or asyncio.Event()
         self._lead_s = lead_s
+        self._now = clock_of(plan, clock_offset)
         self._changed = asyncio.Event()
         self._failure: str | None = None
         self._interrupted: str | None = None
@@ -230,6 +239,7 @@ class BenchRun:
             plan,
             [worker.result for worker in self._workers if worker.result is not None],
             servers=self._usage.servers() if self._usage else (),
+            cpu_quotas=self._usage.quotas if self._usage else (),
             server_metrics=scraper.results(self._measuring_since_s),
             interrupted=self._interrupted,
             has_lost_worker=self._has_lost_worker,
@@ -240,7 +250,7 @@ class BenchRun:
         )
 
     async def _measure(self) -> None:
-        start_s = clock_of(self._plan)() + self._lead_s
+        start_s = self._now() + self._lead_s
         for worker in self._workers:
             worker.send("go", start_s)
         ticker = self._tasks.start(self._tick(time.monotonic() + self._lead_s), "progress")

@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any
 
+from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 
@@ -16,9 +17,18 @@ MAX_MOVES = 100_000
 """A hundred restarts under a thousand connections. A worker does not record further moves."""
 
 
-def clock_of(plan: Plan) -> Callable[[], float]:
-    """Returns the clock that all processes of a run share, in seconds."""
-    return time.perf_counter if plan.clock == "perf_counter" else time.time
+def clock_of(plan: Plan, offset: ClockOffset = SAME_CLOCK) -> Callable[[], float]:
+    """Returns the clock that all processes of a run share, in seconds. `offset` is that of this host's wall clock."""
+    if plan.clock == "perf_counter":
+        return time.perf_counter
+    offset_s = offset.offset_ns / 1e9
+    return lambda: time.time() + offset_s
+
+
+def _nanosecond_clock_of(plan: Plan, offset: ClockOffset) -> Callable[[], int]:
+    if plan.clock == "perf_counter":
+        return time.perf_counter_ns
+    return lambda: time.time_ns() + offset.offset_ns
 
 
 class WorkerContext:
@@ -28,7 +38,13 @@ class WorkerContext:
     """
 
     def __init__(
-        self, plan: Plan, index: int, processes: int, recorder: Recorder, broadcast: Callable[[Any], object]
+        self,
+        plan: Plan,
+        index: int,
+        processes: int,
+        recorder: Recorder,
+        broadcast: Callable[[Any], object],
+        clock_offset: ClockOffset = SAME_CLOCK,
     ) -> None:
         self.plan = plan
         self.index = index
@@ -42,8 +58,8 @@ class WorkerContext:
         """The time, the index of the endpoint and the reason, for each connection that was left."""
         self.begin_measurement: Callable[[], object] = recorder.begin
         """Discards what was measured so far. A workload calls it at the end of its warm-up."""
-        self.now = clock_of(plan)
-        self.now_ns: Callable[[], int] = time.perf_counter_ns if plan.clock == "perf_counter" else time.time_ns
+        self.now = clock_of(plan, clock_offset)
+        self.now_ns = _nanosecond_clock_of(plan, clock_offset)
 
     def member_failed(self, endpoint: int, reason: str) -> None:
         """Records that a connection to the endpoint with this index is being replaced."""

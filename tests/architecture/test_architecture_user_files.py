@@ -10,7 +10,7 @@ READS = re.compile(r"\.read_(bytes|text)\(|tarfile\.open\(file\)")
 OWN = (
     "apiserver/cli/clusters.py", "apiserver/cli/detached.py", "apiserver/cluster/processes.py", "apiserver/nodes/",
     "apiserver/objects/", "apiserver/server/auth/bootstrap_policy.py", "apiserver/dashboard/handlers.py", "kvcluster/cluster/",
-    "kvcluster/wal/", "kvcluster/bench/worker.py", "kvcluster/bench/usage.py", "kvcluster/pb/", "kvcluster/peer/proxy.py",
+    "kvcluster/wal/", "kvcluster/bench/cpu_quota.py", "kvcluster/bench/usage.py", "kvcluster/pb/", "kvcluster/peer/proxy.py",
     "kvcluster/server/data_dir.py", "apiserver/real_nodes/",
     "apiserver/testing/operator/pod/process.py", "apiserver/testing/operator/supervisor.py", "apiserver/cli/paused_server.py",
 )  # fmt: skip

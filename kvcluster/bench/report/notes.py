@@ -22,6 +22,13 @@ def describe_environment(result: Result) -> list[str]:
         lines.append(describe_host(result.host))
         if result.host.other_cores is None:
             lines.append("It was not checked whether other processes used the CPUs.")
+    if quota := result.cpu_quota:
+        lines.append(f"CPU quota: {quota.cores:g} cores, used up in {quota.throttled_periods:,} periods")
+    if result.watch is not None and result.clock_uncertainty_ms:
+        lines.append(
+            f"The workers' clocks were corrected by up to {result.clock_offset_ms:,.1f} ms. "
+            f"The latencies of events are accurate to {result.clock_uncertainty_ms:,.1f} ms."
+        )
     return lines
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.claims import explain_claim
-from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR
+from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR, THROTTLED
 from kvcluster.bench.engine.phases import NOT_SENT
 from kvcluster.bench.metrics import FailCondition, format_number, is_about_condition, metrics_of
 from kvcluster.bench.plan import PlanError
@@ -146,6 +146,8 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
         return None
     if BUSY_HOST in result.doubts:  # a step that is sustained on a busy host would also be on an idle one
         return BUSY_HOST
+    if THROTTLED in result.doubts:
+        return THROTTLED
     delay_ms, fastest_ms = result.generator.longest_delay_ms, result.latency_ms.min
     limits = [condition for condition in slo if condition.metric.endswith("_ms")]
     is_delay_above_slo = any(limit.is_true(fastest_ms) and not limit.is_true(fastest_ms + delay_ms) for limit in limits)

@@ -57,12 +57,12 @@ async def test_the_result_is_written_and_the_keys_are_deleted(tmp_path: Path, en
     reader, writer = os.openpty() if ending == "hangup" else os.pipe()
     length = "--duration=600" if ending == "hangup" else "--total=5"
     async with AsyncCluster(members=1) as cluster, await connect([url := await cluster.listen()]) as client:
-        flags = [f"--endpoints={url}", f"--json={file}", f"--server-pid={os.getpid()}", "--warm-up=0", "--delete"]
+        flags = [f"--endpoints={url}", f"--json={file}", "--warm-up=0", "--delete"]
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-u", "-c", MAIN, "bench", "put", length, *flags),
             env={**os.environ, "PYTHONIOENCODING": "ascii"},
             stdout=writer,
-            stderr=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
             start_new_session=True,
         )
         os.close(writer)
@@ -71,9 +71,9 @@ async def test_the_result_is_written_and_the_keys_are_deleted(tmp_path: Path, en
                 if ending != "ascii":
                     output.close()
                 if ending == "hangup":
-                    async for _ in await client.watch(b"bench/", b"bench0", start_revision=1):
-                        break
+                    await process.stderr.readuntil(b" done")
                     os.killpg(process.pid, signal.SIGHUP)
-                assert await process.wait() == code
+                await process.communicate()
+        assert process.returncode == code
         assert not (await client.range(b"bench/", b"bench0")).kvs
     assert json.loads(file.read_text())["generator"]["workers"] == 1

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, WRITES
 from kvcluster.bench.recorder import (
-    HIGHEST_US,
     MAX_ERROR_MESSAGES,
     OTHER_ERRORS,
     Recorder,
@@ -19,7 +18,7 @@ from kvcluster.bench.recorder import (
 
 pytestmark = pytest.mark.integration
 
-LATENCIES = st.lists(st.integers(1, HIGHEST_US), max_size=200)
+LATENCIES = st.lists(st.integers(1, 60_000_000), max_size=200)
 
 
 def record(seconds: list[list[int]], ticks_s: list[float] | None = None) -> Recorder:
@@ -147,6 +146,6 @@ def test_number_of_different_error_messages_is_limited():
     assert recorder.error_messages[OTHER_ERRORS] == 50
 
 
-def test_latencies_out_of_range_count_as_the_limit():
-    merged = merge([record([[0, HIGHEST_US * 10]]).recording()])
-    assert merged.operations == 2 and is_close(merged.latency_ms["max"], HIGHEST_US / 1e3)
+def test_a_latency_of_hours_is_not_capped():
+    merged = merge([record([[0, 10**10]]).recording()])
+    assert merged.operations == 2 and is_close(merged.latency_ms.max, 10**7) and merged.timeline[0].max_ms == 10**7

@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
-from apiserver.client import InformerFactory, Object
+from apiserver.client import Indexer, InformerFactory, Object
 from apiserver.client import key_of as object_key
+from apiserver.objects.placement.resource_claims import pod_claims
 from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.device_claims import CLAIMS, allocation_of
 from apiserver.scheduler.framework import Code, Status
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.permits import Permits
@@ -18,6 +20,14 @@ from apiserver.scheduler.pod_info import PodInfo, PodKey, key_of, nomination_of,
 from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.queue import MayHelp, SchedulingQueue
 from apiserver.scheduler.reports import Reporter
+
+_CLAIM_INDEX = "ResourceClaim of a pending pod"
+
+
+def _claims_of_pending(pod: Object) -> list[str]:
+    if "resourceClaims" not in pod["spec"] or pod["spec"].get("nodeName"):
+        return []
+    return [f"{pod['metadata']['namespace']}/{claim.claim_name}" for claim in pod_claims(pod) if claim.claim_name]
 
 
 class EventHandlers:
@@ -53,6 +63,10 @@ class EventHandlers:
                 on_update=partial(self._on_other, f"{resource}/Update"),
                 on_delete=partial(self._on_other, f"{resource}/Delete"),
             )
+            if resource == CLAIMS:
+                pods = informers.informer("pods").store
+                pods.add_index(_CLAIM_INDEX, _claims_of_pending)
+                informers.informer(CLAIMS).add_handler(on_update=partial(self._on_claim_updated, pods))
         informers.informer("nodes").add_handler(
             on_add=self._on_node, on_update=lambda old, node: self._on_node(node), on_delete=self._on_node_deleted
         )
@@ -198,6 +212,14 @@ class EventHandlers:
     ) -> bool:
         profile = self._profiles[waiting.scheduler_name]
         return profile.may_help(waiting, rejected_by, event, old, new)
+
+    def _on_claim_updated(self, pods: Indexer, old: Object, claim: Object) -> None:
+        """Retries the pods of a ResourceClaim whose allocation has changed. They may fit where their group does not."""
+        if allocation_of(old) == allocation_of(claim):
+            return
+        for pod in pods.by_index(_CLAIM_INDEX, object_key(claim)):
+            self._queue.retry(key_of(pod))
+        self._wake()
 
     def _on_other(self, event: str, *objects: Object) -> None:
         if any(profile.queueing_hint(event, *objects) for profile in self._profiles.values()):

@@ -277,9 +277,17 @@ class SchedulingQueue:
             self._admit(queued)
         elif spec_changed and key in self._in_flight:
             self._in_flight[key] = -1
-        elif spec_changed and self._is_rechecked(queued):
+        elif spec_changed:
+            self.retry(key)
+
+    def retry(self, key: PodKey) -> None:
+        """Retries a waiting pod after a change that may set it apart from its group. Does nothing for other pods."""
+        queued = self._pods.get(key)
+        if queued is None:
+            return
+        if self._is_rechecked(queued):
             self._remove_from_group(queued)
-        elif spec_changed and key in self._waiting.get(queued.equivalence_key, UnschedulableGroup()).pods:
+        elif key in self._waiting.get(queued.equivalence_key, UnschedulableGroup()).pods:
             self._remove_from_group(queued)
             self._activate_after_backoff(queued)
 
@@ -442,7 +450,7 @@ class SchedulingQueue:
     def _recheck_one(self, waiting: UnschedulableGroup) -> None:
         """Activates the pod whose last attempt is the oldest, at most once per `max_unschedulable_s`.
 
-        A pod can stop being equivalent while it waits, for example when another client allocates its ResourceClaim.
+        A pod can stop being equivalent while it waits, for example if a plugin's `sign` reads other objects.
         Without this check, it would wait forever behind a probe that never fits.
         """
         now_s = self._clock.monotonic_s()

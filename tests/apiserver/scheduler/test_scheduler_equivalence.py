@@ -211,3 +211,19 @@ def test_a_pod_that_waits_for_its_pvc_is_not_retried_for_other_pvcs(has_pvc: boo
         if not has_pvc:
             kube.create(claim)
         assert bound_pods(kube) == ["a"]
+
+
+@pytest.mark.integration
+def test_a_pod_follows_the_pod_with_which_it_shares_a_resource_claim():
+    with cluster_with() as kube:
+        kube.create(task("running", "1", resourceClaims=add_device(kube, nodeName=first_node(kube))))
+        assert bound_pods(kube) == ["running"]
+        spec = kube.get("resourceclaimtemplate/gpu")["spec"]["spec"]
+        for name in "ab":
+            header = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim", "metadata": {"name": name}}
+            kube.create({**header, "spec": spec})
+        for name in ["a1", "b1", "a2", "b2"]:
+            kube.create(task(name, "1", resourceClaims=[{"name": "gpu", "resourceClaimName": name[0]}]))
+        assert bound_pods(kube) == ["running"]
+        kube.delete("pod/running")
+        assert bound_pods(kube) == ["a1", "a2"]

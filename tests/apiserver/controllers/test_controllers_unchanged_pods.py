@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from random import Random
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -10,6 +11,8 @@ from apiserver.client import Client, Object
 from apiserver.config import ApiServerConfig
 from apiserver.controllers.daemon_set.pods import node_of, plan_update
 from apiserver.controllers.daemon_set.steady import SteadyNodes
+from apiserver.controllers.job.indexes import COMPLETION_INDEX
+from apiserver.controllers.job.plan import count_pods, plan
 from apiserver.controllers.quota_usage import UsageCounter
 from apiserver.controllers.workload.pods import is_available
 from apiserver.controllers.workload.revisions import REVISION_LABEL
@@ -17,6 +20,7 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.quotas import add_usage, is_in_scope, usage_of
 from apiserver.server import ApiServer
+from apiserver.server.assembly.in_process import InProcessResponse
 from kvcluster import AsyncCluster
 from tests import builders
 from tests.apiserver.servers import running
@@ -27,6 +31,7 @@ PODS = 6
 CLAIMS = "persistentvolumeclaims"
 DAEMON_SETS = "apps/v1/daemonsets"
 JOBS = "batch/v1/jobs"
+POD_LIST = InProcessResponse(200, {}, b'{"apiVersion": "v1", "kind": "PodList", "metadata": {}, "items": [{}]}')
 
 
 async def test_a_shared_list_is_current_and_other_clients_get_copies():
@@ -47,6 +52,28 @@ async def test_a_shared_list_is_current_and_other_clients_get_copies():
         assert await controller.list_shared("configmaps", "default") == []
         with pytest.raises(StatusError):
             await controller.list_shared("example.com/v1/widgets", "default")
+
+
+def build_sharing_transport(response: InProcessResponse) -> Mock:
+    """Returns a transport that has this response to a shared list, and POD_LIST to other requests."""
+    list_shared = AsyncMock(return_value=(response, None))
+    return Mock(shares_objects=True, list_shared=list_shared, request=AsyncMock(return_value=POD_LIST))
+
+
+async def test_a_shared_list_decodes_the_response_of_an_aggregated_server():
+    transport = build_sharing_transport(POD_LIST)
+    assert await Client(transport).list_shared("pods") == [{"apiVersion": "v1", "kind": "Pod"}]
+    transport.request.assert_not_called()
+
+
+async def test_a_throttled_shared_list_is_repeated_only_with_retry_after():
+    clock = AsyncMock()
+    transport = build_sharing_transport(InProcessResponse(429, {"Retry-After": "3"}, b""))
+    assert len(await Client(transport, clock=clock).list_shared("pods")) == 1
+    clock.sleep.assert_awaited_once_with(3)
+
+    with pytest.raises(StatusError):
+        await Client(build_sharing_transport(InProcessResponse(429, {}, b""))).list_shared("pods")
 
 
 async def test_a_recount_of_a_quota_evaluates_only_the_pod_that_has_changed(world):
@@ -129,6 +156,52 @@ async def test_a_job_skips_a_counted_pod_until_it_must_be_released(world):
     assert (await world.one(JOBS, "work"))["status"]["succeeded"] == 2
 
 
+@pytest.mark.parametrize(
+    ("indexes", "deleted"),
+    [
+        pytest.param("12", "", id="valid"),
+        pytest.param("11", "1", id="duplicate"),
+        pytest.param("01", "0", id="completed"),
+        pytest.param("15", "5", id="too high"),
+        pytest.param("1x", "x", id="not a number"),
+        pytest.param("123", "1", id="too many"),
+    ],
+)
+def test_an_indexed_job_ranks_its_pods_only_to_delete_some(indexes: str, deleted: str):
+    job = builders.job(completions=5, parallelism=2, completionMode="Indexed")
+    job["status"] = {"completedIndexes": "0"}
+    pods = []
+    for number, index in enumerate(indexes):
+        pod = builders.pod(f"p{number}")
+        pod["metadata"].update(uid=str(number), creationTimestamp=format_time(0), annotations={COMPLETION_INDEX: index})
+        pods.append(pod)
+
+    with CountedCalls("apiserver.controllers") as calls:
+        planned = plan(job, count_pods(job, pods, ()), 0)
+
+    assert [pod["metadata"]["annotations"][COMPLETION_INDEX] for pod in planned.delete] == list(deleted)
+    assert ("rank_for_deletion" in calls.names) == bool(deleted)
+
+
+async def test_a_large_daemon_set_batches_a_new_status_but_not_a_new_spec(world, monkeypatch):
+    async def read_status() -> Object:
+        await world.settle()
+        return (await world.one(DAEMON_SETS, "agent"))["status"]
+
+    monkeypatch.setattr("apiserver.controllers.daemon_set.controller.batch_period_s", lambda nodes: 60)
+    await world.run("daemonset-controller")
+    await world.client.create(DAEMON_SETS, builders.workload("DaemonSet", "agent"))
+    assert (await read_status())["observedGeneration"] == 1
+
+    await world.client.patch(DAEMON_SETS, "agent", {"spec": {"minReadySeconds": 1}}, "default")
+    assert (await read_status())["observedGeneration"] == 2
+
+    await world.client.patch_status(DAEMON_SETS, "agent", {"status": {"numberMisscheduled": 1}}, "default")
+    assert (await read_status())["numberMisscheduled"] == 1
+    world.clock.advance(60)
+    assert (await read_status())["numberMisscheduled"] == 0
+
+
 async def test_a_daemon_set_examines_only_the_node_whose_pod_has_changed(world):
     for number in range(PODS):
         await world.add_node(f"node-{number}")
@@ -168,7 +241,7 @@ def test_a_rolling_update_plans_the_same_without_the_steady_nodes(surge, unavail
         names = [node["metadata"]["name"] for node in some_nodes]
         return {name: [pod for pod in some_pods if node_of(pod) == name] for name in names}
 
-    def plan(by_node: dict[str, list[Object]]) -> object:
+    def plan_step(by_node: dict[str, list[Object]]) -> object:
         return plan_update(owner, by_node, "new", len(nodes), lambda pod: is_available(pod, 0, 0))
 
     skipped_count = 0
@@ -189,7 +262,7 @@ def test_a_rolling_update_plans_the_same_without_the_steady_nodes(surge, unavail
         examined_nodes, examined_pods, skipped = steady.split(list(nodes.values()), steady.find_other_pods(pods))
         examined = group(examined_nodes, examined_pods)
         everything = group(list(nodes.values()), pods)
-        assert plan(examined) == plan(everything)
+        assert plan_step(examined) == plan_step(everything)
         assert len(examined_pods) + len(skipped) == len(pods)
         for node, pod, *_ in skipped:
             assert nodes[node_of(pod)] == node

@@ -323,17 +323,19 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
             stated[-1].append(claim_starts(output["runs"], len(runs), error, is_stopped=stop.is_set()))
         unproven = [claim for result in runs for claim in result.claims if claim.outcome is Outcome.INCONCLUSIVE]
         runs = [replace(result, stated_claims=claims) for result, claims in zip(runs, stated, strict=True)]
+        claims = [claim for result in runs for claim in result.claims]
+        outcome = derive_outcome(claims, has_error=runs[-1].has_lost_worker)
+        # A picture shows one run, and must not say "passed" if another run failed --fail-if.
+        shown = median_run([result for result in runs if result.outcome is outcome] or runs)
 
         # Printing fails if the terminal or the pipe is closed. That must cost neither the files nor the cleanup.
         try:
-            file_code = write_files(median_run(runs), runs if output["runs"] > 1 else runs[0], output)
+            file_code = write_files(shown, runs if output["runs"] > 1 else runs[0], output)
             _print_report(runs)
             print_claims([*unproven, *(claim for claims in stated for claim in claims)])
         finally:
             is_interrupted = bool(runs[-1].interrupted)
             delete_code = await clean_up(plan, should_delete=output["delete"], is_interrupted=is_interrupted)
-        claims = [claim for result in runs for claim in result.claims]
-        outcome = derive_outcome(claims, has_error=runs[-1].has_lost_worker)
         return outcome.exit_code or file_code or delete_code
 
     return run_command(run, KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN, stops_on_hangup=True)

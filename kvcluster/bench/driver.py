@@ -18,6 +18,7 @@ from kvcluster.bench.engine.deliveries import Batch, Deliveries, Watcher
 from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, Event
 from kvcluster.bench.engine.lists import Listed
 from kvcluster.bench.model import Model, Readers, Watchers, Writers
+from kvcluster.bench.outage_rule import Outage, find_check_interval_s
 from kvcluster.bench.plan import Plan
 from kvcluster.support.process.tasks import Tasks
 

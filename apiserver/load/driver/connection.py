@@ -74,10 +74,12 @@ class Connection(asyncio.Protocol):
 
     Attributes:
         is_open: Whether the connection can take another request then.
+        has_received: Is set by each read. The check for silent servers resets it.
     """
 
     def __init__(self) -> None:
         self.is_open = False
+        self.has_received = False
         self._transport: asyncio.Transport
         self._response: Response | None = None
         self._receiver: Callable[[bytes], None] | None = None
@@ -108,6 +110,7 @@ class Connection(asyncio.Protocol):
         return response
 
     def data_received(self, data: bytes) -> None:
+        self.has_received = True
         response = self._response
         try:
             if response is None:

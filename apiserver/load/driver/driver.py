@@ -11,6 +11,7 @@ from http import HTTPStatus
 
 from apiserver.client import Object, ResourceName, path_of
 from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError
+from apiserver.load.driver.failover import PING_PATH
 from apiserver.load.driver.isolation import RUN_LABEL, check_isolation
 from apiserver.load.driver.objects import RunObjects
 from apiserver.load.driver.pods import find_way_to_node, may_create_pods
@@ -78,6 +79,8 @@ class KubernetesDriver:
         """Asks the server, once, for the resource of each kind."""
         if not self._collections:
             self._collections = [await self._discover(objects) for objects in self._kinds]
+            # Not earlier, so that a wrong address is an error at once.
+            self._servers.start_failover(self._context)
         return self._collections
 
     async def _discover(self, objects: RunObjects) -> Collection:
@@ -111,6 +114,8 @@ class KubernetesDriver:
             raise LoadError(
                 "an API server has no request for a compaction; the incident relist has the effect of a 410"
             )
+        for index in range(1, len(self._servers.urls)):  # a failover would hide a wrong address
+            await self._servers.probe(index, PING_PATH)
         collections = await self._find_collections()
         self._check_kinds(collections)
         for objects in self._kinds:
@@ -215,7 +220,7 @@ class KubernetesDriver:
         parsers = []
         if readers.request == "list":
             parsers = [await collection.make_parser(ENCODINGS[readers.encoding]) for collection in collections]
-        return ObjectReader(self._context, collections, readers, done, self._tasks, parsers).read
+        return ObjectReader(collections, readers, done, self._tasks, parsers).read
 
     def open_watchers(self, group: Watchers, watchers: Sequence[Watcher], deliveries: Deliveries) -> Reflectors:
         self._groups.append(Reflectors(self._context, group, watchers, deliveries, self._find_collections))
@@ -309,7 +314,7 @@ class KubernetesDriver:
         timeout_s = PROBE_SHARE * self._context.plan.timeout_s
         try:
             async with asyncio.timeout(timeout_s):
-                await self._servers.request("GET", "/livez", accept="*/*", retries=0)
+                await self._servers.request("GET", "/livez", accept="*/*", retries=1)
         except RequestError:
             pass  # a server that is unhealthy, or forbids this path, may still delete objects
         except TimeoutError:
@@ -393,4 +398,5 @@ class KubernetesDriver:
             group.disconnect()
             await group.tasks.stop()
         await self._tasks.stop()
+        await self._servers.stop_failover()
         self._servers.close()

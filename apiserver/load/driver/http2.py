@@ -35,6 +35,11 @@ class Stream:
         self._on_body = on_body
         self._receive: Callable[[bytes], None] = self.response.pieces.append
 
+    @property
+    def is_open(self) -> bool:
+        """Whether the stream's connection can take another request."""
+        return self._connection.is_open
+
     def on_headers(self, headers: dict[bytes, bytes], end_stream: bool) -> None:
         response = self.response
         status = headers.get(b":status", b"")
@@ -91,11 +96,13 @@ class Http2Connection(asyncio.Protocol):
 
     Attributes:
         is_open: Whether the server accepts new streams. After its GOAWAY, only the existing ones continue.
+        has_received: Is set by each read. The check for silent servers resets it.
         settled: Is set when the server's limit on streams is known, or the connection has ended.
     """
 
     def __init__(self) -> None:
         self.is_open = False
+        self.has_received = False
         self.settled = asyncio.Event()
         self.http2 = Http2(ResponseHandler(self._on_goaway), is_client=True, limits=LIMITS, on_output=self._flush_soon)
         self._transport: asyncio.Transport
@@ -128,6 +135,7 @@ class Http2Connection(asyncio.Protocol):
         return stream
 
     def data_received(self, data: bytes) -> None:
+        self.has_received = True
         http2 = self.http2
         http2.decay_overhead()  # the pings of a proxy must not add up during a long watch
         http2.receive(data)

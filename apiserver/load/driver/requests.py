@@ -156,8 +156,6 @@ class ObjectWriter:
         except DecodeError as error:
             self._done(ticket, 0, Failure(str(error)))
         except RequestError as error:
-            if error.is_unreachable:
-                self._context.interrupt(str(error))
             self._done(ticket, 0, await self._explain(error, verb, key, server=ticket))
         else:
             self._done(ticket, revision, None)
@@ -235,7 +233,6 @@ class ObjectReader:
 
     def __init__(
         self,
-        context: DriverContext,
         collections: Sequence[Collection],
         settings: Readers,
         done: ReadDone,
@@ -243,7 +240,6 @@ class ObjectReader:
         parsers: Sequence[EventParser],
     ) -> None:
         self._parsers = parsers
-        self._context = context
         self._collections = collections
         self._settings = settings
         self._pool = _new_pool(settings)
@@ -260,8 +256,6 @@ class ObjectReader:
         except DecodeError as error:
             self._done(ticket, Failure(str(error)), None)
         except RequestError as error:
-            if error.is_unreachable:
-                self._context.interrupt(str(error))
             # As in etcd, the read of a key that does not exist at the moment is no error.
             is_absent = self._settings.request == "get" and error.status == HTTPStatus.NOT_FOUND
             self._done(ticket, None if is_absent else Failure(str(error), is_timeout=error.is_timeout), None)

@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import errno
 import ssl
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 import orjson
 
 from apiserver.load.driver.connection import CLOSED, Connection, Request, Response
 from apiserver.load.driver.encodings import JSON, describe_failure
+from apiserver.load.driver.failover import Failover, ServerState
 from apiserver.load.driver.http2 import NOT_PROCESSED, Http2Connection, Stream
 from kvcluster.bench import LoadError, Plan
+from kvcluster.bench.driver import DriverContext
 from kvcluster.support.kubeconfig import KubeconfigError, load_kubeconfig
 from kvcluster.support.process.dialing import dial_protocol
 from kvcluster.support.process.user_files import read_file, read_text_file
@@ -32,6 +35,8 @@ MAX_RETRIES = 10
 """How often a request is repeated after a response with Retry-After, as in client-go."""
 RETRIED_STATUSES = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 """With these, the server has not executed the request. After any other status, a repeated write might be applied twice."""
+OWN_LIMITS = (errno.EMFILE, errno.ENFILE)
+"""If the load tester has no file descriptor for a connection, that is no outage of the server."""
 
 Query = Mapping[str, str | int]
 Exchange = Connection | Stream
@@ -43,23 +48,43 @@ class RequestError(LoadError):
 
     Attributes:
         status: The HTTP status, or 0 if no response has arrived.
-        is_unreachable: Whether not even a connection could be made.
+        is_unreachable: Whether not even a connection could be made, so the request was not sent.
+        is_lost: Whether the connection ended after the request was sent.
         is_timeout: Whether the response has not arrived within the timeout of the plan.
     """
 
     def __init__(
-        self, message: str, status: int = 0, *, is_unreachable: bool = False, is_timeout: bool = False
+        self,
+        message: str,
+        status: int = 0,
+        *,
+        is_unreachable: bool = False,
+        is_lost: bool = False,
+        is_timeout: bool = False,
     ) -> None:
         super().__init__(message)
         self.status = status
         self.is_unreachable = is_unreachable
+        self.is_lost = is_lost
         self.is_timeout = is_timeout
+
+
+class _Call(NamedTuple):
+    """A request for which no server is chosen yet. Only a watch has `on_body`."""
+
+    method: str
+    path: str
+    query: Query | None
+    accept: str
+    body: Any = None
+    on_body: Callable[[bytes], None] | None = None
 
 
 class Servers:
     """The endpoints of a plan, or else the server of its kubeconfig. No other kubeconfig is ever read.
 
-    In all methods, `server` is any number: it selects the endpoints in turn.
+    In all methods, `server` is any number: it selects the endpoints in turn. After `start_failover`, another endpoint
+    takes the turn of one that is down.
 
     As in client-go, all requests to a server share one connection if TLS negotiates HTTP/2.
 
@@ -98,12 +123,23 @@ class Servers:
             tls.set_alpn_protocols(["http/1.1"] if plan.http1 else ["h2", "http/1.1"])
         self.protocols: set[str] = set()
         self._new_endpoint = partial(_Endpoint, tls=tls, token=token, protocols=self.protocols)
-        self._endpoints = [self._new_endpoint(url) for url in self.urls]
+        self._states = [ServerState(url) for url in self.urls]
+        self._endpoints = [self._new_endpoint(state) for state in self._states]
+        self._failover: Failover | None = None
+
+    def start_failover(self, context: DriverContext) -> None:
+        """Lets the requests of this client, and of later ones, outlast an outage. The caller must call `stop_failover`."""
+        if self._failover is None:
+            self._failover = Failover(context, self._states, self.probe)
+
+    async def stop_failover(self) -> None:
+        if self._failover is not None:
+            await self._failover.stop()
 
     def new_client(self) -> Servers:
         """Returns the same servers with separate connections, as another process would have. The caller must close it."""
         client = copy.copy(self)
-        client._endpoints = [self._new_endpoint(url) for url in self.urls]
+        client._endpoints = [self._new_endpoint(state) for state in self._states]
         return client
 
     async def request(
@@ -121,38 +157,43 @@ class Servers:
 
         Args:
             retries: How often to obey Retry-After. A request that is measured has 0, so that its rejection is counted.
+                Any other GET is also retried if its connection is lost.
         """
-        endpoint = self._endpoints[server % len(self._endpoints)]
-        request = endpoint.build_request(method, path, query, accept, body)
-        connection, response = await self._exchange(endpoint, request, None, retries)
-        endpoint.release(connection)
+        _, response = await self._exchange(server, _Call(method, path, query, accept, body), retries)
         return b"".join(response.pieces)
 
     async def read_headers(self, path: str, query: Query) -> dict[bytes, bytes]:
         """Returns the headers of the first server's response to a GET. Raises RequestError."""
-        endpoint = self._endpoints[0]
-        request = endpoint.build_request("GET", path, query, JSON.media_type, None)
-        connection, response = await self._exchange(endpoint, request, None, MAX_RETRIES)
-        endpoint.release(connection)
+        _, response = await self._exchange(0, _Call("GET", path, query, JSON.media_type), MAX_RETRIES)
         return response.headers
 
     async def open_watch(
-        self, path: str, query: Query, on_body: Callable[[bytes], None], *, accept: str, server: int
+        self,
+        path: str,
+        query: Query,
+        on_body: Callable[[bytes], None],
+        *,
+        accept: str,
+        server: int,
+        retries: int = MAX_RETRIES,
     ) -> tuple[Exchange, Response]:
         """Returns when the server has accepted the watch. The caller must close its exchange. Raises RequestError."""
-        endpoint = self._endpoints[server % len(self._endpoints)]
-        request = endpoint.build_request("GET", path, query, accept, None)
-        return await self._exchange(endpoint, request, on_body, MAX_RETRIES)
+        return await self._exchange(server, _Call("GET", path, query, accept, on_body=on_body), retries)
 
-    async def _exchange(
-        self, endpoint: _Endpoint, request: Request, on_body: Callable[[bytes], None] | None, retries: int
-    ) -> tuple[Exchange, Response]:
-        """Waits for a whole successful response, or with `on_body` only for its headers."""
+    async def probe(self, index: int, path: str) -> int:
+        """Returns the status of a GET from exactly this server, even if it is down. Raises RequestError."""
+        _, response = await self._send(self._endpoints[index], _Call("GET", path, None, "*/*"))
+        return response.status
+
+    async def _exchange(self, server: int, call: _Call, retries: int) -> tuple[Exchange, Response]:
+        """Waits for a whole successful response, or for the headers of a watch."""
+        may_resend = call.method == "GET" and retries > 0
         while True:
-            connection, response = await self._send(endpoint, request, on_body)
-            if response.status == HTTPStatus.OK or (on_body is None and response.status < HTTPStatus.MULTIPLE_CHOICES):
+            connection, response = await self._send_with_failover(server, call, may_resend=may_resend)
+            if response.status == HTTPStatus.OK or (
+                call.on_body is None and response.status < HTTPStatus.MULTIPLE_CHOICES
+            ):
                 return connection, response
-            endpoint.release(connection)
             retry_after = response.headers.get(b"retry-after", b"").strip()
             may_retry = retries > 0 and response.status in RETRIED_STATUSES and retry_after.isdigit()
             if not may_retry or float(retry_after) > self._timeout_s:
@@ -160,31 +201,64 @@ class Servers:
             retries -= 1
             await asyncio.sleep(float(retry_after))
 
-    async def _send(
-        self, endpoint: _Endpoint, request: Request, on_body: Callable[[bytes], None] | None
-    ) -> tuple[Exchange, Response]:
-        """Waits for a whole response, or only for its headers if `on_body` gets its body."""
+    async def _send_with_failover(self, server: int, call: _Call, *, may_resend: bool) -> tuple[Exchange, Response]:
+        """Sends a request to a server that is in use. Without `may_resend`, at most one server receives it."""
+        index = server % len(self._endpoints)
+        failover = self._failover
+        if failover is None:
+            return await self._send(self._endpoints[index], call)
+        outage = None
+        while True:
+            if reason := self._states[index].failure:
+                outage = outage or failover.begin_outage(reason)
+                try:
+                    index = await failover.find_other(server, outage)
+                except LoadError as error:
+                    raise RequestError(str(error), is_unreachable=True, is_timeout=True) from None
+            try:
+                return await self._send(self._endpoints[index], call)
+            except RequestError as error:
+                if not error.is_unreachable and not error.is_lost:
+                    raise
+                failover.report_failure(index, str(error))
+                if error.is_lost and not may_resend:
+                    raise
+
+    async def _send(self, endpoint: _Endpoint, call: _Call) -> tuple[Exchange, Response]:
+        """Waits for a whole response, or for the headers of a watch that the server accepts."""
+        request = endpoint.build_request(call.method, call.path, call.query, call.accept, call.body)
+        state = endpoint.state
         connection = None
+        deadline = asyncio.timeout(self._timeout_s)
         try:
-            async with asyncio.timeout(self._timeout_s):
+            async with deadline:
+                state.deadlines.add(deadline)
                 for _ in range(MAX_RETRIES):
-                    connection, response = await endpoint.send(request, on_body)
-                    if on_body is not None:
+                    connection, response = await endpoint.send(request, call.on_body)
+                    if call.on_body is not None:
                         await response.begun
                         if response.status == HTTPStatus.OK:
                             return connection, response
                     reason = await response.ended
                     if not reason:
+                        endpoint.release(connection)
                         return connection, response
                     if reason != NOT_PROCESSED:
-                        break
-                raise RequestError(f"{endpoint.url}: {reason}")
+                        raise RequestError(f"{endpoint.url}: {reason}", is_lost=not connection.is_open)
+                raise RequestError(f"{endpoint.url}: {NOT_PROCESSED}")
         except BaseException as error:
             if connection is not None:
                 connection.close()
-            if isinstance(error, TimeoutError):
-                raise RequestError(f"{endpoint.url} did not respond in time", is_timeout=True) from None
-            raise
+            if not isinstance(error, TimeoutError):
+                raise
+            if state.failure:  # the failover has left the server
+                is_sent = connection is not None
+                raise RequestError(
+                    state.failure, is_unreachable=not is_sent, is_lost=is_sent, is_timeout=True
+                ) from None
+            raise RequestError(f"{endpoint.url} did not respond in time", is_timeout=True) from None
+        finally:
+            state.deadlines.discard(deadline)
 
     def close(self) -> None:
         """Closes the idle and the shared connections. A later request opens a new one."""
@@ -210,8 +284,9 @@ class _Negotiation(asyncio.Protocol):
 class _Endpoint:
     """One server, and one client's connections to it. Raises LoadError if the URL is invalid."""
 
-    def __init__(self, url: str, tls: ssl.SSLContext | None, token: str, protocols: set[str]) -> None:
-        self.url = url
+    def __init__(self, state: ServerState, tls: ssl.SSLContext | None, token: str, protocols: set[str]) -> None:
+        self.state = state
+        self.url = url = state.url
         try:
             address = urlsplit(url)
             if address.scheme not in ("http", "https") or not address.hostname:
@@ -271,9 +346,9 @@ class _Endpoint:
             raise RequestError(f"{self.url}: its certificate is not trusted: {error}", is_unreachable=True) from error
         except OSError as error:
             reason = error.strerror or str(error) or CLOSED
-            is_overloaded = isinstance(error, ConnectionResetError)  # it has given up on the TLS handshake
-            raise RequestError(f"{self.url}: {reason}", is_unreachable=not is_overloaded) from error
+            raise RequestError(f"{self.url}: {reason}", is_unreachable=error.errno not in OWN_LIMITS) from error
         connection = negotiation.connection
+        self.state.connections.add(connection)
         self._expects_http2 = isinstance(connection, Http2Connection)
         if isinstance(connection, Connection):
             self._protocols.add("HTTP/1.1")
@@ -283,7 +358,7 @@ class _Endpoint:
         try:
             await connection.settled.wait()
             if not connection.has_room:
-                raise RequestError(f"{self.url}: a new HTTP/2 connection accepts no request")
+                raise RequestError(f"{self.url}: a new HTTP/2 connection accepts no request", is_unreachable=True)
         except BaseException:
             connection.close()
             raise

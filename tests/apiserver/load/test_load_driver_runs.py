@@ -19,7 +19,7 @@ from aiohttp.test_utils import TestServer
 
 from apiserver import LocalCluster
 from apiserver.testing.local_backend import LocalBackend
-from kvcluster.bench import BenchProgress, DataSet, LoadError, Model, Plan, Readers, Watchers, Writers, run_plan
+from kvcluster.bench import DataSet, LoadError, Model, Plan, Readers, Watchers, Writers, run_plan
 from tests.kvcluster.bench.stub import run_workers
 from tests.waiting import WAIT_S
 
@@ -66,21 +66,6 @@ async def test_second_run_is_not_affected_by_the_objects_of_the_first(url: str):
     plan = replace(SMALL, endpoints=[url], put_total=9)  # the last cycle is incomplete, so some objects remain
     await check(plan)
     await check(replace(plan, rate=500.0, warm_up_s=0.1))
-
-
-async def test_result_of_a_run_whose_server_stops_is_kept():
-    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
-        stopping: list[asyncio.Task[None]] = []
-
-        def on_progress(progress: BenchProgress) -> None:
-            if progress.operations and not stopping:
-                stopping.append(asyncio.ensure_future(cluster.stop()))
-
-        result = await run_plan(replace(SMALL, endpoints=[cluster.url], duration_s=60.0), on_progress)
-        await stopping[0]
-    assert result.interrupted is not None
-    assert result.watch is not None and result.watch["delivered"] > 0
-    assert result.watch["duplicates"] == result.watch["out_of_order"] == 0
 
 
 @pytest.mark.parametrize(

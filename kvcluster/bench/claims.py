@@ -10,7 +10,16 @@ import math
 from collections.abc import Iterable
 from typing import Protocol
 
-from kvcluster.bench.measurements import READS, STOPPED_BY_USER, WRITES, ScenarioStep, Series, TimelineRow, WatchResult
+from kvcluster.bench.measurements import (
+    READS,
+    STOPPED_BY_USER,
+    WATCH_OPENS,
+    WRITES,
+    ScenarioStep,
+    Series,
+    TimelineRow,
+    WatchResult,
+)
 from kvcluster.bench.model import Model, Watchers
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.support.claims import Claim, Statement
@@ -87,7 +96,7 @@ def find_claims(run: Run) -> list[Claim]:
 def _claim_completion(run: Run) -> Claim:
     """Single errors are no units: an overloaded server may reject requests. `--fail-if 'errors > 0'` forbids them."""
     # Each kind of request is judged by itself. Otherwise the many events of a few writes would outnumber the failed writes.
-    kinds = {name: run.series[name] for name in (WRITES, READS) if name in run.series}
+    kinds = {name: run.series[name] for name in (WRITES, READS, WATCH_OPENS) if name in run.series}
     if not kinds:
         completed = run.operations
         if run.watch is not None and run.watch.watchers:  # a test without writers has only the lists of its watchers

@@ -48,7 +48,10 @@ Put = Callable[[range, Sequence[int], Sequence[int]], object]
 PutsDone = Callable[[Sequence[int], Sequence[int]], object]
 """Completes puts that have succeeded: (tickets, revisions)."""
 Read = Callable[[int, int], object]
-"""Starts a read: (ticket, key). A list has all keys of that key's kind, and is complete after its last page."""
+"""Starts a read: (ticket, key). A list has all keys of that key's kind, and is complete after its last page.
+
+A watch of the key is complete when the server has confirmed it. The driver then cancels it.
+"""
 ReadDone = Callable[[int, Failure | None, Listed | None], object]
 """Completes a read, exactly once: (ticket, failure or None, the response to a list or None)."""
 

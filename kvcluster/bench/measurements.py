@@ -11,6 +11,8 @@ from kvcluster.bench.records import Record, if_measured, renamed
 # The names of the series that a watch test or `mixed` records apart (Recorder.series, Result.series).
 WRITES = "writes"
 READS = "reads"
+WATCH_OPENS = "watch_opens"
+"""The watches that readers open and cancel. The latency ends with the server's confirmation."""
 HEALTHY_EVENTS = "healthy_events"
 """The events of the watchers that read as fast as they can."""
 SLOW_EVENTS = "slow_events"

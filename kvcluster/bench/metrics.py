@@ -3,7 +3,7 @@
 throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
 watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  puts_per_s
             wrong  undelivered  wrong_lists  foreign_events  compacted  compacted_events  terminated  relists
-            sync_p50_ms  sync_ms  write_p50_ms  write_p99_ms, and the same for read, healthy and slow
+            sync_p50_ms  sync_ms  write_p50_ms  write_p99_ms, and the same for read, watch_open, healthy and slow
 leases      expiry_p50_ms  expiry_p99_ms  expiry_max_ms
 scenarios   backlog  catch_up_p50_ms  catch_up_ms  not_caught_up  unaffected_p99_ms  compaction_ms  leader_change_ms
             failover_ms
@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from kvcluster.bench.claims import BenchStatement
 from kvcluster.bench.doubts import collect_doubts
-from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, WatchResult
+from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WATCH_OPENS, WRITES, WatchResult
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 from kvcluster.support.claims import Claim
@@ -41,7 +41,13 @@ FAULT_COUNTS = frozenset(
     {"errors", "lost", "duplicates", "out_of_order", "wrong", "undelivered", "wrong_lists"} | _CLIENT_FAULT_COUNTS
 )
 """The counts that a slow host does not raise for a correct server or client. Doubts about a run apply to all others."""
-SERIES_METRICS = {WRITES: "write", READS: "read", HEALTHY_EVENTS: "healthy", SLOW_EVENTS: "slow"}
+SERIES_METRICS = {
+    WRITES: "write",
+    READS: "read",
+    WATCH_OPENS: "watch_open",
+    HEALTHY_EVENTS: "healthy",
+    SLOW_EVENTS: "slow",
+}
 """The name of a series → the beginning of the names of its metrics, as in "write_p99_ms"."""
 
 
@@ -104,6 +110,8 @@ METRICS: dict[str, Metric] = {
     "write_p99_ms": Metric("latency of writes, p99", "ms", "less"),
     "read_p50_ms": Metric("latency of reads, p50", "ms", "less"),
     "read_p99_ms": Metric("latency of reads, p99", "ms", "less"),
+    "watch_open_p50_ms": Metric("time to open a watch, p50", "ms", "less"),
+    "watch_open_p99_ms": Metric("time to open a watch, p99", "ms", "less"),
     "healthy_p50_ms": Metric("latency of healthy watchers, p50", "ms", "less"),
     "healthy_p99_ms": Metric("latency of healthy watchers, p99", "ms", "less"),
     "slow_p50_ms": Metric("latency of slow watchers, p50", "ms", "less"),

@@ -149,7 +149,8 @@ class Readers:
 
     Attributes:
         rate: Reads per second, in an open loop. 0: a closed loop of `clients` callers.
-        request: "get" reads one key after the other. "list" reads all keys, as one range or one list.
+        request: "get" reads one key after the other. "list" reads all keys, as one range or one list. "watch" is watch
+            churn: it watches one key after the other, and cancels each watch as soon as the server has confirmed it.
         page_size: A list is read in pages of this many keys. 0: in one response.
         consistent: False permits a stale response: a serializable range, or resourceVersion=0.
         connections_of: The name of a group of watchers, whose connections these readers use instead of their own.
@@ -158,7 +159,7 @@ class Readers:
     rate: float = 0.0
     clients: int = 1
     conns: int = 1
-    request: Literal["get", "list"] = "get"
+    request: Literal["get", "list", "watch"] = "get"
     page_size: int = 0
     consistent: bool = True
     connections_of: str = field(default="", metadata=ETCD_ONLY)

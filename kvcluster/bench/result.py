@@ -53,7 +53,8 @@ class Result(Record):
         final_errors: Those of them after which no operation has succeeded. A run with `series` counts them in each of these.
         latency_ms: The latency of the operations; for watches, from a write to its delivery.
         latency_growth: The seconds that latency grew per second of an open loop. It is 0 if the server kept up.
-        series: The kinds of operations that are recorded apart: "writes", "reads", "healthy_events" and "slow_events".
+        series: The kinds of operations that are recorded apart: "writes", "reads", "watch_opens",
+            "healthy_events" and "slow_events".
         servers: The processes in `plan.server_pids`.
         server_metrics: What the servers reported at /metrics during the run.
         watch: The deliveries of a watch test, otherwise None.

@@ -229,7 +229,7 @@ class ObjectWriter:
 
 
 class ObjectReader:
-    """Gets or lists the objects. `read` is the engine's `Read`. A reader of lists needs a parser for each kind."""
+    """Gets, lists or watches the objects. `read` is the engine's `Read`. A reader of lists needs a parser for each kind."""
 
     def __init__(
         self,
@@ -270,6 +270,19 @@ class ObjectReader:
         if settings.request == "get":
             path = collection.object_path(key)
             await collection.servers.request("GET", path, query, accept=encoding.media_type, server=server, retries=0)
+            return None
+        if settings.request == "watch":
+            query |= {**collection.objects.selector("key", range(key, key + 1)), "watch": "true"}
+            # As in client-go, a watch is open when its headers have arrived.
+            watch, _ = await collection.servers.open_watch(
+                collection.narrow_to(key).path,
+                query,
+                lambda events: None,
+                accept=encoding.media_type,
+                server=server,
+                retries=0,
+            )
+            watch.close()
             return None
         parser = self._parsers[key % len(self._parsers)]
         page = await collection.read_list(query, encoding, page_size=settings.page_size, server=server, retries=0)

@@ -29,7 +29,7 @@ from kvcluster.bench.engine.peers import Peers
 from kvcluster.bench.engine.preparation import make_driver
 from kvcluster.bench.engine.results import WorkerReport, merge
 from kvcluster.bench.engine.roles import assign_roles
-from kvcluster.bench.measurements import READS, WRITES
+from kvcluster.bench.measurements import READS, WATCH_OPENS, WRITES
 from kvcluster.bench.model import Model, Writers
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
@@ -96,7 +96,7 @@ class ModelWorkload(BenchWorkload):
         )
         if not model.watchers:
             self.unit = "requests"
-            context.recorder.headline = (WRITES, READS)
+            context.recorder.headline = (WRITES, READS, WATCH_OPENS)
 
         self._group: Group | None = None
         if role.group is not None:
@@ -105,10 +105,10 @@ class ModelWorkload(BenchWorkload):
             )
             self._peers.handlers[INCIDENT] = self._group.on_incident
         keys = range(model.data.preloaded or model.data.keys)
-        self._readers = [
-            Reader(context, context.recorder.series(READS), readers, keys, model.data, role.offset_s)
-            for readers in role.readers
-        ]
+        self._readers: list[Reader] = []
+        for readers in role.readers:
+            series = context.recorder.series(WATCH_OPENS if readers.request == "watch" else READS)
+            self._readers.append(Reader(context, series, readers, keys, model.data, role.offset_s))
         self._writer: Writer | None = None
         if role.writers is not None:
             turn = (writer_index, self._writer_count)

@@ -21,6 +21,7 @@ from kvcluster.bench.driver import (
     Write,
     WriteDone,
 )
+from kvcluster.bench.etcd.churn import open_and_cancel_watch
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.watchers import EtcdWatchers
 from kvcluster.bench.etcd.writing import LeasePutter, Putter, TransactionWriter
@@ -97,14 +98,17 @@ class EtcdDriver:
             channel = channels[ticket % len(channels)]
             channel.call_unary(RANGE, request.SerializeToString(), partial(on_response, ticket, request, items))
 
+        def finish(ticket: int, outcome: Outcome) -> None:
+            if outcome.code:
+                done(ticket, Failure(f"{outcome.details or 'no message'} (code {outcome.code})"), None)
+            else:
+                done(ticket, None, None)
+
         def on_response(
             ticket: int, request: pb.RangeRequest, items: list[tuple[int, bytes]], outcome: Outcome
         ) -> None:
-            if outcome.code:
-                done(ticket, Failure(f"{outcome.details or 'no message'} (code {outcome.code})"), None)
-                return
-            if readers.request == "get":
-                done(ticket, None, None)
+            if outcome.code or readers.request == "get":
+                finish(ticket, outcome)
                 return
             page = pb.RangeResponse.FromString(outcome.payload)
             items += self._codec.select_items(page.kvs)
@@ -124,7 +128,10 @@ class EtcdDriver:
                 request.limit = readers.page_size
             send(ticket, request, [])
 
-        return read
+        def watch(ticket: int, key: int) -> None:
+            open_and_cancel_watch(channels[ticket % len(channels)], self._codec.keys[key], partial(finish, ticket))
+
+        return watch if readers.request == "watch" else read
 
     def open_watchers(self, group: Watchers, watchers: Sequence[Watcher], deliveries: Deliveries) -> EtcdWatchers:
         self._watchers = EtcdWatchers(self._context, group, watchers, deliveries, self._codec, self.revision)

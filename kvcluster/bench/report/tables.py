@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Series, WatchResult
+from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WATCH_OPENS, WRITES, Series, WatchResult
 from kvcluster.bench.metrics import format_number
 from kvcluster.bench.recorder import EVENT_SERIES
 from kvcluster.bench.result import Result
@@ -14,6 +14,7 @@ SERIES_TITLES = {
     SLOW_EVENTS: "events, slow watchers",
     WRITES: "writes",
     READS: "reads",
+    WATCH_OPENS: "opening a watch",
 }
 
 

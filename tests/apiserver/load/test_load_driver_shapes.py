@@ -12,7 +12,18 @@ import pytest
 
 from apiserver.load.driver.servers import Servers
 from apiserver.testing.local_backend import LocalBackend
-from kvcluster.bench import DataSet, Incident, LoadError, Model, Plan, Result, Watchers, Writers, read_model_file
+from kvcluster.bench import (
+    DataSet,
+    Incident,
+    LoadError,
+    Model,
+    Plan,
+    Readers,
+    Result,
+    Watchers,
+    Writers,
+    read_model_file,
+)
 from kvcluster.errors import ConfigError
 from kvcluster.wire import frames
 from kvcluster.wire.http2 import Http2
@@ -80,6 +91,26 @@ async def test_the_example_with_namespaces_and_kinds_passes_and_leaves_no_object
     for path in ("/api/v1/configmaps", "/api/v1/secrets", "/apis/coordination.k8s.io/v1/leases"):
         assert not json.loads(await servers.request("GET", path, {"labelSelector": "kvcluster-load"}))["items"]
     servers.close()
+
+
+async def test_churn_opens_and_cancels_watches_beside_the_steady_ones(plan: Plan, monkeypatch: pytest.MonkeyPatch):
+    open_watch = Servers.open_watch
+    responses = []
+
+    async def record(servers: Servers, path: str, query: Any, *arguments: Any, **options: Any) -> Any:
+        exchange, response = await open_watch(servers, path, query, *arguments, **options)
+        if "fieldSelector" in query:
+            responses.append(response)
+        return exchange, response
+
+    monkeypatch.setattr(Servers, "open_watch", record)
+    model = Model(
+        protocol="kubernetes", writers=(Writers(),), readers=(Readers(request="watch"),), watchers=(Watchers(),)
+    )
+    result = await run_workers(replace(plan, model=model))
+    assert (result.outcome, result.errors, result.operations) == ("passed", 0, 24)
+    assert result.series["watch_opens"].operations == len(responses)
+    assert {response.ended.result() for response in responses} == {"the request was cancelled"}
 
 
 async def test_http1_on_request_with_shards_of_several_kinds(plan: Plan, watches: dict[Outbox, set[int]]):

@@ -20,10 +20,12 @@ pytestmark = pytest.mark.integration
 REQUEST_TIMEOUT_S = 7
 PLAN = Plan(workload="put", duration_s=10, warm_up_s=0, key_space_size=1, leases=1, streams=1, watch_per_stream=2)
 MODEL = Model(writers=(Writers(rate=3),), readers=(Readers(rate=2),), watchers=(Watchers(count=2),))
+CHURN = replace(MODEL, readers=(Readers(request="watch", rate=2),))
 WORKLOADS = {
     **{name: replace(PLAN, workload=name) for name in ("put", "range", "txn", "mixed", "lease", "watch-latency")},
     "put at a rate": replace(PLAN, rate=3, conns=3),
     "watch with a reader": replace(PLAN, workload="watch", model=MODEL),
+    "watch with churn": replace(PLAN, workload="watch", model=CHURN),
 }
 
 
@@ -187,6 +189,25 @@ def test_a_closed_loop_that_ends_with_timeouts_passes_only_if_the_server_recover
     plan = replace(WORKLOADS[workload], clients=clients)
     run(plan, Case(1, {6: ("lose the leader",), 7: ("elect",)}))
     run(plan, Case(1, {6: ("lose the leader",)}, "failed"))
+
+
+def test_churn_opens_watches_at_its_rate_and_leaves_none_open():
+    cluster = StubCluster()
+    result = in_virtual_time(cluster, run_workers(WORKLOADS["watch with churn"]))
+    assert (result.outcome, result.errors, result.series["watch_opens"].operations) == ("passed", 0, 20)
+    assert len(cluster._watchers) == 3, "only the two steady watchers were open beside the last one"
+    assert result.operations == result.series["healthy_events"].operations == 60
+    assert "opening a watch" in build_text(result)
+
+
+def test_churn_fails_the_run_if_the_server_rejects_its_watches():
+    class Rejecting(StubCluster):
+        def _watch(self, call: ServiceCall, payload: bytes) -> None:
+            call.send(pb.WatchResponse(created=True, canceled=True, cancel_reason="too many").SerializeToString())
+
+    plan = replace(PLAN, workload="watch", model=replace(CHURN, watchers=()))
+    result = in_virtual_time(Rejecting(), run_workers(plan))
+    assert (result.outcome, result.error_messages) == ("failed", {"too many (code 2)": 20})
 
 
 def test_a_failover_does_not_end_an_incident_of_the_model():

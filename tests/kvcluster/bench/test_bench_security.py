@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from kvcluster import AsyncCluster, cli
-from kvcluster.bench import BenchProgress, LoadError, Plan, run_on_dask, run_plan
+from kvcluster.bench import BenchProgress, LoadError, Model, Plan, Readers, run_on_dask, run_plan
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.client import connect, prefix_end, sync
 from kvcluster.client.admin import READ, READWRITE, WRITE
@@ -159,6 +159,14 @@ async def test_keep_alives_continue_on_a_new_stream_with_a_new_token():
         url = await cluster.listen()
         await asyncio.to_thread(add_users, url)
         await run_and_revoke_tokens(replace(SMALL, workload="lease", endpoints=[url]))
+
+
+async def test_watch_churn_continues_with_a_new_token():
+    model = Model(readers=(Readers(request="watch", rate=50),))
+    async with AsyncCluster(members=1) as cluster:
+        url = await cluster.listen()
+        await asyncio.to_thread(add_users, url)
+        await run_and_revoke_tokens(replace(SMALL, workload="watch", endpoints=[url], model=model, duration_s=WAIT_S))
 
 
 async def test_a_user_is_ignored_if_authentication_is_disabled(etcd_url: str):

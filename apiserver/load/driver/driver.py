@@ -223,6 +223,8 @@ class KubernetesDriver:
         return ObjectReader(collections, readers, done, self._tasks, parsers).read
 
     def open_watchers(self, group: Watchers, watchers: Sequence[Watcher], deliveries: Deliveries) -> Reflectors:
+        if not group.connected:  # their first request may already meet an outage
+            self._servers.start_failover(self._context)
         self._groups.append(Reflectors(self._context, group, watchers, deliveries, self._find_collections))
         return self._groups[-1]
 

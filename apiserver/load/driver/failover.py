@@ -122,11 +122,13 @@ class Failover:
             await asyncio.sleep(find_check_interval_s(self._context.plan.timeout_s))
             for index, state in enumerate(self._servers):
                 state.quiet_checks += 1
+                is_draining = False  # after a GOAWAY, the watches go on, and only a probe shows a shutdown
                 for connection in state.connections:
                     if connection.has_received:
                         connection.has_received = False
                         state.quiet_checks = 0
-                if state.quiet_checks and (state.ping is None or state.ping.done()):
+                        is_draining = is_draining or not connection.is_open
+                if (state.quiet_checks or is_draining) and (state.ping is None or state.ping.done()):
                     state.ping = self._tasks.start(self._ping(index), "probe of a quiet server")
 
             if any(not state.quiet_checks and not state.failure for state in self._servers):
@@ -135,8 +137,11 @@ class Failover:
                         self._leave(index)
 
     async def _ping(self, index: int) -> None:
-        with contextlib.suppress(LoadError):
+        try:
             await self._probe(index, PING_PATH)
+        except LoadError as error:
+            self.report_failure(index, str(error))
+        else:
             self._servers[index].quiet_checks = 0  # the connection may be gone before the next check
 
     def _leave(self, index: int) -> None:

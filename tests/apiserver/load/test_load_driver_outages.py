@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack
 from dataclasses import replace
@@ -12,10 +13,11 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from apiserver.load.driver.failover import SILENT_CHECKS
 from apiserver.load.driver.requests import ObjectWriter
 from apiserver.load.driver.servers import RequestError, Servers
 from apiserver.testing.local_backend import LocalBackend
-from kvcluster.bench import DataSet, LoadError, Model, Plan, Readers, Watchers, Writers
+from kvcluster.bench import DataSet, Incident, LoadError, Model, Plan, Readers, Watchers, Writers
 from kvcluster.bench.outage_rule import Outage
 from tests.connections.relay import Fault, Relay
 from tests.kvcluster.bench.stub import run_workers
@@ -67,9 +69,12 @@ async def plan(tmp_path: Path, relays: list[Relay], monkeypatch: pytest.MonkeyPa
 def call_during_run(monkeypatch: pytest.MonkeyPatch, action: Callable[[], object]) -> None:
     """Calls `action` before a write that goes to the first endpoint."""
     write = ObjectWriter.write
+    # Until then, no server counts as silent, however slow the host is.
+    monkeypatch.setattr("apiserver.load.driver.failover.SILENT_CHECKS", math.inf)
 
     def act_and_write(writer: ObjectWriter, ticket: int, *arguments: Any) -> None:
         if ticket == 10:
+            monkeypatch.setattr("apiserver.load.driver.failover.SILENT_CHECKS", SILENT_CHECKS)
             action()
         write(writer, ticket, *arguments)
 
@@ -119,6 +124,17 @@ async def test_an_outage_is_measured_and_every_event_is_checked(
     assert watch.compacted_events == 0
     if fault is Fault.DROP_RESPONSES:
         assert watch.puts < WRITES
+
+
+async def test_watchers_that_connect_late_avoid_a_failed_server(
+    plan: Plan, relays: list[Relay], monkeypatch: pytest.MonkeyPatch
+):
+    late = Watchers(connected=False, since="start")
+    model = replace(MODEL, readers=(), watchers=(late,), incidents=(Incident(at="80%", action="catch-up"),))
+    with ExitStack() as faults:
+        call_during_run(monkeypatch, lambda: faults.enter_context(relays[0].inject(Fault.REFUSE)))
+        result = await run_workers(replace(plan, model=model))
+    assert result.outcome == "passed", result.claims
 
 
 async def test_a_server_that_stays_away_fails_the_run_and_the_result_is_kept(

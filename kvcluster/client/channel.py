@@ -251,10 +251,11 @@ class Channel(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._read_count += 1
+        self._flush_is_scheduled = True  # it follows below, so the callbacks' calls need no further turn of the loop
         self.connection.receive(data)
-        self._flush()
         if self.after_read is not None:
             self.after_read()
+        self._flush()
         is_drained = self.connection.is_draining and not self.connection.call_count
         if is_drained or self.connection.is_closed:  # a protocol error closes the connection
             self._abort()

@@ -215,7 +215,9 @@ class PhaseRunner:
         if self.sent >= self._limit or now_ns >= self._deadline_ns or self._context.stop.is_set():
             self.finish()
             return
-        count = int(min(callers, self._limit - self.sent))
+        count = callers
+        if self.sent + count > self._limit:
+            count = int(self._limit - self.sent)
         self.sent += count
         self.in_flight += count
         if self.sent >= self._milestone:

@@ -54,7 +54,7 @@ def watch_warnings(watch: WatchResult) -> list[str]:
         )
     if scenario := watch.scenario:
         if scenario.failover_ms is not None:
-            warnings.append("A member failed during the run. Its clients moved to the other endpoints.")
+            warnings.append("A member failed during the run. Its clients reconnected.")
         if scenario.not_caught_up:
             warnings.append(f"{format_number(scenario.not_caught_up)} watchers had not caught up when the run ended.")
         elif watch.compacted and not watch.relists:

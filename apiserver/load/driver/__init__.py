@@ -5,7 +5,7 @@
     requests    writes and reads, through bounded pools     reflector   watchers that behave like client-go's
     contents    checks the object of an event               connection  HTTP/1.1 on one socket
     encodings   JSON and protobuf                           isolation   keeps the objects from acting on others
-    http2       HTTP/2 on one socket
+    http2       HTTP/2 on one socket                    failover    chooses a server during an outage
 
 kvcluster/bench loads this package by name, and only for a test of Kubernetes.
 """

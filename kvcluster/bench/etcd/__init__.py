@@ -3,4 +3,5 @@
 driver      reads, compactions and leader changes; writing has the puts and the transactions
 codec       keys, values, requests and events as bytes
 watchers    the connections of a group of watchers; stream has one gRPC stream
+churn       watches that readers open and cancel
 """

@@ -8,6 +8,7 @@ import ipaddress
 import math
 import sys
 from collections.abc import Mapping
+from operator import attrgetter
 from typing import Annotated, Literal, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
@@ -147,6 +148,24 @@ class AccessConfig(NamedTuple):
         str, Flag("Client certificate file for aggregated API servers. Default: one that is generated.")
     ] = ""
     proxy_client_key_file: Annotated[str, Flag("Private key file for --proxy-client-cert-file.")] = ""
+    oidc_issuer_url: Annotated[str, Flag("HTTPS URL of an OpenID Connect issuer whose ID tokens are accepted.")] = ""
+    oidc_client_id: Annotated[str, Flag("Audience that ID tokens must be for. Required with --oidc-issuer-url.")] = ""
+    oidc_ca_file: Annotated[str, Flag("CA file for verifying the issuer. Default: the CAs of the host.")] = ""
+    oidc_username_claim: Annotated[str, Flag("Claim with the username.")] = "sub"
+    oidc_username_prefix: Annotated[
+        str, Flag("Prefix of usernames; - means none. Default: the issuer's URL and #, except for the claim email.")
+    ] = ""
+    oidc_groups_claim: Annotated[str, Flag("Claim with the user's groups.")] = ""
+    oidc_groups_prefix: Annotated[str, Flag("Prefix of the groups from --oidc-groups-claim.")] = ""
+    oidc_required_claims: Annotated[
+        tuple[str, ...], Flag("CLAIM=VALUE that ID tokens must have. Can be repeated.", name="oidc-required-claim")
+    ] = ()
+    oidc_signing_algs: Annotated[
+        tuple[str, ...], Flag("Algorithms that ID tokens may be signed with, separated by commas.", LIST)
+    ] = ("RS256",)
+    authentication_config: Annotated[
+        str, Flag("AuthenticationConfiguration file, with OIDC issuers and the paths for anonymous requests.")
+    ] = ""
 
     def __repr__(self) -> str:
         return repr_non_defaults(self)
@@ -157,14 +176,38 @@ class AccessConfig(NamedTuple):
         return self.tls or bool(self.tls_cert_file)
 
     @property
+    def has_oidc_flags(self) -> bool:
+        """Whether one of the `oidc_*` fields is set."""
+        return _get_oidc_fields(self) != _DEFAULT_OIDC_FIELDS
+
+    @property
+    def has_external_authentication(self) -> bool:
+        """Whether `authentication_config` or one of the `oidc_*` fields is set."""
+        return bool(self.authentication_config) or self.has_oidc_flags
+
+    @property
     def is_open(self) -> bool:
         """Whether all requests are allowed, without authentication."""
         return (
             not self.serves_tls
             and not self.token_auth_file
+            and not self.has_external_authentication
             and self.anonymous_auth is None
             and self.authorization_modes == ("AlwaysAllow",)
         )
+
+
+_get_oidc_fields = attrgetter(*(field for field in AccessConfig._fields if field.startswith("oidc_")))
+_DEFAULT_OIDC_FIELDS = _get_oidc_fields(AccessConfig())
+
+
+def find_oidc_flags_problem(access: AccessConfig) -> str:
+    """Returns why these settings are invalid if any --oidc-* flag is set, or ""."""
+    if access.authentication_config:
+        return "authentication-config file and oidc-* flags are mutually exclusive"
+    if not access.oidc_issuer_url or not access.oidc_client_id:
+        return "oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set"
+    return ""
 
 
 class AuditConfig(NamedTuple):

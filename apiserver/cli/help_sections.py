@@ -28,6 +28,10 @@ _API_SERVER = {
     "Authentication and authorization": """
         authorization-mode client-ca-file token-auth-file anonymous-auth enable-bootstrap-token-auth insecure
     """,
+    "OpenID Connect": """
+        oidc-issuer-url oidc-client-id oidc-ca-file oidc-username-claim oidc-username-prefix oidc-groups-claim
+        oidc-groups-prefix oidc-required-claim oidc-signing-algs authentication-config
+    """,
     "Service account tokens": """
         service-account-issuer service-account-signing-key-file service-account-key-file
         service-account-max-token-expiration service-account-extend-token-expiration api-audiences

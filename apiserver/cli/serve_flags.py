@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, get_args, get_origin
 
 from apiserver.cli.upstream_flags import UPSTREAM_FLAGS, ValueType
-from apiserver.config import IP_ADDRESS, ApiServerConfig
+from apiserver.config import IP_ADDRESS, ApiServerConfig, find_oidc_flags_problem
 from apiserver.features import RELEASES
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.go_flags import parse_bool, parse_int, read_flags
@@ -159,6 +159,7 @@ def with_tls(config: ApiServerConfig, *, is_required: bool = False) -> ApiServer
         access.authorization_modes != ("AlwaysAllow",)
         or access.token_auth_file
         or access.client_ca_file
+        or access.has_external_authentication
         or access.anonymous_auth is False
         or access.requestheader_client_ca_file
     )
@@ -195,7 +196,11 @@ def parse_flags(arguments: Sequence[str]) -> tuple[ServeOptions, dict[str, str]]
             ignored[name] = reason
         elif value not in harmless:
             raise ConfigError(f"--{name} is not supported: {reason}")
-    return build(ServeOptions, values), ignored
+    options = build(ServeOptions, values)
+    has_oidc_flags = any(name.startswith("oidc-") for name in values)  # as upstream, even with its default value
+    if has_oidc_flags and (problem := find_oidc_flags_problem(options.server.access)):
+        raise ConfigError(problem)
+    return options, ignored
 
 
 def _split_flag(argument: str) -> tuple[str, str | None]:

@@ -46,7 +46,6 @@ _KUBELETS = "kubelets are reached at the port in the status of their Node, with 
 _LEADERS = "there is no coordinated leader election"
 _LOGS = "the log is plain text on standard error"
 _METRICS = "the metrics are fixed"
-_OIDC = "it applies only with --oidc-issuer-url"
 _PEERS = "requests are not forwarded to other API servers"
 _PROFILING = "there is no Go profiler"
 _SHUTDOWN = "the server stops at once"
@@ -54,7 +53,7 @@ _TIMEOUTS = "the timeouts are fixed"
 _TOKEN_WEBHOOK = "it applies only with --authentication-token-webhook-config-file"
 _TUNING = "it tunes an internal part of kube-apiserver"
 _WEBHOOK_MODE = "it applies only with --authorization-webhook-config-file"
-_USE_CREDENTIALS = "there is no external authentication; use client certificates or --token-auth-file"
+_USE_CREDENTIALS = "there is no token webhook; use OIDC, client certificates or --token-auth-file"
 _USE_RBAC = "the only authorizers are those of --authorization-mode: AlwaysAllow, AlwaysDeny, Node and RBAC"
 
 UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
@@ -155,21 +154,21 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     # Authentication
     "anonymous-auth": HONORED,
     "api-audiences": HONORED,
-    "authentication-config": _rejected(_USE_CREDENTIALS),
+    "authentication-config": HONORED,
     "authentication-token-webhook-cache-ttl": _ignored("duration", _TOKEN_WEBHOOK),
     "authentication-token-webhook-config-file": _rejected(_USE_CREDENTIALS),
     "authentication-token-webhook-version": _ignored("string", _TOKEN_WEBHOOK),
     "client-ca-file": HONORED,
     "enable-bootstrap-token-auth": HONORED,
-    "oidc-ca-file": _ignored("string", _OIDC),
-    "oidc-client-id": _ignored("string", _OIDC),
-    "oidc-groups-claim": _ignored("string", _OIDC),
-    "oidc-groups-prefix": _ignored("string", _OIDC),
-    "oidc-issuer-url": _rejected(_USE_CREDENTIALS),
-    "oidc-required-claim": _ignored("string", _OIDC),
-    "oidc-signing-algs": _ignored("string", _OIDC),
-    "oidc-username-claim": _ignored("string", _OIDC),
-    "oidc-username-prefix": _ignored("string", _OIDC),
+    "oidc-ca-file": HONORED,
+    "oidc-client-id": HONORED,
+    "oidc-groups-claim": HONORED,
+    "oidc-groups-prefix": HONORED,
+    "oidc-issuer-url": HONORED,
+    "oidc-required-claim": HONORED,
+    "oidc-signing-algs": HONORED,
+    "oidc-username-claim": HONORED,
+    "oidc-username-prefix": HONORED,
     "requestheader-allowed-names": HONORED,
     "requestheader-client-ca-file": HONORED,
     "requestheader-extra-headers-prefix": HONORED,

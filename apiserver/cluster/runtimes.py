@@ -69,9 +69,11 @@ def access_control_for(access: AccessConfig, runtime: str) -> AccessConfig:
     """Returns the access control settings for a cluster with this runtime.
 
     Real pods run with the permissions of the user who started the cluster, so no one else may create them. An open API
-    server therefore gets TLS and RBAC, unless `is_exposed` explicitly allows everything.
+    server therefore gets TLS and RBAC, unless `is_exposed` explicitly allows everything. So does one that would allow
+    everything to all users of an OIDC issuer.
     """
-    if runtime == "simulated" or access.is_exposed or not access.is_open:
+    trusts_outsiders = access.has_external_authentication and tuple(access.authorization_modes) == ("AlwaysAllow",)
+    if runtime == "simulated" or access.is_exposed or not (access.is_open or trusts_outsiders):
         return access
     return access._replace(tls=True, authorization_modes=("RBAC",))
 

@@ -48,6 +48,7 @@ from apiserver.objects.meta.causes import (
     too_long,
 )
 from apiserver.objects.meta.codec import (
+    JSON_NAMES,
     MAX_BODY_BYTES,
     Decoded,
     check_object_count,

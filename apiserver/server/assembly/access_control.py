@@ -3,7 +3,7 @@
 Upstream: pkg/kubeapiserver/authenticator and pkg/kubeapiserver/authorizer.
 """
 
-# ruff: noqa: PLC0415 - cryptography is slow to load
+# ruff: noqa: PLC0415 - cryptography, PyJWT and aiohttp are slow to load
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ from apiserver.server.auth import (
     AuthorizationRequest,
     BootstrapTokens,
     Decision,
+    FindUser,
     FrontProxies,
     ProxyHeaders,
     ServiceAccountTokens,
@@ -48,6 +49,7 @@ from kvcluster.support.process.listening import is_loopback
 from kvcluster.support.process.own_dir import make_own_dir
 from kvcluster.support.process.private_dir import hide_from_pods
 from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing.timers import LoopClock
 
 log = logging.getLogger(__name__)
 
@@ -80,7 +82,12 @@ def check_access_config(config: AccessConfig, host: str) -> None:
         raise ValueError("front proxies authenticate with client certificates, so the API server must serve TLS")
     if not config.service_account_issuers or not all(config.service_account_issuers):
         raise ValueError("a service account issuer may not be empty")
-    if not config.is_exposed and not is_loopback(host) and (config.is_open or not config.serves_tls):
+    if not config.serves_tls:
+        _check_unprotected_host(config, host)
+
+
+def _check_unprotected_host(config: AccessConfig, host: str) -> None:
+    if not config.is_exposed and not is_loopback(host):
         raise ValueError(
             f"on {host} anyone who can reach this host would have full access, or could read the credentials of other "
             "users: serve TLS and authorize by RBAC (--tls --authorization-mode RBAC), or pass --insecure"
@@ -90,7 +97,9 @@ def check_access_config(config: AccessConfig, host: str) -> None:
 class AccessControl:
     """The authentication and authorization of one server. Call `start` first, which reads the stored roles."""
 
-    def __init__(self, config: AccessConfig, registry: Registry, admin_token: str, rbac_lag: Lag | None) -> None:
+    def __init__(
+        self, config: AccessConfig, host: str, registry: Registry, admin_token: str, rbac_lag: Lag | None
+    ) -> None:
         """Raises OSError or ValueError for files that cannot be used."""
         for path in (
             config.cert_dir,
@@ -126,18 +135,42 @@ class AccessControl:
         if anonymous is None or self.authorizer is ALWAYS_ALLOW:
             anonymous = self.authorizer is not ALWAYS_ALLOW  # as in kube-apiserver
         self._proxies = self._build_proxies()
-        has_bootstrap_tokens = (
-            self._allows_node_join if config.bootstrap_token_auth is None else config.bootstrap_token_auth
-        )
-        authenticator = Authenticator(
+        authenticator = self._build_authenticator(tokens, accounts, host, anonymous=anonymous)
+        is_local = not config.serves_tls and not config.is_exposed
+        self.auth = AuthChain(authenticator, self.authorizer, accounts, config.is_open and is_local, is_local)
+
+    def _build_authenticator(
+        self, tokens: dict[str, User], accounts: ServiceAccountTokens, host: str, *, anonymous: bool
+    ) -> Authenticator:
+        """`anonymous` is what the flags say. As upstream, the authentication file overrides it, even with AlwaysAllow."""
+        config, registry = self._config, self._registry
+        others: list[FindUser] = []
+        if config.bootstrap_token_auth or (config.bootstrap_token_auth is None and self._allows_node_join):
+            others.append(BootstrapTokens(registry.find_cached, registry.clock.now_s).find_user)
+
+        self._issuers = None
+        anonymous_paths: tuple[str, ...] = ()
+        if config.has_external_authentication:
+            from apiserver.server.auth.authentication_config import load_authentication_config
+            from apiserver.server.configuration.oidc_issuers import OidcIssuers
+
+            loaded = load_authentication_config(config)
+            self._issuers = OidcIssuers(loaded.issuers, LoopClock())
+            others.append(self._issuers.find_user)
+            if loaded.anonymous is not None:
+                anonymous, anonymous_paths = loaded.anonymous, loaded.anonymous_paths
+            if anonymous and not anonymous_paths and self.authorizer is ALWAYS_ALLOW:
+                _check_unprotected_host(config, host)
+
+        return Authenticator(
             tokens,
             accounts,
             anonymous=anonymous,
+            anonymous_paths=anonymous_paths,
             is_open=config.is_open,
             proxies=self._proxies,
-            bootstrap=BootstrapTokens(registry.find_cached, registry.clock.now_s) if has_bootstrap_tokens else None,
+            others=others,
         )
-        self.auth = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
 
     def decide(self, access: AuthorizationRequest) -> Decision:
         """Asks the present authorizer, which `switch_to_rbac` replaces."""
@@ -250,11 +283,15 @@ class AccessControl:
             self._proxies.trust_clients(authority)
 
     async def start(self) -> None:
-        """Starts the authorizer's indexes. Propagates store errors."""
+        """Starts the authorizer's indexes, and the discovery of OIDC issuers. Propagates store errors."""
+        if self._issuers is not None:
+            self._issuers.start()
         for index in self._indexes:
             await index.start()
 
     async def stop(self) -> None:
+        if self._issuers is not None:
+            await self._issuers.stop()
         for index in self._indexes:
             await index.stop()
 

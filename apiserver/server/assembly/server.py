@@ -165,7 +165,7 @@ class ApiServer:
         """The addresses of webhooks and aggregated API servers. Tests can set them."""
         delays = DELAY_TABLES[config.delays]
         rbac_lag = Lag(clock, delays.rbac_change_s) if delays.rbac_change_s else None
-        self._access = AccessControl(config.access, self.registry, self._listener.admin_token, rbac_lag)
+        self._access = AccessControl(config.access, config.host, self.registry, self._listener.admin_token, rbac_lag)
         self._switching = asyncio.Lock()
         self._watches = ConfigurationWatches(self.registry, clock)
         decide = self._access.decide

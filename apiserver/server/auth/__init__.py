@@ -9,6 +9,7 @@ from apiserver.server.auth.authentication import (
     UNSECURED_USER,
     AuthChain,
     Authenticator,
+    FindUser,
     find_header_token,
     is_websocket_request,
     without_websocket_token,

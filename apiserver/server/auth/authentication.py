@@ -1,6 +1,6 @@
 """Authentication: identifies the user of a request by the first of these credentials that it presents:
 
-    front proxy → client certificate → static token → service account token → bootstrap token → anonymous
+    front proxy → client certificate → static token → service account token → bootstrap token → ID token → anonymous
 
 Invalid tokens lead to 401; only requests without a token are anonymous. A server without access control (`is_open`: plain HTTP on
 a loopback address) treats every client as UNSECURED_USER, even with an unknown token, but still checks service account tokens.
@@ -11,16 +11,16 @@ Upstream: pkg/kubeapiserver/authenticator.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import lru_cache, partial
 from typing import NamedTuple
 
 from apiserver.errors import unauthorized
 from apiserver.objects.meta import decode_base64url
 from apiserver.server.auth.authorization import Authorizer
-from apiserver.server.auth.credentials import BootstrapTokens, find_certificate_user
+from apiserver.server.auth.credentials import find_certificate_user
 from apiserver.server.auth.front_proxy import FrontProxies
-from apiserver.server.auth.service_account_tokens import InvalidTokenError, ServiceAccountTokens
+from apiserver.server.auth.service_account_tokens import InvalidTokenError, ServiceAccountTokens, VerifiedToken
 from apiserver.server.auth.user import ALL_AUTHENTICATED, ANONYMOUS_USER, MASTERS, User, with_authenticated
 
 UNSECURED_USER = User("system:unsecured", groups=(MASTERS, ALL_AUTHENTICATED))
@@ -35,6 +35,16 @@ BEARER_PROTOCOL = "base64url.bearer.authorization.k8s.io."
 """The prefix of the WebSocket subprotocol that carries a token. Browsers cannot send an Authorization header."""
 
 INVALID_BEARER = "invalid bearer token"
+
+FindUser = Callable[[str], Awaitable[User | None]]
+"""Returns the user of a token, or None to ask the next authenticator. It raises InvalidTokenError to reject the token."""
+
+
+class _TokenAuthenticator(NamedTuple):
+    """One kind of bearer token. `verify` takes a token and the wanted audiences, and is called only if it `applies_to` it."""
+
+    applies_to: Callable[[str], bool]
+    verify: Callable[[str, Sequence[str]], Awaitable[VerifiedToken | None]]
 
 
 class TokenResult(NamedTuple):
@@ -52,9 +62,10 @@ class Authenticator:
         tokens: The static tokens, with their users.
         accounts: The verifier of service account tokens.
         anonymous: Whether to accept requests without credentials, as system:anonymous.
+        anonymous_paths: The only paths for such requests; empty for all paths.
         is_open: Whether to treat every client as UNSECURED_USER.
         proxies: The front proxies that may pass users in headers, or None.
-        bootstrap: The verifier of bootstrap tokens, or None to reject them.
+        others: The authenticators of further tokens, in order, such as bootstrap tokens and ID tokens.
     """
 
     def __init__(
@@ -63,44 +74,58 @@ class Authenticator:
         accounts: ServiceAccountTokens,
         *,
         anonymous: bool = True,
+        anonymous_paths: Collection[str] = (),
         is_open: bool = False,
         proxies: FrontProxies | None = None,
-        bootstrap: BootstrapTokens | None = None,
+        others: Sequence[FindUser] = (),
     ) -> None:
-        self._bootstrap = bootstrap
         self._proxies = proxies
         self._tokens = {token: with_authenticated(user) for token, user in tokens.items()}
         self._accounts = accounts
         self._anonymous = anonymous
+        self._anonymous_paths = anonymous_paths
         self._is_open = is_open
+        self._token_authenticators = [
+            _TokenAuthenticator(self._tokens.__contains__, partial(self._verify_for_server, self._find_static_user)),
+            _TokenAuthenticator(accounts.has_known_issuer, accounts.verify),
+        ]
+        for find_user in others:
+            self._token_authenticators.append(_TokenAuthenticator(bool, partial(self._verify_for_server, find_user)))
 
     def __repr__(self) -> str:
         return f"Authenticator({len(self._tokens)} tokens)"
 
     async def authenticate(
-        self, headers: Mapping[str, str], certificate: bytes = b"", warn: Callable[[str], None] | None = None
+        self,
+        headers: Mapping[str, str],
+        certificate: bytes = b"",
+        warn: Callable[[str], None] | None = None,
+        path: str = "",
     ) -> User:
         """Returns the user. Raises StatusError Unauthorized.
 
         Header names are in lower case. `certificate` is the client certificate (DER), already verified by TLS.
-        `warn` receives warnings for the client.
+        `warn` receives warnings for the client. `path` is the decoded path of the request.
         """
-        return self._find_user(headers, certificate) or await self._authenticate_account(
-            find_bearer_token(headers), warn
-        )
-
-    def _find_user(self, headers: Mapping[str, str], certificate: bytes) -> User | None:
-        """Authenticates synchronously. Returns None for a token that needs verification by `authenticate`."""
         if certificate:
             user = self._find_certificate_user(headers, certificate)
             if user is not None:
                 return user
         token = find_bearer_token(headers)
         if token:
-            return self._tokens.get(token)
+            if token in self._tokens:  # hot path: the result of the first authenticator, without its calls
+                return self._tokens[token]
+            try:
+                verified = await self._verify(token, self._accounts.audiences)
+            except InvalidTokenError:
+                raise unauthorized() from None
+            if verified is not None:
+                if verified.warning and warn is not None:
+                    warn(verified.warning)
+                return verified.user
         if self._is_open:
             return UNSECURED_USER
-        if self._anonymous:
+        if not token and self._anonymous and (not self._anonymous_paths or path in self._anonymous_paths):
             return ANONYMOUS_USER
         raise unauthorized()
 
@@ -113,51 +138,51 @@ class Authenticator:
                 return None
         return _read_certificate(der)
 
-    async def _authenticate_account(self, token: str, warn: Callable[[str], None] | None) -> User:
-        if self._accounts.has_known_issuer(token):
-            try:
-                verified = await self._accounts.verify(token, self._accounts.audiences)
-            except InvalidTokenError:
-                raise unauthorized() from None
-            if verified.warning and warn is not None:
-                warn(verified.warning)
-            return verified.user
-        if self._is_open:
-            return UNSECURED_USER
-        user = None if self._bootstrap is None else await self._bootstrap.find_user(token)
-        if user is None:
-            raise unauthorized()
-        return user
+    async def _verify(self, token: str, audiences: Sequence[str]) -> VerifiedToken | None:
+        """Verifies the token of a request or a TokenReview. Returns None if it is unknown. Raises InvalidTokenError."""
+        for applies_to, verify in self._token_authenticators:
+            if applies_to(token):
+                verified = await verify(token, audiences)
+                if verified is not None:
+                    return verified
+        return None
+
+    async def _verify_for_server(
+        self, find_user: FindUser, token: str, audiences: Sequence[str]
+    ) -> VerifiedToken | None:
+        """Verifies a token that is valid for the API server's audiences only. Upstream: WrapAudienceAgnosticToken."""
+        common = tuple(audience for audience in self._accounts.audiences if audience in audiences)
+        if not common:
+            return None
+        user = await find_user(token)
+        return None if user is None else VerifiedToken(user, common)
+
+    async def _find_static_user(self, token: str) -> User | None:
+        return self._tokens.get(token)
 
     async def review(self, token: str, audiences: Sequence[str] = ()) -> TokenResult:
         """Verifies a token for a TokenReview. It must be valid for one of `audiences`, by default the API server's."""
-        own = self._accounts.audiences
-        wanted = tuple(audiences) or own
-        user = self._tokens.get(token)
-        if user is None and self._bootstrap is not None:
-            user = await self._bootstrap.find_user(token)
-        if user is not None:
-            common = tuple(audience for audience in wanted if audience in own)
-            return TokenResult(user, common) if common else TokenResult(None)
-        if not self._accounts.has_known_issuer(token):
-            return TokenResult(None, error=INVALID_BEARER)
         try:
-            verified = await self._accounts.verify(token, wanted)
+            verified = await self._verify(token, audiences or self._accounts.audiences)
         except InvalidTokenError as error:
             return TokenResult(None, error=f"[{INVALID_BEARER}, {error}]")
+        if verified is None:
+            return TokenResult(None, error=INVALID_BEARER)
         return TokenResult(verified.user, verified.audiences)
 
 
 class AuthChain(NamedTuple):
     """The authenticator and authorizer of a server.
 
-    `accounts` issues service account tokens. With `is_open`, requests need no credentials.
+    `accounts` issues service account tokens. With `is_open`, requests need no credentials. With `is_local`, they must
+    address the server by a local name, because no TLS protects it from DNS rebinding.
     """
 
     authenticator: Authenticator
     authorizer: Authorizer
     accounts: ServiceAccountTokens
     is_open: bool
+    is_local: bool
 
 
 @lru_cache(MAX_CERTIFICATES)

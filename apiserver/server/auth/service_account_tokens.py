@@ -59,11 +59,11 @@ WARN_ONLY_SECONDS = 3607
 EXTENDED_SECONDS = 365 * DAY_S
 
 # The library only verifies the signature. `verify` checks time and audience each time.
-_SIGNATURE_ONLY: Any = {f"verify_{claim}": False for claim in ("exp", "nbf", "iat", "aud", "iss", "sub", "jti")}
+SIGNATURE_ONLY: Any = {f"verify_{claim}": False for claim in ("exp", "nbf", "iat", "aud", "iss", "sub", "jti")}
 
 
 class InvalidTokenError(Exception):
-    """A token issued by this server is invalid. The message never contains the token."""
+    """A token of a known issuer is invalid. The message never contains the token."""
 
 
 class VerifiedToken(NamedTuple):
@@ -197,7 +197,7 @@ class ServiceAccountTokens:
         common = tuple(audience for audience in audiences if audience in claimed)
         if not common:
             raise InvalidTokenError(
-                f"token audiences {_format_list(claimed)} is invalid for the target audiences {_format_list(audiences)}"
+                f"token audiences {format_list(claimed)} is invalid for the target audiences {format_list(audiences)}"
             )
         if not is_legacy:
             return VerifiedToken(await self._check_objects(claims), common)
@@ -226,7 +226,7 @@ class ServiceAccountTokens:
         keys = [key for key in self.keys.public if not wanted or key.id == wanted] or self.keys.public
         for key in keys:
             try:
-                claims: Claims = jwt.decode(token, key.key, algorithms=[key.algorithm], options=_SIGNATURE_ONLY)
+                claims: Claims = jwt.decode(token, key.key, algorithms=[key.algorithm], options=SIGNATURE_ONLY)
                 return claims
             except (jwt.PyJWTError, RecursionError, ValueError):
                 continue
@@ -349,7 +349,8 @@ def _audiences_of(claims: Claims) -> list[str]:
     return [claimed] if isinstance(claimed, str) else [str(audience) for audience in claimed]
 
 
-def _format_list(values: Sequence[str]) -> str:
+def format_list(values: Sequence[str]) -> str:
+    """Formats strings like a slice in Go's messages: ["a" "b"]."""
     return "[" + " ".join(f'"{value}"' for value in values) + "]"
 
 

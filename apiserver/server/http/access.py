@@ -43,7 +43,7 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
     if request.user is ANONYMOUS_USER:
         _check_request_origin(request)
         request.user = await auth.authenticator.authenticate(
-            request.headers, request.certificate, request.warnings.append
+            request.headers, request.certificate, request.warnings.append, request.path
         )
     _check_user(request, auth)
 
@@ -57,7 +57,7 @@ async def authenticate_early(request: Request) -> User:
         try:
             _check_request_origin(request)
             request.user = await request.auth.authenticator.authenticate(
-                request.headers, request.certificate, request.warnings.append
+                request.headers, request.certificate, request.warnings.append, request.path
             )
         except StatusError:
             return User("")
@@ -119,16 +119,16 @@ def selected_field_value(query: Mapping[str, str], field: str) -> str:
 
 
 def _check_request_origin(request: Request) -> None:
-    check_origin(request.headers, is_open=request.auth.is_open, may_be_sandboxed=has_backend_key(request.info))
+    check_origin(request.headers, is_local=request.auth.is_local, may_be_sandboxed=has_backend_key(request.info))
 
 
-def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_sandboxed: bool = False) -> None:
+def check_origin(headers: Mapping[str, str], *, is_local: bool = True, may_be_sandboxed: bool = False) -> None:
     """Raises Forbidden for a cross-origin request, which would have the permissions of the browser or its proxy.
 
     A page from a pod is sandboxed (sandbox.py), so its Origin is "null". For images, scripts and frames, browsers send
     Sec-Fetch-Site instead of Origin. `may_be_sandboxed` says that the request is for the pod that served the page.
 
-    `is_open` says that the server needs no credentials. It then listens on a loopback address, which browsers on the
+    `is_local` says that the server speaks plain HTTP. It then listens on a loopback address, which browsers on the
     same host can reach too. A cross-site page is recognized by its Origin; a page whose domain resolves to this
     host (DNS rebinding), by that domain in the Host header. Kubernetes clients send no Origin, and address the server
     by an IP address or a local name.
@@ -139,7 +139,7 @@ def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_san
             raise _cross_origin_error("a page without an origin, such as one from a pod")
         if not origin and headers.get("sec-fetch-site") == "cross-site" and headers.get("sec-fetch-dest") != "document":
             raise _cross_origin_error("a page of another site")
-    if not is_open:
+    if not is_local:
         return
     host = headers.get("host", "")
     if origin not in ("", "null") and not _is_local_origin(origin, host):

@@ -74,7 +74,7 @@ def test_invalid_flags_are_reported(line: str, error: str):
 
 
 def test_ignored_flags_are_reported_and_harmless_values_are_accepted():
-    line = "--profiling=false --watch-cache --audit-log-format=json --oidc-issuer-url= --enable-garbage-collector"
+    line = "--profiling=false --watch-cache --audit-log-format=json --tracing-config-file= --enable-garbage-collector"
     options, ignored = parse_flags(line.split())
     assert options == parse("")
     assert list(ignored) == ["profiling", "watch-cache"]

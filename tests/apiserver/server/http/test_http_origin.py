@@ -60,8 +60,8 @@ def test_pages_from_other_hosts_are_rejected(headers):
 def test_pages_from_pods_do_not_use_the_credentials_of_kubectl_proxy(headers):
     """With access control, too: `kubectl proxy` adds its credentials to all requests of a browser."""
     with pytest.raises(StatusError):
-        check_origin({"host": "127.0.0.1:6443", **headers}, is_open=False)
-    check_origin({"host": "127.0.0.1:6443", **headers}, is_open=False, may_be_sandboxed=True)
+        check_origin({"host": "127.0.0.1:6443", **headers}, is_local=False)
+    check_origin({"host": "127.0.0.1:6443", **headers}, is_local=False, may_be_sandboxed=True)
 
 
 async def test_pages_from_other_hosts_get_403(http):

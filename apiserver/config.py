@@ -22,6 +22,11 @@ KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
 
 CERT_DIR_WAY_OUT = "name another directory for certificates with --cert-dir"
 """The advice for a certificate directory that fails the owner check."""
+AUTHORIZATION_CONFLICT = (
+    "--authorization-config can not be specified when "
+    "--authorization-mode or --authorization-webhook-* flags are defined"
+)
+"""The error of kube-apiserver for a chain of authorizers that is configured in both ways."""
 
 AUDIT_LOG_MB = 100
 """The default size at which the audit log is rotated.
@@ -36,7 +41,7 @@ TOLERATION_SECONDS = 300
 It is the default of kube-apiserver's --default-not-ready-toleration-seconds; then the pod is evicted.
 """
 
-AuthorizationMode = Literal["AlwaysAllow", "AlwaysDeny", "Node", "RBAC"]
+AuthorizationMode = Literal["AlwaysAllow", "AlwaysDeny", "Node", "RBAC", "Webhook"]
 """A value of kube-apiserver's --authorization-mode."""
 Runtime = Literal["simulated", "process", "cri"]
 """How pods run: simulated (status only), as processes on the host, or as containers of real images (CRI)."""
@@ -101,11 +106,35 @@ class AccessConfig(NamedTuple):
     authorization_modes: Annotated[
         tuple[AuthorizationMode, ...],
         Flag(
-            "Authorization modes, separated by commas: AlwaysAllow, AlwaysDeny, Node, RBAC.",
+            "Authorization modes, separated by commas: AlwaysAllow, AlwaysDeny, Node, RBAC, Webhook.",
             LIST,
             name="authorization-mode",
         ),
     ] = ("AlwaysAllow",)
+    authorization_config: Annotated[
+        str,
+        Flag("AuthorizationConfiguration file, instead of the other authorization flags."),
+    ] = ""
+    authorization_webhook_config_file: Annotated[str, Flag("Kubeconfig file of the webhook for the mode Webhook.")] = ""
+    authorization_webhook_version: Annotated[
+        str, Flag("Version of the SubjectAccessReviews that the webhook gets: v1 or v1beta1.")
+    ] = "v1beta1"
+    authorization_webhook_cache_authorized_ttl_s: Annotated[
+        float,
+        Flag(
+            "How long the webhook's permissions are cached.",
+            DURATION,
+            name="authorization-webhook-cache-authorized-ttl",
+        ),
+    ] = 300.0
+    authorization_webhook_cache_unauthorized_ttl_s: Annotated[
+        float,
+        Flag(
+            "How long the webhook's other responses are cached.",
+            DURATION,
+            name="authorization-webhook-cache-unauthorized-ttl",
+        ),
+    ] = 30.0
     anonymous_auth: Annotated[bool | None, Flag("Accept requests without credentials, as system:anonymous.")] = None
     """None enables anonymous requests unless the authorization mode is AlwaysAllow, as in kube-apiserver."""
     service_account_issuers: Annotated[
@@ -194,6 +223,8 @@ class AccessConfig(NamedTuple):
             and not self.has_external_authentication
             and self.anonymous_auth is None
             and self.authorization_modes == ("AlwaysAllow",)
+            and not self.authorization_config
+            and not self.authorization_webhook_config_file
         )
 
 

@@ -203,10 +203,15 @@ def _causes(causes: list[Cause]) -> list[dict[str, str]]:
     return [{name: value for name, value in cause._asdict().items() if value} for cause in causes[:MAX_CAUSES]]
 
 
+def aggregate(messages: Iterable[str]) -> str:
+    """Joins the distinct messages that are not empty, as an Aggregate of apimachinery does."""
+    distinct = list(dict.fromkeys(filter(None, messages)))
+    return f"[{', '.join(distinct)}]" if len(distinct) > 1 else "".join(distinct)
+
+
 def invalid(group: str, kind: str, name: str, causes: list[Cause]) -> StatusError:
     """Returns 422 Invalid for an object that fails validation. `kind` is a kind such as "Pod", not a plural."""
-    messages = list(dict.fromkeys(f"{cause.field}: {cause.message}" for cause in causes[:MAX_CAUSES]))  # deduplicated
-    summary = messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"
+    summary = aggregate(f"{cause.field}: {cause.message}" for cause in causes[:MAX_CAUSES])
     details = _details(group, kind, name, causes=_causes(causes))
     return StatusError(422, "Invalid", f'{_qualified(group, kind)} "{name}" is invalid: {summary}', details)
 

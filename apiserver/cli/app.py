@@ -161,6 +161,13 @@ def run(context: click.Context, command: tuple[str, ...], options: UpOptions, lo
     from apiserver.cli.run import run_with_cluster
 
     is_version_given = context.get_parameter_source("kubernetes_version") is not ParameterSource.DEFAULT
+    access = options.server.access
+    if (
+        access.authorization_config
+        and context.get_parameter_source("authorization_mode") is ParameterSource.DEFAULT_MAP
+    ):
+        access = access._replace(authorization_modes=("AlwaysAllow",))  # the file replaces this command's default
+        options = options._replace(server=options.server._replace(access=access))
     sys.exit(run_with_cluster(options, command, log_level, is_version_given=is_version_given))
 
 

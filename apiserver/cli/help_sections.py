@@ -32,6 +32,10 @@ _API_SERVER = {
         oidc-issuer-url oidc-client-id oidc-ca-file oidc-username-claim oidc-username-prefix oidc-groups-claim
         oidc-groups-prefix oidc-required-claim oidc-signing-algs authentication-config
     """,
+    "Authorization webhooks": """
+        authorization-config authorization-webhook-config-file authorization-webhook-version
+        authorization-webhook-cache-authorized-ttl authorization-webhook-cache-unauthorized-ttl
+    """,
     "Service account tokens": """
         service-account-issuer service-account-signing-key-file service-account-key-file
         service-account-max-token-expiration service-account-extend-token-expiration api-audiences

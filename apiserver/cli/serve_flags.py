@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, get_args, get_origin
 
 from apiserver.cli.upstream_flags import UPSTREAM_FLAGS, ValueType
-from apiserver.config import IP_ADDRESS, ApiServerConfig, find_oidc_flags_problem
+from apiserver.config import AUTHORIZATION_CONFLICT, IP_ADDRESS, ApiServerConfig, find_oidc_flags_problem
 from apiserver.features import RELEASES
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.go_flags import parse_bool, parse_int, read_flags
@@ -157,6 +157,7 @@ def with_tls(config: ApiServerConfig, *, is_required: bool = False) -> ApiServer
     access = config.access
     needs_credentials = (
         access.authorization_modes != ("AlwaysAllow",)
+        or access.authorization_config
         or access.token_auth_file
         or access.client_ca_file
         or access.has_external_authentication
@@ -189,6 +190,10 @@ def parse_flags(arguments: Sequence[str]) -> tuple[ServeOptions, dict[str, str]]
             values.setdefault(name, []).append(raw)
         else:
             values[name] = raw if setting.flag.codec else _parse_value(setting, raw)
+    # These flags conflict even with their default values, which the server cannot tell from missing flags.
+    has_mode_flags = any(name.startswith(("authorization-mode", "authorization-webhook-")) for name in values)
+    if has_mode_flags and values.get("authorization-config"):
+        raise ConfigError(AUTHORIZATION_CONFLICT)
     ignored = {}
     for name, value in unsupported.items():
         treatment, reason, _, harmless = UPSTREAM_FLAGS[name]

@@ -52,9 +52,8 @@ _SHUTDOWN = "the server stops at once"
 _TIMEOUTS = "the timeouts are fixed"
 _TOKEN_WEBHOOK = "it applies only with --authentication-token-webhook-config-file"
 _TUNING = "it tunes an internal part of kube-apiserver"
-_WEBHOOK_MODE = "it applies only with --authorization-webhook-config-file"
 _USE_CREDENTIALS = "there is no token webhook; use OIDC, client certificates or --token-auth-file"
-_USE_RBAC = "the only authorizers are those of --authorization-mode: AlwaysAllow, AlwaysDeny, Node and RBAC"
+_USE_RBAC = "there is no ABAC; use RBAC or a webhook"
 
 UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     # Generic
@@ -183,13 +182,13 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "service-account-max-token-expiration": HONORED,
     "token-auth-file": HONORED,
     # Authorization
-    "authorization-config": _rejected(_USE_RBAC),
+    "authorization-config": HONORED,
     "authorization-mode": HONORED,
     "authorization-policy-file": _rejected(_USE_RBAC),
-    "authorization-webhook-cache-authorized-ttl": _ignored("duration", _WEBHOOK_MODE),
-    "authorization-webhook-cache-unauthorized-ttl": _ignored("duration", _WEBHOOK_MODE),
-    "authorization-webhook-config-file": _rejected(_USE_RBAC),
-    "authorization-webhook-version": _ignored("string", _WEBHOOK_MODE),
+    "authorization-webhook-cache-authorized-ttl": HONORED,
+    "authorization-webhook-cache-unauthorized-ttl": HONORED,
+    "authorization-webhook-config-file": HONORED,
+    "authorization-webhook-version": HONORED,
     # API enablement
     "runtime-config": HONORED,
     # Egress selector

@@ -200,7 +200,8 @@ class BuiltinComponents:
         socket = str(self.kubelet_socket.path) if specs else ""
         client = Client(self.server.in_process_transport(), user_agent=f"{CONTROLLERS_AGENT}/{ROLE_AGGREGATION}")
         uids = await store_initial_objects(self.server.registry, client, self.clock, dormant, specs, socket, root_ca)
-        if ROLE_AGGREGATION in dormant and "RBAC" in self.server.config.access.authorization_modes:
+        access = self.server.config.access
+        if ROLE_AGGREGATION in dormant and ("RBAC" in access.authorization_modes or access.authorization_config):
             await aggregate_roles(client)
         return ComponentState(specs or None, dormant, uids, root_ca)
 

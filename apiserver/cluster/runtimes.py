@@ -72,8 +72,15 @@ def access_control_for(access: AccessConfig, runtime: str) -> AccessConfig:
     server therefore gets TLS and RBAC, unless `is_exposed` explicitly allows everything. So does one that would allow
     everything to all users of an OIDC issuer.
     """
+    if runtime == "simulated" or access.is_exposed:
+        return access
+    if access.authorization_config:
+        # Unlike in the flag, AlwaysAllow in this file does not turn anonymous requests off.
+        if access.anonymous_auth is None and not access.authentication_config:
+            access = access._replace(anonymous_auth=False)
+        return access._replace(tls=True)
     trusts_outsiders = access.has_external_authentication and tuple(access.authorization_modes) == ("AlwaysAllow",)
-    if runtime == "simulated" or access.is_exposed or not (access.is_open or trusts_outsiders):
+    if not (access.is_open or trusts_outsiders):
         return access
     return access._replace(tls=True, authorization_modes=("RBAC",))
 

@@ -167,6 +167,7 @@ from apiserver.objects.meta.selectors import (
     NOTHING,
     FieldSelector,
     LabelSelector,
+    Requirement,
     find_integer,
     format_label_selector,
     label_selector_of,

@@ -15,13 +15,12 @@ from __future__ import annotations
 
 from base64 import b64decode
 from binascii import Error as Base64Error
-from collections.abc import Callable
 from typing import Any
 
 from apiserver.errors import invalid
 from apiserver.objects.meta import Object, forbidden, format_time
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.auth import MASTERS, AuthorizationRequest, User
+from apiserver.server.auth import MASTERS, AuthorizationRequest, Decide, Decision, User
 
 GROUP = "certificates.k8s.io"
 REQUESTS = f"certificatesigningrequests.{GROUP}"
@@ -30,19 +29,21 @@ APPROVAL, STATUS = f"{REQUESTS}/approval", f"{REQUESTS}/status"
 API_SERVER_CLIENT = "kubernetes.io/kube-apiserver-client"
 
 
-def build_plugins(allows: Callable[[AuthorizationRequest], bool]) -> tuple[Plugin, ...]:
-    """Builds the plugins. "Certificates" has the steps that are not plugins upstream. `allows` is the server's authorizer."""
+def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
+    """Builds the plugins. "Certificates" has the steps that are not plugins upstream. `decide` is the server's authorizer."""
 
     async def check_approval(attributes: Attributes) -> None:
-        check(attributes, "approve")
+        await check(attributes, "approve")
 
     async def check_status(attributes: Attributes) -> None:
         if _is_signed(attributes.obj, attributes.old or {}):
-            check(attributes, "sign")
+            await check(attributes, "sign")
 
     async def check_pod_status(attributes: Attributes) -> None:
         signer, user = signer_of(attributes.old), attributes.options.user
-        if attributes.obj.get("status") == (attributes.old or {}).get("status") or is_authorized(user, "sign", signer):
+        if attributes.obj.get("status") == (attributes.old or {}).get("status"):
+            return
+        if (await decide_signer(user, "sign", signer)).allowed:
             return
         message = f'User "{user.name}" is not permitted to "sign" for signer "{signer}"'
         resource, causes = attributes.resource, [forbidden("spec.signerName", message)]
@@ -53,21 +54,21 @@ def build_plugins(allows: Callable[[AuthorizationRequest], bool]) -> tuple[Plugi
         if (
             signer
             and not _changes_only_owners(attributes)
-            and not is_authorized(attributes.options.user, "attest", signer)
+            and not (await decide_signer(attributes.options.user, "attest", signer)).allowed
         ):
             raise reject(attributes, f'user not permitted to attest for signerName "{signer}"')
 
-    def check(attributes: Attributes, verb: str) -> None:
+    async def check(attributes: Attributes, verb: str) -> None:
         signer = signer_of(attributes.old)
-        if not is_authorized(attributes.options.user, verb, signer):
+        if not (await decide_signer(attributes.options.user, verb, signer)).allowed:
             raise reject(attributes, f'user not permitted to {verb} requests with signerName "{signer}"')
 
-    def is_authorized(user: User, verb: str, signer: str) -> bool:
-        domain = signer.partition("/")[0] + "/*"
-        requests = (
-            AuthorizationRequest(user, verb, GROUP, "signers", name=name, version="*") for name in (signer, domain)
-        )
-        return any(map(allows, requests))
+    async def decide_signer(user: User, verb: str, signer: str) -> Decision:
+        access = AuthorizationRequest(user, verb, GROUP, "signers", name=signer, version="*")
+        decision = await decide(access)
+        if decision.allowed or decision.error:
+            return decision
+        return await decide(access._replace(name=signer.partition("/")[0] + "/*"))
 
     return (
         Plugin(

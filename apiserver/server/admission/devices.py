@@ -13,13 +13,11 @@ Upstream: pkg/registry/resource.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from apiserver.errors import Cause, StatusError, invalid
 from apiserver.objects.meta import Object, forbidden
 from apiserver.objects.placement.resource_claims import claim_devices
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep
-from apiserver.server.auth import AuthorizationRequest, Decision, find_service_account, is_superuser, rejection
+from apiserver.server.auth import AuthorizationRequest, Decide, find_service_account, is_superuser, rejection
 
 GROUP = "resource.k8s.io"
 CLAIMS, TEMPLATES = f"resourceclaims.{GROUP}", f"resourceclaimtemplates.{GROUP}"
@@ -30,25 +28,25 @@ NODE_NAME = "authentication.kubernetes.io/node-name"
 _KEYS = ("driver", "pool", "device", "shareID")
 
 
-def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
+def build_plugin(decide: Decide) -> Plugin:
     """Builds the plugin. `decide` is the server's authorizer."""
 
     async def check_status(attributes: Attributes) -> None:
         status, old = attributes.obj.get("status") or {}, (attributes.old or {}).get("status") or {}
         if is_superuser(attributes.options.user) or status == old:
             return
-        causes = check_binding(attributes, status, old) + check_drivers(attributes, status, old)
+        causes = await check_binding(attributes, status, old) + await check_drivers(attributes, status, old)
         if causes:
             raise _reject(attributes, causes)
 
-    def check_binding(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
+    async def check_binding(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
         if all(status.get(field) == old.get(field) for field in ("allocation", "reservedFor")):
             return []
         user, verb = attributes.options.user, attributes.options.verb
         request_attributes = AuthorizationRequest(
             user, verb, GROUP, "resourceclaims", subresource="binding", version="v1"
         )
-        decision = decide(request_attributes)
+        decision = await decide(request_attributes)
         if decision.allowed:
             return []
         needed = f'changing status.allocation or status.reservedFor requires resource="resourceclaims/binding", verb="{verb}"'
@@ -58,7 +56,7 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
             )
         ]
 
-    def check_drivers(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
+    async def check_drivers(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
         allocation = status.get("allocation")
         if allocation is None:
             return []
@@ -73,8 +71,12 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
                 )
                 for verb in verbs
             ]
-            decisions = list(map(decide, request_attributes))
-            if not any(decision.allowed for decision in decisions):
+            decisions = []
+            for access in request_attributes:
+                decisions.append(await decide(access))
+                if decisions[-1].allowed:
+                    break
+            else:
                 needed = (
                     f'changing status.devices requires resource="resourceclaims/driver", verb="[{" ".join(verbs)}]"'
                 )

@@ -14,7 +14,7 @@ Upstream: apiserver/pkg/admission/plugin/webhook (generic, predicates, matchcond
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -175,24 +175,39 @@ A costlier evaluation starts again in a thread, so this much work is wasted.
 """
 
 
+class UndecidedCheckError(Exception):
+    """Ends an evaluation that needs a decision of the authorizer. After `await ask()`, the decision is known."""
+
+    def __init__(self, ask: Callable[[], Awaitable[None]]) -> None:
+        super().__init__()
+        self.ask = ask
+
+
 async def evaluate_with_budget(evaluate: Callable[[Any], T]) -> T:
     """Calls a function that evaluates CEL expressions with a cost Budget.
 
-    If the evaluation is too expensive for the event loop, the function is called again in a thread.
+    If the evaluation is too expensive for the event loop, the function is called again in a thread. It is also called
+    again after each new check of a permission, so that no thread waits for a webhook. A budget pays for at most 28 checks.
     """
     from apiserver.objects.meta.cel import Budget
 
     quick = Budget(MAX_INLINE_COST)
     try:
         outcome = evaluate(quick)
+    except UndecidedCheckError as check:
+        await check.ask()
     except Exception:
         if quick.left >= 0:
             raise
     else:
         if quick.left >= 0:
             return outcome
-    # The Budget must be created in the thread, or it would not notice that the request has ended.
-    return await offload(LARGE_BYTES + 1, lambda: evaluate(Budget()))
+    while True:
+        try:
+            # The Budget must be created in the thread, or it would not notice that the request has ended.
+            return await offload(LARGE_BYTES + 1, lambda: evaluate(Budget()))
+        except UndecidedCheckError as check:
+            await check.ask()
 
 
 class Conditions:

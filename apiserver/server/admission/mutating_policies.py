@@ -22,6 +22,7 @@ from apiserver.server.admission.matching import MatchConditionError, evaluate_wi
 from apiserver.server.admission.mutating import Reinvocation, VersionedObjects, decode_patched, run_reinvocable
 from apiserver.server.admission.policies import (
     AdmissionPolicy,
+    Decisions,
     Policies,
     PolicyInvocation,
     build_activation,
@@ -43,6 +44,7 @@ class MutatingPolicies(Policies):
     ) -> None:
         """Applies the policies. Raises the first error that is not ignored, with all errors as its causes."""
         errors: list[str] = []
+        decisions: Decisions = {}
         for invocation in await self.find_invocations(attributes):
             policy, binding = invocation.policy, invocation.binding
             params = (invocation.params or {}).get("metadata") or {}
@@ -50,14 +52,16 @@ class MutatingPolicies(Policies):
             if not is_wanted(key):
                 continue
             subject = f"policy '{policy.name}' with binding '{binding.name}'" if binding else f'policy "{policy.name}"'
-            is_changed, failures = await self._apply(invocation, attributes)
+            is_changed, failures = await self._apply(invocation, attributes, decisions)
             if not policy.ignores_failures:
                 errors += [f"{subject} denied request: {failure}" for failure in failures]
             reinvocation.record_invocation(key, policy.spec.get("reinvocationPolicy") == "IfNeeded", is_changed)
         if errors:
             raise _denial(attributes, errors)
 
-    async def _apply(self, invocation: PolicyInvocation, attributes: Attributes) -> tuple[bool, list[str]]:
+    async def _apply(
+        self, invocation: PolicyInvocation, attributes: Attributes, decisions: Decisions
+    ) -> tuple[bool, list[str]]:
         """Applies one policy. Returns whether it has changed the object, and the errors that its failurePolicy covers.
 
         A mutation that fails is skipped, and the next one still runs.
@@ -67,7 +71,8 @@ class MutatingPolicies(Policies):
         if attributes.obj is None:
             return False, []
         policy, version = invocation.policy, invocation.version
-        data = {**await build_activation(attributes, version, self._decide), "params": invocation.params}
+        data = await build_activation(attributes, version, self._decide, decisions=decisions)
+        data["params"] = invocation.params
         try:
             if not await policy.conditions.all_match(data):
                 return False, []

@@ -11,7 +11,7 @@ Upstream: plugin/pkg/admission/noderestriction.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 
 from apiserver.errors import StatusError
@@ -21,7 +21,7 @@ from apiserver.objects.placement.volumes import pvc_name_of
 from apiserver.server.admission.certificates import GROUP, REQUESTS, parse_signing_request, signer_of
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, reject
 from apiserver.server.admission.node_restriction import get_cached, restrict_nodes
-from apiserver.server.auth import AuthorizationRequest
+from apiserver.server.auth import AuthorizationRequest, Decide, Decision
 
 AUDIENCE_VERB = "request-serviceaccounts-token-audience"
 SIGNER_VERB = "request-serviceaccounts-podcertificate-signer"
@@ -38,23 +38,21 @@ _MIGRATED_DRIVERS = {
 }
 """The CSI drivers that handle the in-tree volume types."""
 
-Allows = Callable[[AuthorizationRequest], bool]
 
-
-def build_plugin(allows: Allows) -> Plugin:
-    """Builds the NodeRestriction checks that need the server's authorizer, `allows`."""
+def build_plugin(decide: Decide) -> Plugin:
+    """Builds the NodeRestriction checks that need the server's authorizer, `decide`."""
     return restrict_nodes(
         {
-            "serviceaccounts": partial(_check_token, allows),
-            f"podcertificaterequests.{GROUP}": partial(_check_pod_certificate, allows),
+            "serviceaccounts": partial(_check_token, decide),
+            f"podcertificaterequests.{GROUP}": partial(_check_pod_certificate, decide),
             REQUESTS: _check_signing_request,
         }
     )
 
 
-def _is_granted(allows: Allows, attributes: Attributes, verb: str, resource: str, account: str) -> bool:
+async def _decide_grant(decide: Decide, attributes: Attributes, verb: str, resource: str, account: str) -> Decision:
     user, requested = attributes.options.user, attributes.requested
-    return allows(
+    return await decide(
         AuthorizationRequest(
             user, verb, requested.group, resource, attributes.namespace, account, version=requested.version
         )
@@ -71,7 +69,7 @@ def _projections(pod: Object, source_type: str) -> Iterator[Object]:
 # Tokens ---------------------------------------------------------------------------------------------------------------
 
 
-async def _check_token(allows: Allows, attributes: Attributes, node: str) -> None:
+async def _check_token(decide: Decide, attributes: Attributes, node: str) -> None:
     if attributes.subresource != "token":
         return
     pod = await _get_bound_pod(attributes, node)
@@ -80,7 +78,7 @@ async def _check_token(allows: Allows, attributes: Attributes, node: str) -> Non
         raise reject(attributes, "node may only request 0 or 1 audiences")
     if await _needs_audience(attributes, pod, audience):
         return
-    if not _is_granted(allows, attributes, AUDIENCE_VERB, audience, attributes.name):
+    if not (await _decide_grant(decide, attributes, AUDIENCE_VERB, audience, attributes.name)).allowed:
         user = attributes.options.user.name
         message = f'audience "{audience}" not found in pod spec volume'
         raise reject(attributes, f"{message}, {user} is not authorized to request tokens for this audience")
@@ -147,7 +145,7 @@ async def _check_signing_request(attributes: Attributes, node: str) -> None:
         raise reject(attributes, f"can only create a node CSR with CN={user}")
 
 
-async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: str) -> None:
+async def _check_pod_certificate(decide: Decide, attributes: Attributes, node: str) -> None:
     if attributes.operation != CREATE:
         raise reject(attributes, f"unexpected operation {attributes.operation}")
     spec = attributes.obj["spec"]
@@ -168,7 +166,7 @@ async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: s
     await _get_referenced(attributes, "serviceAccount", "serviceaccounts", attributes.namespace)
     if any(source.get("signerName") == signer for source in _projections(pod, "podCertificate")):
         return
-    if not _is_granted(allows, attributes, SIGNER_VERB, signer.replace("/", ":"), account):
+    if not (await _decide_grant(decide, attributes, SIGNER_VERB, signer.replace("/", ":"), account)).allowed:
         raise reject(attributes, f'{subject} does not mount a podCertificate projected volume for signer "{signer}"')
 
 

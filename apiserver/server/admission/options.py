@@ -5,10 +5,11 @@ Upstream: CreateOptions, UpdateOptions and DeleteOptions in apimachinery/pkg/api
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
+from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 from apiserver.server.auth import LOOPBACK_USER, User
 
@@ -33,7 +34,7 @@ class WriteOptions(NamedTuple):
         dry_run: Whether to do everything except storing the object.
         manager: The field manager, recorded in managedFields.
         user: The requesting user.
-        may_create: A callback that authorizes an update to create its object. It raises Forbidden.
+        find_create_denial: Authorizes an update to create its object. It returns the error to raise, or None.
         tracks_fields: Whether the registry updates managedFields. If false, the caller has set them.
         warn: A callback that receives the message of each Warning header.
         annotations: The audit annotations, to which admission plugins add.
@@ -48,7 +49,7 @@ class WriteOptions(NamedTuple):
     dry_run: bool = False
     manager: str = SERVER_MANAGER
     user: User = LOOPBACK_USER
-    may_create: Callable[[], None] | None = None
+    find_create_denial: Callable[[], Awaitable[StatusError | None]] | None = None
     tracks_fields: bool = True
     warn: Callable[[str], None] = ignore_warning
     annotations: dict[str, str] | None = None

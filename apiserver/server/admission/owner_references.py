@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.auth import AuthorizationRequest, Decide
+from apiserver.server.auth import AuthorizationRequest, Decide, Decision
 
 
 def build_plugin(decide: Decide) -> Plugin:
@@ -25,35 +25,39 @@ def build_plugin(decide: Decide) -> Plugin:
         if owners == old_owners:
             return
         if attributes.operation != CREATE:
-            _check_deletion(attributes, decide)
+            await _check_deletion(attributes, decide)
         was_blocking = {owner.get("uid") for owner in old_owners if owner.get("blockOwnerDeletion")}
         for owner in owners:
             if owner.get("blockOwnerDeletion") and owner.get("uid") not in was_blocking:
-                _check_blocking(attributes, owner, decide)
+                await _check_blocking(attributes, owner, decide)
 
     return Plugin("OwnerReferencesPermissionEnforcement", validate=(PluginStep(check, (CREATE, UPDATE)),))
+
+
+def _explain(decision: Decision) -> str:
+    return f"{decision.reason}, {decision.error or '<nil>'}"
 
 
 def _owners_of(obj: Object | None) -> list[Object]:
     return ((obj or {}).get("metadata") or {}).get("ownerReferences") or []
 
 
-def _check_deletion(attributes: Attributes, decide: Decide) -> None:
+async def _check_deletion(attributes: Attributes, decide: Decide) -> None:
     """Raises Forbidden unless the user may delete the object."""
     resource = attributes.requested
     request = AuthorizationRequest(
         attributes.options.user, "delete", resource.group, resource.plural, attributes.namespace, attributes.name,
         attributes.subresource, resource.version,
     )  # fmt: skip
-    decision = decide(request)
+    decision = await decide(request)
     if not decision.allowed:
-        raise reject(attributes, f"cannot set an ownerRef on a resource you can't delete: {decision.reason}, <nil>")
+        raise reject(attributes, f"cannot set an ownerRef on a resource you can't delete: {_explain(decision)}")
 
 
-def _check_blocking(attributes: Attributes, owner: Object, decide: Decide) -> None:
+async def _check_blocking(attributes: Attributes, owner: Object, decide: Decide) -> None:
     """Raises Forbidden unless the user may update the finalizers of the owner."""
     user = attributes.options.user
-    if decide(AuthorizationRequest(user, "update", "*", "*", "", "*", "finalizers", "*")).allowed:
+    if (await decide(AuthorizationRequest(user, "update", "*", "*", "", "*", "finalizers", "*"))).allowed:
         return  # even if the owner's kind is not served
     api_version, kind = owner.get("apiVersion", ""), owner.get("kind", "")
     resource = attributes.objects.find_kind(api_version, kind)
@@ -74,10 +78,10 @@ def _check_blocking(attributes: Attributes, owner: Object, decide: Decide) -> No
         "finalizers",
         resource.version,
     )
-    decision = decide(request)
+    decision = await decide(request)
     if not decision.allowed:
         raise reject(
             attributes,
             "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: "
-            f"{decision.reason}, <nil>",
+            f"{_explain(decision)}",
         )

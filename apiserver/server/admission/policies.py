@@ -11,18 +11,20 @@ Upstream: apiserver/pkg/admission/plugin/policy/generic.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, label_selector_of, split_api_version
 from apiserver.server.admission.chain import Attributes
-from apiserver.server.admission.matching import AdmissionMatcher, Conditions
+from apiserver.server.admission.matching import AdmissionMatcher, Conditions, UndecidedCheckError
 from apiserver.server.admission.mutating import VersionedObjects
 from apiserver.server.admission.reviews import build_request
-from apiserver.server.auth import AuthorizationRequest, Decide, service_account_user
+from apiserver.server.auth import AuthorizationRequest, Decide, Decision, service_account_user
 
 VersionsOf = Callable[[Resource], Sequence[Resource]]
+Decisions = dict[object, Decision]
+"""The results of the checks that the expressions about one request have made."""
 
 _EVERYTHING = {"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"]}
 
@@ -197,17 +199,33 @@ async def _find_params(binding: Binding, kind: Resource | None, attributes: Attr
 
 
 async def build_activation(
-    attributes: Attributes, version: Resource, decide: Decide, objects: VersionedObjects | None = None
+    attributes: Attributes,
+    version: Resource,
+    decide: Decide,
+    objects: VersionedObjects | None = None,
+    *,
+    decisions: Decisions | None = None,
 ) -> Object:
     """Returns the CEL variables that every expression about a request can use.
 
-    `decide` is the server's authorizer. `objects` may have the objects in `version` already.
+    `decide` is the server's authorizer. `objects` may have the objects in `version` already. Activations that share
+    `decisions` ask only once for equal checks. Use the variables within `evaluate_with_budget`.
     """
     from apiserver.objects.meta.cel import CelAuthorizer, CheckResult, ResourceCheck
 
-    def authorize(*, account: tuple[str, str] | None = None, **fields: str) -> CheckResult:
+    known = {} if decisions is None else decisions
+
+    async def ask(key: object, access: AuthorizationRequest) -> None:
+        known[key] = await decide(access)
+
+    def authorize(*, account: tuple[str, str] | None = None, **fields: Any) -> CheckResult:
         user = attributes.options.user if account is None else service_account_user(*account)
-        return CheckResult(*decide(AuthorizationRequest(user, **fields)))
+        access = AuthorizationRequest(user, version="*", needs_reason=True, **fields)
+        key = (account, *access[1:])  # a User is not hashable
+        if key not in known:
+            raise UndecidedCheckError(partial(ask, key, access))
+        decision = known[key]
+        return CheckResult(decision.allowed, decision.reason, decision.error)
 
     objects = objects or VersionedObjects(attributes)
     await objects.convert(version)

@@ -20,7 +20,15 @@ from apiserver.errors import not_found
 from apiserver.objects.meta import Object
 from apiserver.server import auth  # loads the modules for RBAC on first use
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.auth import SUPERUSER_RULES, AuthorizationRequest, ResolvedRules, User, is_superuser
+from apiserver.server.auth import (
+    SUPERUSER_RULES,
+    AuthorizationRequest,
+    Decide,
+    Decision,
+    ResolvedRules,
+    User,
+    is_superuser,
+)
 
 GROUP = "rbac.authorization.k8s.io"
 ROLES = (f"roles.{GROUP}", f"clusterroles.{GROUP}")
@@ -31,7 +39,7 @@ FindRules = Callable[[str, str, str], Awaitable[list[dict[str, list[str]]] | Non
 
 
 def build_plugin(
-    allows: Callable[[AuthorizationRequest], bool],
+    decide: Decide,
     rules_of: Callable[[User, str], ResolvedRules],
     find_rules: FindRules,
 ) -> Plugin:
@@ -44,7 +52,7 @@ def build_plugin(
         if attributes.operation != CREATE and (rules, aggregation) == before and _labels(old) == _labels(obj):
             return
         name = "" if attributes.operation == CREATE else attributes.name
-        if is_authorized(attributes, "escalate", attributes.resource.plural, name):
+        if (await decide_verb(attributes, "escalate", attributes.resource.plural, name)).allowed:
             return
         held = rules_of(attributes.options.user, attributes.namespace)
         message = auth.escalation_message(attributes.options.user, held, rules)
@@ -63,7 +71,7 @@ def build_plugin(
             return
         kind, name = reference.get("kind", ""), reference.get("name", "")
         plural = "clusterroles" if kind == "ClusterRole" else "roles"
-        if is_authorized(attributes, "bind", plural, name):
+        if (await decide_verb(attributes, "bind", plural, name)).allowed:
             return
         rules = await find_rules(kind, attributes.namespace, name)
         if rules is None:
@@ -74,9 +82,9 @@ def build_plugin(
         if message:
             raise reject(attributes, message)
 
-    def is_authorized(attributes: Attributes, verb: str, plural: str, name: str) -> bool:
-        return allows(
-            AuthorizationRequest(attributes.options.user, verb, GROUP, plural, attributes.namespace, name, version="v1")
+    async def decide_verb(attributes: Attributes, verb: str, plural: str, name: str) -> Decision:
+        return await decide(
+            AuthorizationRequest(attributes.options.user, verb, GROUP, plural, attributes.namespace, name, version="*")
         )
 
     return Plugin(

@@ -18,6 +18,7 @@ from apiserver.server.admission.chain import Attributes, reject
 from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget
 from apiserver.server.admission.policies import (
     AdmissionPolicy,
+    Decisions,
     Policies,
     PolicyInvocation,
     build_activation,
@@ -65,11 +66,14 @@ class ValidatingPolicies(Policies):
         denials: list[tuple[str, str]] = []  # (message, reason)
         audited_failures: list[Object] = []
         audit_annotations: dict[str, list[str]] = {}
+        decisions: Decisions = {}
         activations: dict[Resource, Object] = {}
         for invocation in await self.find_invocations(attributes):
             policy, binding = invocation.policy, invocation.binding
             if invocation.version not in activations and not invocation.error:
-                activations[invocation.version] = await build_activation(attributes, invocation.version, self._decide)
+                activations[invocation.version] = await build_activation(
+                    attributes, invocation.version, self._decide, decisions=decisions
+                )
             result = await _evaluate_invocation(invocation, activations.get(invocation.version, {}))
             for key, value in result.audit_annotations.items():
                 values = audit_annotations.setdefault(f"{policy.name}/{key}", [])

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterator
+from collections.abc import Awaitable, Iterator
 from functools import partial
 from pathlib import Path
 
-from apiserver.config import CERT_DIR_WAY_OUT, AccessConfig
+from apiserver.config import AUTHORIZATION_CONFLICT, CERT_DIR_WAY_OUT, AccessConfig
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object, merge_patch
 from apiserver.server.admission import Plugin, certificates, devices, node_credentials, roles
@@ -27,7 +27,6 @@ from apiserver.server.assembly.identity import (
 from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwork, initial_roles
 from apiserver.server.assembly.kubeadm_join import node_join_objects
 from apiserver.server.auth import (
-    ALWAYS_ALLOW,
     AuthChain,
     Authenticator,
     AuthorizationRequest,
@@ -41,7 +40,7 @@ from apiserver.server.auth import (
     User,
     load_token_file,
 )
-from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
+from apiserver.server.configuration import MODES, RBAC_GROUP, AuthorizerChain
 from apiserver.server.configuration.stored_index import Lag
 from apiserver.server.registry import Registry, Write
 from kvcluster.support.errors import STORE_ERRORS
@@ -68,6 +67,7 @@ def check_access_config(config: AccessConfig, host: str) -> None:
         )
     if len(set(config.authorization_modes)) != len(config.authorization_modes):
         raise ValueError("authorization modes: duplicates are not allowed")
+    _check_webhook_flags(config)
     if not 0 <= config.goaway_chance <= MAX_GOAWAY_CHANCE:
         raise ValueError(f"--goaway-chance can not be less than 0 or greater than {MAX_GOAWAY_CHANCE}")
     if not 0 <= config.http2_max_streams_per_connection < 2**32:
@@ -94,6 +94,21 @@ def _check_unprotected_host(config: AccessConfig, host: str) -> None:
         )
 
 
+def _check_webhook_flags(config: AccessConfig) -> None:
+    if config.authorization_config:
+        for field, default in AccessConfig._field_defaults.items():
+            if (
+                field.startswith(("authorization_modes", "authorization_webhook_"))
+                and getattr(config, field) != default
+            ):
+                raise ValueError(AUTHORIZATION_CONFLICT)
+    has_webhook = "Webhook" in config.authorization_modes
+    if has_webhook and not config.authorization_webhook_config_file:
+        raise ValueError("authorization-mode Webhook's authorization config file not passed")
+    if config.authorization_webhook_config_file and not has_webhook:
+        raise ValueError("cannot specify --authorization-webhook-config-file without mode Webhook")
+
+
 class AccessControl:
     """The authentication and authorization of one server. Call `start` first, which reads the stored roles."""
 
@@ -113,8 +128,8 @@ class AccessControl:
         self._config = config
         self._registry = registry
         self._rbac_lag = rbac_lag
-        self.authorizer, self._indexes = build_authorizer(config.authorization_modes, registry, rbac_lag)
-        self._has_roles = "RBAC" in config.authorization_modes and self.authorizer is not ALWAYS_ALLOW
+        self._chain = AuthorizerChain(config, registry, rbac_lag)
+        self.authorizer = self._chain.authorizer
         self.is_switched = False
         self._allows_node_join = "Node" in config.authorization_modes
         tokens = load_token_file(config.token_auth_file) if config.token_auth_file else {}
@@ -132,8 +147,10 @@ class AccessControl:
             extends_expiration=config.service_account_extend_token_expiration,
         )
         anonymous = config.anonymous_auth
-        if anonymous is None or self.authorizer is ALWAYS_ALLOW:
-            anonymous = self.authorizer is not ALWAYS_ALLOW  # as in kube-apiserver
+        # As in kube-apiserver, only the flag counts, and not an AlwaysAllow in --authorization-config.
+        has_always_allow = "AlwaysAllow" in config.authorization_modes and not config.authorization_config
+        if anonymous is None or has_always_allow:
+            anonymous = not has_always_allow
         self._proxies = self._build_proxies()
         authenticator = self._build_authenticator(tokens, accounts, host, anonymous=anonymous)
         is_local = not config.serves_tls and not config.is_exposed
@@ -159,8 +176,8 @@ class AccessControl:
             others.append(self._issuers.find_user)
             if loaded.anonymous is not None:
                 anonymous, anonymous_paths = loaded.anonymous, loaded.anonymous_paths
-            if anonymous and not anonymous_paths and self.authorizer is ALWAYS_ALLOW:
-                _check_unprotected_host(config, host)
+        if anonymous and not anonymous_paths and self._chain.allows_everything:
+            _check_unprotected_host(config, host)
 
         return Authenticator(
             tokens,
@@ -172,15 +189,16 @@ class AccessControl:
             others=others,
         )
 
-    def decide(self, access: AuthorizationRequest) -> Decision:
+    def decide(self, access: AuthorizationRequest) -> Awaitable[Decision]:
         """Asks the present authorizer, which `switch_to_rbac` replaces."""
         return self.authorizer.decide(access)
 
     def switch_to_rbac(self) -> None:
         """Replaces the mode AlwaysAllow by RBAC. Then call `start`, and take `auth` and `plugins` again."""
-        self.authorizer, self._indexes = build_authorizer(["RBAC"], self._registry, self._rbac_lag)
+        self._chain = AuthorizerChain(AccessConfig(authorization_modes=("RBAC",)), self._registry, self._rbac_lag)
+        self.authorizer = self._chain.authorizer
         self.auth = self.auth._replace(authorizer=self.authorizer)
-        self._has_roles = self.is_switched = True
+        self.is_switched = True
 
     async def _label_secret(self, secret: Object, labels: dict[str, str]) -> None:
         """Adds labels to a Secret, unless it was replaced. An error is only logged: it must not fail authentication."""
@@ -229,15 +247,15 @@ class AccessControl:
 
     def plugins(self) -> tuple[Plugin, ...]:
         """Returns the admission plugins that use the authorizer."""
-        allows = self.authorizer.allows
+        decide = self.authorizer.decide
         plugins = (
-            node_credentials.build_plugin(allows),
-            *certificates.build_plugins(allows),
-            devices.build_plugin(self.authorizer.decide),
+            node_credentials.build_plugin(decide),
+            *certificates.build_plugins(decide),
+            devices.build_plugin(decide),
         )
-        if not self._has_roles:
+        if self._chain.roles is None:
             return plugins
-        return *plugins, roles.build_plugin(allows, self.authorizer.rules, self._find_role_rules)
+        return *plugins, roles.build_plugin(decide, self._chain.roles.rules, self._find_role_rules)
 
     async def _find_role_rules(self, kind: str, namespace: str, name: str) -> list[dict[str, list[str]]] | None:
         """Returns the stored rules of a Role or ClusterRole; None if there is none."""
@@ -249,7 +267,7 @@ class AccessControl:
         return None if stored is None else stored.obj.get("rules") or []
 
     def initial_objects(self, network: ServerNetwork, identity: ServerIdentity) -> Iterator[InitialObject]:
-        if self._has_roles and not self.is_switched:  # otherwise the store has got them at the switch
+        if self._chain.has_rbac and not self.is_switched:  # otherwise the store has got them at the switch
             yield from initial_roles(for_node_join=self._allows_node_join)
         if self._allows_node_join and identity.ca:
             yield from node_join_objects(network, identity.ca)
@@ -286,14 +304,12 @@ class AccessControl:
         """Starts the authorizer's indexes, and the discovery of OIDC issuers. Propagates store errors."""
         if self._issuers is not None:
             self._issuers.start()
-        for index in self._indexes:
-            await index.start()
+        await self._chain.start()
 
     async def stop(self) -> None:
         if self._issuers is not None:
             await self._issuers.stop()
-        for index in self._indexes:
-            await index.stop()
+        await self._chain.stop()
 
     def proxy_certificate(self, identity: ServerIdentity) -> bytes:
         """Returns the API server's client certificate and key for aggregated API servers, in PEM. Raises OSError."""

@@ -15,11 +15,13 @@ from apiserver.server.auth.authentication import (
     without_websocket_token,
 )
 from apiserver.server.auth.authorization import (
+    ALLOWED,
     ALWAYS_ALLOW,
+    NO_OPINION,
     SUPERUSER_RULES,
-    WITHOUT_ROLES,
     AuthorizationRequest,
     Authorizer,
+    AuthorizerError,
     Decide,
     Decision,
     ResolvedRules,

@@ -1,5 +1,8 @@
 """Authorization types: request attributes, decisions, authorizers, and the errors for denied requests.
 
+There is one way to ask: `decision = await decide(access)`, and then `decision.allowed`. No coroutine returns a bool for
+"allowed", because a coroutine that nobody awaits is true. A helper returns the Decision, or the error to raise.
+
 As in kube-apiserver, <, > and & are escaped in these errors, because browsers may show them.
 
 Upstream: apiserver/pkg/authorization/authorizer.
@@ -7,10 +10,11 @@ Upstream: apiserver/pkg/authorization/authorizer.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from apiserver.errors import StatusError, forbidden
+from apiserver.objects.meta import Requirement, go_quote
 from apiserver.server.auth.user import MASTERS, User
 
 
@@ -31,13 +35,31 @@ class AuthorizationRequest(NamedTuple):
     path: str = ""
     # The node name in the request's spec.nodeName field selector; "" if there is no such selector.
     selected_node: str = ""
+    # Each selector as it is in a query, or the requirements of an access review. Only webhooks read them.
+    field_selector: str | tuple[Requirement, ...] = ""
+    label_selector: str | tuple[Requirement, ...] = ""
+    # Whether the caller shows why a request is allowed. For that, RBAC has to search the user's bindings.
+    needs_reason: bool = False
 
 
 class Decision(NamedTuple):
-    """An authorization decision. `reason` is a message for the user, or ""."""
+    """An authorization decision. If it neither allows nor denies, the next authorizer is asked.
+
+    Attributes:
+        allowed: Whether the request may proceed.
+        reason: A message for the user, or "".
+        denied: Whether the request is rejected, whatever later authorizers would say.
+        error: Why an authorizer could not decide, or "".
+    """
 
     allowed: bool
     reason: str = ""
+    denied: bool = False
+    error: str = ""
+
+
+ALLOWED = Decision(True)
+NO_OPINION = Decision(False)
 
 
 class ResolvedRules(NamedTuple):
@@ -48,21 +70,21 @@ class ResolvedRules(NamedTuple):
     is_incomplete: bool = False
 
 
-Decide = Callable[[AuthorizationRequest], Decision]
+Decide = Callable[[AuthorizationRequest], Awaitable[Decision]]
 
 
 class Authorizer(NamedTuple):
     """The functions of an authorizer.
 
     Attributes:
-        allows: Returns whether a request is allowed. It is called for every request.
-        decide: Returns the same decision, with its reason.
+        decide: Decides about a request. It may wait for a webhook, which may call this server.
         rules: Resolves the rules of a user in a namespace.
+        at_start: What decides in a server that has not read the roles and their bindings yet, if that differs.
     """
 
-    allows: Callable[[AuthorizationRequest], bool]
-    decide: Callable[[AuthorizationRequest], Decision]
+    decide: Decide
     rules: Callable[[User, str], ResolvedRules]
+    at_start: Authorizer | None = None
 
 
 SUPERUSER_RULES: list[dict[str, list[str]]] = [
@@ -70,11 +92,12 @@ SUPERUSER_RULES: list[dict[str, list[str]]] = [
     {"verbs": ["*"], "nonResourceURLs": ["*"]},
 ]
 
-ALWAYS_ALLOW = Authorizer(
-    allows=lambda access: True,
-    decide=lambda access: Decision(True),
-    rules=lambda user, namespace: ResolvedRules(SUPERUSER_RULES),
-)
+
+async def _allow(access: AuthorizationRequest) -> Decision:
+    return ALLOWED
+
+
+ALWAYS_ALLOW = Authorizer(_allow, lambda user, namespace: ResolvedRules(SUPERUSER_RULES))
 
 
 def is_superuser(user: User) -> bool:
@@ -82,14 +105,14 @@ def is_superuser(user: User) -> bool:
     return MASTERS in user.groups
 
 
-WITHOUT_ROLES = Authorizer(
-    allows=lambda access: is_superuser(access.user),
-    decide=lambda access: Decision(is_superuser(access.user)),
-    rules=lambda user, namespace: ResolvedRules(SUPERUSER_RULES if is_superuser(user) else []),
-)
-"""RBAC in a server that has just started, and has not read the roles and their bindings yet."""
-
 _ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"})
+
+
+class AuthorizerError(StatusError):
+    """No authorizer allowed the request for `url`, and one failed. kube-apiserver sends this error as plain text."""
+
+    def __init__(self, url: str, cause: str) -> None:
+        super().__init__(500, "InternalError", f"Internal Server Error: {go_quote(url)}: {cause}".translate(_ESCAPES))
 
 
 def _denial_message(access: AuthorizationRequest) -> str:

@@ -77,7 +77,7 @@ class Impersonation(NamedTuple):
     constraint: str = ""
 
 
-def impersonate(access: AuthorizationRequest, headers: Mapping[str, str], decide: Decide) -> Impersonation:
+async def impersonate(access: AuthorizationRequest, headers: Mapping[str, str], decide: Decide) -> Impersonation:
     """Returns the user to act as. `access` is the request, with the user who has sent it.
 
     Raises BadRequest, or Forbidden with the denial of the first mode that applies.
@@ -90,8 +90,8 @@ def impersonate(access: AuthorizationRequest, headers: Mapping[str, str], decide
         verb = f"impersonate:{mode}" if mode else "impersonate"
         try:
             if mode:
-                _require(decide, access._replace(verb=f"impersonate-on:{mode}:{access.verb}"))
-            _authorize_identity(decide, AuthorizationRequest(access.user, verb, version="v1"), wanted, mode)
+                await _require(decide, access._replace(verb=f"impersonate-on:{mode}:{access.verb}"))
+            await _authorize_identity(decide, AuthorizationRequest(access.user, verb), wanted, mode)
         except StatusError as denial:
             denials.append(denial)
         else:
@@ -132,26 +132,34 @@ def _modes(requester: User, wanted: User) -> Iterator[str]:
     yield _UNCONSTRAINED
 
 
-def _authorize_identity(decide: Decide, base: AuthorizationRequest, wanted: User, mode: str) -> None:
+async def _authorize_identity(decide: Decide, base: AuthorizationRequest, wanted: User, mode: str) -> None:
     """Checks the permission for each header. `base` has the requester and the verb. Raises Forbidden."""
-    check = partial(base._replace, group=_GROUP if mode else "")
+    check_v1 = partial(base._replace, group=_GROUP, version="v1")
+    check = check_v1 if mode else base._replace
     if mode in (_ASSOCIATED_NODE, _ARBITRARY_NODE):
-        _require(decide, check(resource="nodes", name="*" if mode == _ASSOCIATED_NODE else _find_node(wanted.name)))
+        await _require(
+            decide, check(resource="nodes", name="*" if mode == _ASSOCIATED_NODE else _find_node(wanted.name))
+        )
     elif account := _find_account(wanted.name):
-        _require(decide, check(resource="serviceaccounts", namespace=account[0], name=account[1]))
+        await _require(decide, check(resource="serviceaccounts", namespace=account[0], name=account[1]))
     else:
-        _require(decide, check(resource="users", name=wanted.name))
-    if wanted.uid:
-        _require(decide, check(group=_GROUP, resource="uids", name=wanted.uid))
-    groups, extras = check(resource="groups"), check(group=_GROUP, resource="userextras")
+        await _require(decide, check(resource="users", name=wanted.name))
+    # The filter for constrained impersonation checks the UID second. The older filter checks it last.
+    uid = check_v1(resource="uids", name=wanted.uid)
+    is_uid_last = not is_enabled("ConstrainedImpersonation")
+    if wanted.uid and not is_uid_last:
+        await _require(decide, uid)
+    groups, extras = check(resource="groups"), check_v1(resource="userextras")
     if mode:
         _check_groups(groups, wanted.groups)
     checks = [groups._replace(name=group) for group in wanted.groups]
-    _require_all(decide, checks, groups._replace(name="*") if mode else None)
+    await _require_all(decide, checks, groups._replace(name="*") if mode else None)
     if mode:
         _check_extra(extras, wanted.extra)
     checks = [extras._replace(subresource=key, name=value) for key, values in wanted.extra.items() for value in values]
-    _require_all(decide, checks, extras._replace(subresource="*", name="*") if mode else None)
+    await _require_all(decide, checks, extras._replace(subresource="*", name="*") if mode else None)
+    if wanted.uid and is_uid_last:
+        await _require(decide, uid)
 
 
 def _check_groups(access: AuthorizationRequest, groups: tuple[str, ...]) -> None:
@@ -173,16 +181,18 @@ def _check_extra(access: AuthorizationRequest, extra: Mapping[str, tuple[str, ..
             raise rejection(access, "impersonating the empty string value in extra is not allowed")
 
 
-def _require(decide: Decide, access: AuthorizationRequest) -> None:
-    decision = decide(access)
+async def _require(decide: Decide, access: AuthorizationRequest) -> None:
+    decision = await decide(access)
     if not decision.allowed:
         raise rejection(access, decision.reason)
 
 
-def _require_all(decide: Decide, checks: list[AuthorizationRequest], wildcard: AuthorizationRequest | None) -> None:
-    if wildcard is None or len(checks) < MANY_VALUES or not decide(wildcard).allowed:
+async def _require_all(
+    decide: Decide, checks: list[AuthorizationRequest], wildcard: AuthorizationRequest | None
+) -> None:
+    if wildcard is None or len(checks) < MANY_VALUES or not (await decide(wildcard)).allowed:
         for access in checks:
-            _require(decide, access)
+            await _require(decide, access)
 
 
 def _find_node(user_name: str) -> str:

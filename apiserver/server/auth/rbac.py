@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
+from apiserver.errors import aggregate
 from apiserver.objects.meta import Object
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision, ResolvedRules, is_superuser
 from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User
@@ -255,21 +256,17 @@ class RoleIndex:
                 return Decision(
                     True, f"RBAC: allowed by {_describe(binding)} to {binding.subject_descriptions[subject_index]}"
                 )
-        return Decision(False, f"RBAC: {_aggregate(applied.errors)}" if applied.errors else "")
+        return Decision(False, f"RBAC: {aggregate(applied.errors)}" if applied.errors else "")
 
     def rules(self, user: User, namespace: str) -> ResolvedRules:
         """Returns all rules that apply to the user, cluster-wide and in the namespace."""
         applied = self._resolve(user, namespace)
-        return ResolvedRules(applied.grants.rules, _aggregate(applied.errors))
+        return ResolvedRules(applied.grants.rules, aggregate(applied.errors))
 
 
 def _mappings(value: Any) -> list[Any]:
     """Returns the dicts in a list, skipping invalid rules and subjects that were written directly to the store."""
     return [member for member in value if isinstance(member, dict)] if isinstance(value, list) else []
-
-
-def _aggregate(errors: tuple[str, ...]) -> str:
-    return errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]" if errors else ""
 
 
 def _describe(binding: _Binding) -> str:

@@ -1,89 +1,139 @@
-"""The union authorizer of the configured authorization modes. The first mode that allows a request decides.
+"""The chain of the configured authorizers. The first one that allows or denies a request decides.
 
 Upstream: apiserver/pkg/authorization/union.
 """
 
+# ruff: noqa: PLC0415 - webhooks need aiohttp and CEL, which are slow to load
+
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import get_args
+from itertools import takewhile
+from typing import TYPE_CHECKING, get_args
 
-from apiserver.config import AuthorizationMode
+from apiserver.config import AccessConfig, AuthorizationMode
+from apiserver.errors import aggregate
 from apiserver.features import using_features
 from apiserver.server import auth  # loads the modules for RBAC on first use
 from apiserver.server.auth import (
+    ALLOWED,
     ALWAYS_ALLOW,
+    NO_OPINION,
     AuthorizationRequest,
     Authorizer,
     Decision,
     ResolvedRules,
     User,
+    is_superuser,
     kubelet_node_name,
 )
 from apiserver.server.configuration.node_graph import CachedNodeGraph
 from apiserver.server.configuration.stored_index import Lag, StoredIndex
 from apiserver.server.registry import Registry
 
+if TYPE_CHECKING:
+    from apiserver.server.configuration.authorization_config import WebhookSettings
+    from apiserver.server.configuration.authorization_webhook import WebhookAuthorizer
+
 MODES = get_args(AuthorizationMode)
 RBAC_GROUP = "rbac.authorization.k8s.io"
 ROLES = [(RBAC_GROUP, plural) for plural in ("roles", "clusterroles", "rolebindings", "clusterrolebindings")]
 
-ALWAYS_DENY = Authorizer(
-    allows=lambda access: False,
-    decide=lambda access: Decision(False, "Everything is forbidden."),
-    rules=lambda user, namespace: ResolvedRules([]),
-)
+
+async def _forbid(access: AuthorizationRequest) -> Decision:
+    return Decision(False, "Everything is forbidden.")  # as upstream, a later authorizer may still allow it
 
 
-def build_authorizer(
-    modes: Sequence[str], registry: Registry, rbac_lag: Lag | None
-) -> tuple[Authorizer, list[StoredIndex | CachedNodeGraph]]:
-    """Returns the union authorizer of the modes, and the indexes that must be started before the first decision."""
-    if "AlwaysAllow" in modes:
-        return ALWAYS_ALLOW, []
-    indexes: list[StoredIndex | CachedNodeGraph] = []
-    authorizers: list[Authorizer] = []
-    for mode in modes:
-        if mode == "AlwaysDeny":
-            authorizers.append(ALWAYS_DENY)
-            continue
-        index: StoredIndex | CachedNodeGraph
-        if mode == "Node":
-            authorizer, index = _build_node_authorizer(registry)
-        else:
-            authorizer, index = _build_rbac_authorizer(registry, rbac_lag)
-        authorizers.append(authorizer)
-        indexes.append(index)
-    return authorizers[0] if len(authorizers) == 1 else _union(authorizers), indexes
+ALWAYS_DENY = Authorizer(_forbid, lambda user, namespace: ResolvedRules([]))
 
 
-def _build_rbac_authorizer(registry: Registry, lag: Lag | None) -> tuple[Authorizer, StoredIndex]:
+class AuthorizerChain:
+    """The authorizers of a server. Await `start` before the first decision. Raises ValueError for unusable files.
+
+    Attributes:
+        authorizer: The whole chain.
+        allows_everything: Whether the chain has AlwaysAllow, and no webhook before it that could deny.
+        has_rbac: Whether RBAC is in the chain.
+        roles: RBAC alone. In any chain, users hold only the permissions of their roles, and may grant no others. It is
+            None for the mode AlwaysAllow, in which everybody may escalate.
+    """
+
+    def __init__(self, config: AccessConfig, registry: Registry, rbac_lag: Lag | None) -> None:
+        links: Sequence[str | WebhookSettings] = config.authorization_modes
+        if config.authorization_config or "Webhook" in links:
+            from apiserver.server.configuration.authorization_config import load_chain
+
+            with using_features(registry.features):
+                links = load_chain(config)
+        self.allows_everything = "AlwaysAllow" in takewhile(lambda link: isinstance(link, str), links)
+        self.has_rbac = "RBAC" in links
+        self.authorizer = ALWAYS_ALLOW
+        self.roles: Authorizer | None = None
+        self._indexes: list[StoredIndex | CachedNodeGraph] = []
+        self._webhooks: list[WebhookAuthorizer] = []
+        if tuple(links) == ("AlwaysAllow",):
+            return
+
+        self.roles, index = build_rbac_authorizer(registry, rbac_lag)
+        self._indexes.append(index)
+        modes = {"AlwaysAllow": ALWAYS_ALLOW, "AlwaysDeny": ALWAYS_DENY, "RBAC": self.roles}
+        if "Node" in links:
+            modes["Node"], graph = build_node_authorizer(registry)
+            self._indexes.append(graph)
+        authorizers, at_start = [], []
+        for link in links:
+            authorizer = modes[link] if isinstance(link, str) else self._add_webhook(link, registry)
+            authorizers.append(authorizer)
+            if link not in ("Node", "RBAC"):
+                at_start.append(authorizer)
+        whole = self.roles if tuple(links) == ("RBAC",) else _union(authorizers)
+        self.authorizer = whole._replace(at_start=_union(at_start))
+
+    def _add_webhook(self, settings: WebhookSettings, registry: Registry) -> Authorizer:
+        from apiserver.server.configuration.authorization_webhook import WebhookAuthorizer
+
+        webhook = WebhookAuthorizer(settings, registry.clock)
+        self._webhooks.append(webhook)
+        unknown = ResolvedRules([], "webhook authorizer does not support user rule resolution", is_incomplete=True)
+        return Authorizer(webhook.decide, lambda user, namespace: unknown)
+
+    async def start(self) -> None:
+        """Reads the stored objects that decisions need. Propagates store errors."""
+        for index in self._indexes:
+            await index.start()
+
+    async def stop(self) -> None:
+        for index in self._indexes:
+            await index.stop()
+        for webhook in self._webhooks:
+            await webhook.close()
+
+
+def build_rbac_authorizer(registry: Registry, lag: Lag | None) -> tuple[Authorizer, StoredIndex]:
     roles = auth.RoleIndex()
     stored = StoredIndex(registry, roles, ROLES, lag)
 
-    def allows(access: AuthorizationRequest) -> bool:
+    async def decide(access: AuthorizationRequest) -> Decision:
         stored.refresh()
-        return roles.allows(access)
-
-    def decide(access: AuthorizationRequest) -> Decision:
-        stored.refresh()
+        if not access.needs_reason and roles.allows(access):
+            return ALLOWED
         return roles.decide(access)
 
     def rules(user: User, namespace: str) -> ResolvedRules:
         stored.refresh()
         return roles.rules(user, namespace)
 
-    return Authorizer(allows, decide, rules), stored
+    return Authorizer(decide, rules), stored
 
 
-def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, CachedNodeGraph]:
+def build_node_authorizer(registry: Registry) -> tuple[Authorizer, CachedNodeGraph]:
     graph = CachedNodeGraph(registry)
     with using_features(registry.features):
         authorizer = auth.NodeAuthorizer(graph, auth.read_default_role("system:node"))
 
-    def decide(access: AuthorizationRequest) -> Decision:
+    async def decide(access: AuthorizationRequest) -> Decision:
         if kubelet_node_name(access.user) is None:
-            return Decision(False)
+            return NO_OPINION
         return authorizer.decide(access)
 
     unknown = ResolvedRules([], "node authorizer does not support user rule resolution", is_incomplete=True)
@@ -91,27 +141,28 @@ def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, CachedNodeGr
     def rules(user: User, namespace: str) -> ResolvedRules:
         return ResolvedRules([]) if kubelet_node_name(user) is None else unknown
 
-    return Authorizer(lambda access: decide(access).allowed, decide, rules), graph
+    return Authorizer(decide, rules), graph
 
 
 def _union(authorizers: Sequence[Authorizer]) -> Authorizer:
-    def decide(access: AuthorizationRequest) -> Decision:
-        reasons = []
+    async def decide(access: AuthorizationRequest) -> Decision:
+        if is_superuser(access.user):
+            return ALLOWED
+        reasons, errors = [], []
         for authorizer in authorizers:
-            decision = authorizer.decide(access)
-            if decision.allowed:
+            decision = await authorizer.decide(access)
+            if decision.allowed or decision.denied:
                 return decision
             reasons.append(decision.reason)
-        return Decision(False, "\n".join(filter(None, reasons)))
+            errors.append(decision.error)
+        return Decision(False, "\n".join(filter(None, reasons)), error=aggregate(errors))
 
     def rules(user: User, namespace: str) -> ResolvedRules:
         resolutions = [authorizer.rules(user, namespace) for authorizer in authorizers]
-        errors = [resolved.error for resolved in resolutions if resolved.error]
-        error = errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]" if errors else ""
         return ResolvedRules(
             [rule for resolved in resolutions for rule in resolved.rules],
-            error,
+            aggregate(resolved.error for resolved in resolutions),
             any(resolved.is_incomplete for resolved in resolutions),
         )
 
-    return Authorizer(lambda access: any(authorizer.allows(access) for authorizer in authorizers), decide, rules)
+    return Authorizer(decide, rules)

@@ -1,4 +1,4 @@
-"""The HTTP client for admission and conversion webhooks: posts a review to a URL or a Service.
+"""The HTTP client for admission, conversion and authorization webhooks: posts a review to a URL or a Service.
 
 The messages follow client-go/rest/request.go and apimachinery/pkg/api/errors (NewGenericServerResponse).
 
@@ -8,6 +8,7 @@ Upstream: apiserver/pkg/util/webhook.
 from __future__ import annotations
 
 import asyncio
+import errno
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -22,6 +23,7 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta import DEADLINE, Object, encode, go_quote, parse_json
 from apiserver.server.admission.webhooks import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
+from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.timing import unpatched
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
@@ -67,11 +69,23 @@ class _Response(NamedTuple):
     retry_after_s: int | None
 
 
-class WebhookClient:
-    """An HTTP client for webhooks, with a connection pool. It must be closed."""
+class TransientCallError(CallError):
+    """A call failed in a way that an authorizer retries. Upstream: DefaultShouldRetry."""
 
-    def __init__(self, addresses: ServiceAddresses) -> None:
+
+class WebhookClient:
+    """An HTTP client for webhooks, with a connection pool. It must be closed.
+
+    `addresses` finds the webhooks behind Services. `kubeconfig` has the TLS settings and the credentials for all calls.
+    """
+
+    def __init__(self, addresses: ServiceAddresses | None = None, kubeconfig: Kubeconfig | None = None) -> None:
         self._addresses = addresses
+        self._kubeconfig = kubeconfig
+        self._headers = dict(_HEADERS)
+        if kubeconfig and kubeconfig.token and kubeconfig.ssl_context:  # client-go sends no token over plain HTTP
+            self._headers["Authorization"] = f"Bearer {kubeconfig.token}"
+        self._is_closed = False
         self._idle: list[tuple[tuple[Upstream, str], aiohttp.ClientSession]] = []  # each with one connection
 
     async def __call__(self, client: Object, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
@@ -82,6 +96,9 @@ class WebhookClient:
         """
         service, body = client.get("service"), encode(review)
         query = f"?timeout={ceil(timeout_s)}s"
+        if self._kubeconfig is not None:  # only admission rounds it up
+            query = f"?timeout={timeout_s:g}s" if timeout_s >= 1 else f"?timeout={timeout_s * 1000:g}ms"
+        error_type = CallError
         url = str(client["url"]) if service is None else _service_url(service)
         try:
             async with _cancellable_timeout(timeout_s):
@@ -89,6 +106,7 @@ class WebhookClient:
                     parsed = urlsplit(url)
                     upstream, target = Upstream(f"{parsed.scheme}://{parsed.netloc}"), url
                 else:
+                    assert self._addresses is not None
                     port = service.get("port") or 443
                     upstream = await self._addresses.resolve(service["namespace"], service["name"], port)
                     if upstream.pod and not may_fail:
@@ -107,11 +125,13 @@ class WebhookClient:
             reason = "context deadline exceeded"
         except (aiohttp.ClientError, OSError, ValueError) as error:
             reason = str(error) or "EOF"
+            if isinstance(error, OSError) and error.errno == errno.ECONNRESET:
+                error_type = TransientCallError
         except StatusError as error:
             reason = error.message
         else:
             return _read(response)
-        raise CallError(f'Post "{url}{query}": {reason}')
+        raise error_type(f'Post "{url}{query}": {reason}')
 
     async def _post(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes) -> _Response:
         """Posts the body once. `ca_bundle` is a caBundle; raises ValueError if it is invalid."""
@@ -119,20 +139,23 @@ class WebhookClient:
         index = next((index for index, (known, _) in enumerate(self._idle) if known == key), None)
         if index is not None:
             session = self._idle.pop(index)[1]
+        elif self._kubeconfig is not None:
+            session = open_session(upstream, self._kubeconfig.ssl_context, keeps_connections=True)
         else:
             tls = tls_context(upstream.ca_bundle or ca_bundle) if upstream.url.startswith("https:") else None
             session = open_session(upstream, tls, keeps_connections=True)
         try:
-            response = await _post(session, url, body)
+            response = await _post(session, url, body, self._headers)
         except BaseException:
             await session.close()
             raise
         self._idle.append((key, session))
-        if len(self._idle) > MAX_IDLE:
+        if len(self._idle) > MAX_IDLE or self._is_closed:
             await self._idle.pop(0)[1].close()
         return response
 
     async def close(self) -> None:
+        self._is_closed = True
         idle, self._idle = self._idle, []
         for _, session in idle:
             await session.close()
@@ -161,8 +184,8 @@ async def _cancellable_timeout(seconds: float) -> AsyncIterator[None]:
             interrupts.remove(interrupt)
 
 
-async def _post(session: aiohttp.ClientSession, url: str, body: bytes) -> _Response:
-    async with session.post(url, data=body, headers=_HEADERS) as response:
+async def _post(session: aiohttp.ClientSession, url: str, body: bytes, headers: dict[str, str]) -> _Response:
+    async with session.post(url, data=body, headers=headers) as response:
         status, retry_after = response.status, response.headers.get("Retry-After", "")
         may_retry = (status == 429 or status >= 500) and _SECONDS.fullmatch(retry_after)
         content_type = response.headers.get("Content-Type", "")
@@ -189,20 +212,22 @@ def _read_failure(body: bytes) -> str:
 
 
 def _read(response: _Response) -> object:
-    status, content_type, body, _ = response
+    status, content_type, body, retry_after_s = response
     if 200 <= status <= 206:
         if not body:
             shown = content_type or "application/json"
             raise CallError(f"0-length response with status code: {status} and content type: {shown}")
         return parse_json(body, CallError)
+    is_transient = status == 429 or (status >= 500 and status != 503) or bool(retry_after_s)
+    error_type = TransientCallError if is_transient else CallError
     if message := _read_failure(body):
-        raise CallError(message)
+        raise error_type(message)
     is_text = not content_type or content_type.lower().startswith("text/")
     text = body[:2048].decode(errors="replace").strip() if is_text else "unknown"
     if status in (403, 415) or (status == 406 and text not in ("", "unknown")):
-        raise CallError(text)
+        raise error_type(text)
     if status in _STATUSES:
-        raise CallError(_STATUSES[status])
+        raise error_type(_STATUSES[status])
     if status >= 500:
-        raise CallError(f"an error on the server ({go_quote(text)}) has prevented the request from succeeding")
-    raise CallError(f"the server responded with the status code {status} but did not return more information")
+        raise error_type(f"an error on the server ({go_quote(text)}) has prevented the request from succeeding")
+    raise error_type(f"the server responded with the status code {status} but did not return more information")

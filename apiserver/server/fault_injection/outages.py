@@ -14,7 +14,6 @@ from typing import Protocol
 
 from apiserver.config import ApiServerConfig
 from apiserver.features.delays import DELAY_TABLES
-from apiserver.server.auth import ALWAYS_ALLOW, WITHOUT_ROLES
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.streams import lost_response
 from apiserver.server.fault_injection.watches import WatchFaults
@@ -134,8 +133,8 @@ class Outages:
             return None
         request.faults.append(f"start after {TITLE}")
         request.is_during_startup = True
-        if uptime_s < self._delays.rbac_start_s and request.auth.authorizer is not ALWAYS_ALLOW:
-            request.auth = request.auth._replace(authorizer=WITHOUT_ROLES)
+        if uptime_s < self._delays.rbac_start_s and request.auth.authorizer.at_start is not None:
+            request.auth = request.auth._replace(authorizer=request.auth.authorizer.at_start)
         return None
 
     def intercept_response(self, request: Request, response: Response) -> Response:

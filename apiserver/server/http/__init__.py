@@ -36,7 +36,7 @@ No module here is specific to a kind: the package `subresources` has those handl
 Upstream: apiserver/pkg/endpoints.
 """
 
-from apiserver.server.http.access import authenticate_early, authorization_request, authorize, selected_field_value
+from apiserver.server.http.access import authenticate_early, authorization_request, find_denial, selected_field_value
 from apiserver.server.http.bodies import (
     patch_options,
     patch_type,

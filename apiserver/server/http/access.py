@@ -9,7 +9,7 @@ import ipaddress
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from apiserver.errors import StatusError
+from apiserver.errors import StatusError, internal_error
 from apiserver.objects.meta import parse_field_selector
 from apiserver.server.auth import (
     ALWAYS_ALLOW,
@@ -18,6 +18,7 @@ from apiserver.server.auth import (
     UNSECURED_USER,
     AuthChain,
     AuthorizationRequest,
+    AuthorizerError,
     User,
     impersonate,
     is_superuser,
@@ -37,7 +38,7 @@ ADMIN_FROM_POD_MESSAGE = (
 
 
 async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
-    """Authenticates and authorizes a request, and sets its user. Raises Unauthorized or Forbidden."""
+    """Authenticates and authorizes a request, and sets its user. Raises Unauthorized, Forbidden or AuthorizerError."""
     request.auth = auth
     # An in-process caller or `authenticate_early` may have set the user already.
     if request.user is ANONYMOUS_USER:
@@ -45,7 +46,20 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
         request.user = await auth.authenticator.authenticate(
             request.headers, request.certificate, request.warnings.append, request.path
         )
-    _check_user(request, auth)
+    if request.is_from_pod and is_superuser(request.user) and request.user is not UNSECURED_USER:
+        raise StatusError(403, "Forbidden", ADMIN_FROM_POD_MESSAGE)
+    if "sec-websocket-protocol" in request.headers:
+        request.headers = without_websocket_token(request.headers)
+    decide = auth.authorizer.decide
+    if IMPERSONATION in " ".join(request.headers):
+        access = authorization_request(request)
+        request.user, request.impersonation_constraint = await impersonate(access, request.headers, decide)
+    if auth.authorizer is ALWAYS_ALLOW or is_superuser(request.user):
+        return
+    access = authorization_request(request)
+    decision = await decide(access)
+    if not decision.allowed:
+        raise AuthorizerError(request.url, decision.error) if decision.error else rejection(access, decision.reason)
 
 
 async def authenticate_early(request: Request) -> User:
@@ -64,25 +78,15 @@ async def authenticate_early(request: Request) -> User:
     return request.user
 
 
-def _check_user(request: Request, auth: AuthChain) -> None:
-    """Applies impersonation, and authorizes the request."""
-    if request.is_from_pod and is_superuser(request.user) and request.user is not UNSECURED_USER:
-        raise StatusError(403, "Forbidden", ADMIN_FROM_POD_MESSAGE)
-    if "sec-websocket-protocol" in request.headers:
-        request.headers = without_websocket_token(request.headers)
-    if IMPERSONATION in " ".join(request.headers):
-        access = authorization_request(request)
-        request.user, request.impersonation_constraint = impersonate(access, request.headers, auth.authorizer.decide)
-    if auth.authorizer is not ALWAYS_ALLOW and not is_superuser(request.user):
-        authorize(request)
-
-
-def authorize(request: Request, verb: str = "") -> None:
-    """Raises Forbidden if the authorizer denies the request. `verb` overrides the request's verb."""
-    authorizer = request.auth.authorizer
-    attributes = authorization_request(request, verb)
-    if not authorizer.allows(attributes):
-        raise rejection(attributes, authorizer.decide(attributes).reason)
+async def find_denial(request: Request, verb: str) -> StatusError | None:
+    """Authorizes a request for a further verb. Returns the error to raise, or None if it is allowed."""
+    if verb == request.info.verb:
+        return None  # the pipeline has asked that
+    access = authorization_request(request, verb)
+    decision = await request.auth.authorizer.decide(access)
+    if decision.allowed:
+        return None
+    return internal_error(decision.error) if decision.error else rejection(access, decision.reason)
 
 
 def authorization_request(request: Request, verb: str = "") -> AuthorizationRequest:
@@ -92,13 +96,17 @@ def authorization_request(request: Request, verb: str = "") -> AuthorizationRequ
     if not info.version:
         return AuthorizationRequest(request.user, verb, path=request.path)
     name, node = info.name, ""
-    if not name and verb in ("list", "watch", "deletecollection"):
+    fields = labels = ""
+    if verb in ("list", "watch", "deletecollection"):
+        fields, labels = request.query.get("fieldSelector", ""), request.query.get("labelSelector", "")
+    if fields and not name:
         node = selected_field_value(request.query, "spec.nodeName")
         if verb != "deletecollection":
             name = selected_field_value(request.query, "metadata.name")
     return AuthorizationRequest(
-        request.user, verb, info.group, info.resource, info.namespace, name, info.subresource, info.version, "", node
-    )
+        request.user, verb, info.group, info.resource, info.namespace, name, info.subresource, info.version, "", node,
+        fields, labels,
+    )  # fmt: skip
 
 
 def selected_field_value(query: Mapping[str, str], field: str) -> str:

@@ -54,7 +54,7 @@ from apiserver.objects.meta import (
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.protobuf import ProtobufError, decode_message, open_envelope
 from apiserver.server.auth import ALWAYS_ALLOW, is_superuser
-from apiserver.server.http.access import authorize
+from apiserver.server.http.access import find_denial
 from apiserver.server.http.media import JSON, MEDIA_TYPES, PROTOBUF, YAML, parse_content_type
 from apiserver.server.http.query import parse_dry_run
 from apiserver.server.http.requests import Request
@@ -93,9 +93,11 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
         raise invalid("meta.k8s.io", kind, "", all_causes)
     needs_authorization = request.auth.authorizer is not ALWAYS_ALLOW and not is_superuser(request.user)
     # A PUT or an apply of a missing object creates it, which requires the `create` permission.
-    may_create = partial(authorize, request, "create") if needs_authorization and request.method != "POST" else None
+    find_create_denial = (
+        partial(find_denial, request, "create") if needs_authorization and request.method != "POST" else None
+    )
     options = WriteOptions(
-        bool(dry_run), manager or _default_manager(request), request.user, may_create,
+        bool(dry_run), manager or _default_manager(request), request.user, find_create_denial,
         warn=request.warnings.append, annotations=request.annotations, verb=request.info.verb, query=query,
         content_type=request.headers.get("content-type", ""), body=request.body,
     )  # fmt: skip

@@ -49,6 +49,7 @@ from apiserver.objects.protobuf import (
     open_envelope,
     wrap,
 )
+from apiserver.server.auth import AuthorizerError
 from apiserver.server.http.chunked_lists import CHUNKED_LIST_BYTES, ChunkedList, CompressedList, Encoding
 from apiserver.server.http.media import (
     JSON,
@@ -643,6 +644,8 @@ def decode_content(body: bytes, media_type: str = "") -> Any:
 
 def error_response(error: Exception, accept: str = "") -> Response:
     """Returns the Status for an exception. This is the only place where exceptions become HTTP responses."""
+    if isinstance(error, AuthorizerError):
+        return text_response(f"{error.message}\n", error.code)
     if isinstance(error, StatusError):
         return status_response(error, accept)
     if isinstance(error, TimeoutError):

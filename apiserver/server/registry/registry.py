@@ -336,8 +336,8 @@ class Registry(Persistence):
             try:
                 async with self._reserve(attributes) as reservation:
                     await validate_object(attributes, find_causes)
-                    if before is None:
-                        _authorize_create(attributes)
+                    if before is None and (denial := await _find_create_denial(attributes)):
+                        raise denial
                     reviewed = attributes if projection is None else _project(attributes, projection)
                     for validate in steps.validate:
                         await validate(reviewed)
@@ -478,12 +478,13 @@ async def _mutate(attributes: Attributes, steps: Steps) -> None:
         drop_duplicate_owners(obj, warn, is_mutated=True)
 
 
-def _authorize_create(attributes: Attributes) -> None:
+async def _find_create_denial(attributes: Attributes) -> StatusError | None:
     """Authorizes an update or apply of a missing object, which was only authorized for its own verb so far."""
     options = attributes.options
     assert isinstance(options, WriteOptions)
-    if options.may_create is not None:
-        options.may_create()
+    if options.find_create_denial is None:
+        return None
+    return await options.find_create_denial()
 
 
 def _project(attributes: Attributes, projection: Projection) -> Attributes:

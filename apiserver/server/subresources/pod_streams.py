@@ -19,7 +19,7 @@ from apiserver.errors import bad_request, internal_error
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 from apiserver.server.auth import is_superuser
-from apiserver.server.http import Handlers, Request, RequestTarget, Response, authorize, parse_bool
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, find_denial, parse_bool
 from apiserver.server.registry import Registry
 from apiserver.server.subresources.kubelets import CONNECT_S, Kubelets, build_rejection, choose_container
 from apiserver.server.subresources.shared import admit_connection
@@ -35,7 +35,10 @@ _FORWARDED_HEADERS = (
 
 async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     if not is_superuser(request.user) and is_enabled("AuthorizePodWebsocketUpgradeCreatePermission"):
-        authorize(request, "create")  # a GET is authorized as "get", but read-only users must not exec
+        # a GET is authorized as "get", but read-only users must not exec
+        denial = await find_denial(request, "create")
+        if denial is not None:
+            raise denial
     options = await admit_connection(registry, request, target, _parse_options(request, target))
     pod = (await registry.get(target.resource, target.namespace, target.name)).obj
     path = f"{quote(target.namespace)}/{quote(target.name)}"

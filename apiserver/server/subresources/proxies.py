@@ -24,9 +24,9 @@ from apiserver.server.http import (
     Request,
     RequestTarget,
     Response,
-    authorize,
     backend_key,
     cors_headers,
+    find_denial,
     is_navigation,
     without_origin,
 )
@@ -97,7 +97,10 @@ async def _find_upstream(
         return await addresses.resolve(target.namespace, name, number, scheme or "http", only_in_cluster=True)
     if target.resource.plural == "nodes":
         if "upgrade" in request.headers and not is_superuser(request.user):
-            authorize(request, "create")  # the kubelet may run a command, see pod_streams.py
+            # the kubelet may run a command, see pod_streams.py
+            denial = await find_denial(request, "create")
+            if denial is not None:
+                raise denial
         return await kubelets.find(name)
     pod = (await registry.get(target.resource, target.namespace, name)).obj
     return await _find_pod(registry, pod, scheme or "http", port)

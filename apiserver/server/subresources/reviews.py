@@ -22,7 +22,7 @@ from typing import Any
 from apiserver.errors import Cause, bad_request, invalid
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.authorization import selector_errors, validate_selectors
-from apiserver.objects.meta import Object, child, format_time, with_zero_values
+from apiserver.objects.meta import Object, Requirement, child, format_time, with_zero_values
 from apiserver.objects.meta import invalid as invalid_field
 from apiserver.server.auth import AuthorizationRequest, User
 from apiserver.server.http import (
@@ -107,11 +107,22 @@ def _authorization_request(user: User, spec: Object) -> AuthorizationRequest:
     attributes = spec.get(_ATTRIBUTES)
     if attributes is None:
         path = spec[_PATHS]
-        return AuthorizationRequest(user, path.get("verb", ""), path=path.get("path", "") or "/")
+        return AuthorizationRequest(user, path.get("verb", ""), path=path.get("path", "") or "/", needs_reason=True)
     fields = ("verb", "group", "resource", "namespace", "name", "subresource", "version")
     verb, group, resource, namespace, name, subresource, version = (attributes.get(field) or "" for field in fields)
     node = _selected_node(attributes.get("fieldSelector") or {})
-    return AuthorizationRequest(user, verb, group, resource, namespace, name, subresource, version, "", node)
+    return AuthorizationRequest(
+        user, verb, group, resource, namespace, name, subresource, version or "*", "", node,
+        _read_selector(attributes.get("fieldSelector") or {}), _read_selector(attributes.get("labelSelector") or {}),
+        needs_reason=True,
+    )  # fmt: skip
+
+
+def _read_selector(selector: Object) -> str | tuple[Requirement, ...]:
+    return selector.get("rawSelector") or tuple(
+        Requirement(term.get("key", ""), term.get("operator", ""), tuple(term.get("values") or ()))
+        for term in selector.get("requirements") or ()
+    )
 
 
 def _selected_node(selector: Object) -> str:
@@ -167,10 +178,14 @@ async def _review(
 
     obj = await _read(registry, request, target, validate)
     spec: Object = obj["spec"]
-    decision = request.auth.authorizer.decide(_authorization_request(get_user(spec), spec))
-    status = {"allowed": decision.allowed, **({"reason": decision.reason} if decision.reason else {})}
-    if ignored := [*selector_errors(spec)]:
-        status["evaluationError"] = "; ".join(ignored)
+    decision = await request.auth.authorizer.decide(_authorization_request(get_user(spec), spec))
+    status: Object = {"allowed": decision.allowed}
+    if decision.denied:
+        status["denied"] = True
+    if decision.reason:
+        status["reason"] = decision.reason
+    if error := "; ".join(filter(None, (decision.error, *selector_errors(spec)))):
+        status["evaluationError"] = error
     return _respond(request, target, {**obj, "status": status})
 
 

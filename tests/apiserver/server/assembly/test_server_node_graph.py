@@ -16,10 +16,11 @@ from apiserver.objects.meta import Object
 from apiserver.objects.placement.references import MIRROR, ObjectKey, find_references, objects_of_pod
 from apiserver.server import ApiServer
 from apiserver.server.auth import AuthorizationRequest, NodeAuthorizer, User, read_default_role
-from apiserver.server.configuration import build_authorizer
+from apiserver.server.configuration.authorizers import build_node_authorizer, build_rbac_authorizer
 from apiserver.server.storage import Stored, WatchCache, encode_value
 from kvcluster import AsyncCluster
 from kvcluster.errors import NoLeaderError
+from tests.apiserver.server.auth.coroutines import finish
 from tests.apiserver.server.http.conftest import until
 
 NAMES = ("a", "b", "ab")
@@ -41,7 +42,7 @@ class World:
     def __init__(self, store: AsyncCluster, server: ApiServer) -> None:
         self.kv = store.client()
         self.registry = server.registry
-        self.authorizer, (self.graph,) = build_authorizer(["Node"], self.registry, rbac_lag=None)
+        self.authorizer, self.graph = build_node_authorizer(self.registry)
         self.objects: dict[ObjectKey, Object] = {}
 
     async def cache(self, plural: str) -> WatchCache:
@@ -64,9 +65,8 @@ class World:
 
     def allows(self, node: str, key: ObjectKey, verb: str = "get") -> bool:
         user = User(f"system:node:{node}", groups=("system:nodes",))
-        return self.authorizer.allows(
-            AuthorizationRequest(user, verb, GROUPS.get(key[0], ""), *key, selected_node=node)
-        )
+        access = AuthorizationRequest(user, verb, GROUPS.get(key[0], ""), *key, selected_node=node)
+        return finish(self.authorizer.decide(access)).allowed
 
 
 @pytest.fixture
@@ -185,7 +185,7 @@ async def test_a_lost_cache_relists_without_a_decision_even_after_an_error(
 
 
 async def test_rbac_decides_on_the_last_objects_of_a_lost_cache_which_relists_by_itself(world: World):
-    authorizer, (index,) = build_authorizer(["RBAC"], world.registry, rbac_lag=None)
+    authorizer, index = build_rbac_authorizer(world.registry, lag=None)
     await index.start()
     access = AuthorizationRequest(User("bob"), "get", "", "secrets", "a", "token")
     cache = await world.cache("clusterrolebindings")
@@ -201,11 +201,11 @@ async def test_rbac_decides_on_the_last_objects_of_a_lost_cache_which_relists_by
     cache.reset()
     await until(lambda: cache.is_listed)
     await world.registry.catch_up()
-    assert authorizer.allows(access)
+    assert (await authorizer.decide(access)).allowed
 
     await world.write(("clusterrolebindings", "", "b"), None)
     cache.reset()
-    assert not authorizer.allows(access)
+    assert not (await authorizer.decide(access)).allowed
 
 
 async def test_a_client_that_modifies_a_shared_volume_does_not_change_a_decision(world: World):

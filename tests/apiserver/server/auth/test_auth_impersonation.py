@@ -7,13 +7,14 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.features import find_features, using_features
 from apiserver.server.auth import AuthorizationRequest, Decision, User, impersonate
+from tests.apiserver.server.auth.coroutines import finish
 
 pytestmark = pytest.mark.usefixtures("default_version")
 
 ADMIN = User("admin", groups=("system:masters",))
 
 
-def allow(access):
+async def allow(access):
     return Decision(True)
 
 
@@ -22,7 +23,7 @@ def list_pods(user):
 
 
 def act_as(headers, decide=allow):
-    return impersonate(list_pods(ADMIN), headers, decide).user
+    return finish(impersonate(list_pods(ADMIN), headers, decide)).user
 
 
 def test_without_headers_the_user_stays_the_same():
@@ -53,7 +54,7 @@ def test_an_impersonated_anonymous_user_is_unauthenticated():
 def test_every_header_needs_a_permission():
     checked = []
 
-    def decide(access):
+    async def decide(access):
         checked.append((access.verb, access.group, access.resource, access.subresource, access.namespace, access.name))
         return Decision(True)
 
@@ -84,7 +85,11 @@ ACCOUNT = "impersonate-on:serviceaccount:list pods, impersonate:serviceaccount s
 
 def granting(permissions):
     """Returns an authorizer that allows the comma-separated permissions, each as "verb resource name"."""
-    return lambda access: Decision(f"{access.verb} {access.resource} {access.name}".strip() in permissions.split(", "))
+
+    async def decide(access):
+        return Decision(f"{access.verb} {access.resource} {access.name}".strip() in permissions.split(", "))
+
+    return decide
 
 
 @pytest.mark.parametrize(
@@ -107,7 +112,7 @@ def granting(permissions):
     ],
 )
 def test_each_mode_has_its_own_permissions(headers, permissions, constraint):
-    assert impersonate(list_pods(AGENT), headers, granting(permissions)).constraint == constraint
+    assert finish(impersonate(list_pods(AGENT), headers, granting(permissions))).constraint == constraint
 
 
 @pytest.mark.parametrize(
@@ -133,7 +138,7 @@ def test_each_mode_has_its_own_permissions(headers, permissions, constraint):
 )
 def test_the_denial_is_that_of_the_first_mode_that_applies(headers, permissions, message):
     with pytest.raises(StatusError) as caught:
-        impersonate(list_pods(AGENT), headers, granting(permissions))
+        finish(impersonate(list_pods(AGENT), headers, granting(permissions)))
     assert caught.value.code == 403
     assert message in caught.value.message
 

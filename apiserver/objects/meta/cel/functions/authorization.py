@@ -16,6 +16,7 @@ CHECK_COST = 350_000
 class CheckResult(NamedTuple):
     is_allowed: bool
     reason: str = ""
+    error: str = ""
 
 
 class CelAuthorizer:
@@ -23,8 +24,9 @@ class CelAuthorizer:
 
     Attributes:
         authorize: The callback that checks a permission.
-        attributes: The callback's arguments: verb, path or group, resource, subresource, namespace, name, and `account`, the
-            (namespace, name) of a service account to check instead of the requesting user.
+        attributes: The callback's arguments: verb, path or group, resource, subresource, namespace, name, field_selector,
+            label_selector, and `account`, the (namespace, name) of a service account to check instead
+            of the requesting user.
     """
 
     __slots__ = ("attributes", "authorize")
@@ -94,13 +96,14 @@ FUNCTIONS = (
         for field in ("subresource", "namespace", "name")
     ),
     *(
-        # RBAC has no selectors, so these do not change the decision.
-        declare(f"<{_R}>.{field}(string) {_R}", lambda check, selector: check, _selector_cost)
-        for field in ("fieldSelector", "labelSelector")
+        declare(
+            f"<{_R}>.{kind}Selector(string) {_R}", _attribute_setter(ResourceCheck, f"{kind}_selector"), _selector_cost
+        )
+        for kind in ("field", "label")
     ),
     *(declare(f"<{check}>.check(string) {_D}", _check, lambda *_: CHECK_COST) for check in (_P, _R)),
     declare(f"<{_D}>.allowed() bool", lambda decision: decision.is_allowed),
     declare(f"<{_D}>.reason() string", lambda decision: decision.reason),
-    declare(f"<{_D}>.errored() bool", lambda decision: False),
-    declare(f"<{_D}>.error() string", lambda decision: ""),
+    declare(f"<{_D}>.errored() bool", lambda decision: bool(decision.error)),
+    declare(f"<{_D}>.error() string", lambda decision: decision.error),
 )

@@ -11,7 +11,15 @@ from collections.abc import Mapping
 from operator import attrgetter
 from typing import Annotated, Literal, NamedTuple
 
-from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
+from apiserver.features import (
+    DEFAULT_VERSION,
+    RELEASES,
+    FeatureSet,
+    KubernetesVersion,
+    find_features,
+    parse_gates,
+    parse_version,
+)
 from apiserver.features.delays import OBSERVER_TIMEOUT_S, REACTION_TIME_S, Delays
 from kvcluster.support.configuration.go_flags import parse_int
 from kvcluster.support.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults, split_list
@@ -314,6 +322,15 @@ def _parse_range(flag: str, value: str) -> tuple[int, int]:
     return int(first), int(last)
 
 
+def _parse_version_flag(flag: str, pin: str) -> KubernetesVersion:
+    try:
+        return parse_version(pin)
+    except ConfigError as error:
+        raise ConfigError(f"--{flag}: {error}") from None
+
+
+VERSION_METAVAR = f"[{'|'.join(RELEASES)}]"
+_VERSION_PIN = FlagCodec(_parse_version_flag, str)
 PORT_RANGE = FlagCodec(_parse_range, lambda ports: f"{ports[0]}-{ports[1]}")
 """The flag format of a port range: the first and the last port, such as 30000-32767."""
 
@@ -345,7 +362,13 @@ class ApiServerConfig(NamedTuple):
     port: int = 0
     """The TCP port; 0 selects a free one. The flags of `up` and `serve` have other defaults."""
     version: Annotated[
-        KubernetesVersion, Flag("Kubernetes version whose API and behavior are served.", name="kubernetes-version")
+        KubernetesVersion,
+        Flag(
+            "Kubernetes version whose API and behavior are served.",
+            _VERSION_PIN,
+            name="kubernetes-version",
+            metavar=VERSION_METAVAR,
+        ),
     ] = DEFAULT_VERSION
     feature_gates: Annotated[
         tuple[str, ...], Flag("Feature gates to set, separated by commas, such as HPAScaleToZero=true.", LIST)
@@ -523,13 +546,15 @@ Switches = Mapping[str, bool] | str
 
 
 def add_features(
-    server: ApiServerConfig, version: KubernetesVersion | None, feature_gates: Switches, runtime_config: Switches
+    server: ApiServerConfig, version: str | None, feature_gates: Switches, runtime_config: Switches
 ) -> ApiServerConfig:
     """Returns the configuration with these arguments of a cluster. Raises ValueError if it has another version."""
-    if version and server.version not in (DEFAULT_VERSION, version):
+    configured = parse_version(server.version)
+    chosen = parse_version(version) if version else configured
+    if configured not in (DEFAULT_VERSION, chosen):
         raise ValueError("version and server.version differ; set only one of them")
     return server._replace(
-        version=version or server.version,
+        version=chosen,
         feature_gates=(*server.feature_gates, *_split_switches(feature_gates)),
         runtime_config=(*server.runtime_config, *_split_switches(runtime_config)),
     )

@@ -123,6 +123,15 @@ def _read_options(config: pytest.Config) -> None:
             raise pytest.UsageError(f"{name} is empty")
     if "default" in (namespaces or ()):
         raise pytest.UsageError(f"{ALLOW_NAMESPACE}: in a test, default always means its own namespace")
+    if version:
+        from kvcluster.support.errors import ConfigError  # noqa: PLC0415 - every run of pytest loads this plugin
+
+        features = _import_apiserver("features")
+        parse = features.parse_pin if file or context else features.parse_version  # a real cluster may have any version
+        try:
+            parse(version)
+        except ConfigError as error:
+            raise pytest.UsageError(f"{VERSION}: {error}") from None
     if file or context:
         from kvcluster.support.kubeconfig import KubeconfigError, extract_context, find_context  # noqa: PLC0415 - rarely needed
 
@@ -134,8 +143,6 @@ def _read_options(config: pytest.Config) -> None:
         hooks = _import_apiserver("testing.real").RunHooks(config, kubeconfig, str(path), namespaces or ())
         config.stash[REAL_RUN] = hooks
         config.pluginmanager.register(hooks, "kvcluster-real-cluster")
-    elif version and version not in (served := _import_apiserver("features").RELEASES):
-        raise pytest.UsageError(f"{VERSION}: {version!r} is not served; choose one of {', '.join(served)}")
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:

@@ -15,14 +15,13 @@ from apiserver.cli import help_sections, images
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
 from apiserver.cli.serve_command import main_serve
 from apiserver.cli.serve_flags import ComponentOptions
-from apiserver.config import KUBERNETES_VERSION, PATIENCE_S
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion
+from apiserver.config import KUBERNETES_VERSION, PATIENCE_S, VERSION_METAVAR
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, parse_version
 from kvcluster.cli.click_flags import (
     PASS_ON_UNKNOWN,
     PATH,
     CommandWithSections,
     Group,
-    click_type,
     list_option,
     non_blank,
     option,
@@ -31,6 +30,7 @@ from kvcluster.cli.click_flags import (
     with_flags,
 )
 from kvcluster.support.configuration.settings import arguments_of, split_list
+from kvcluster.support.errors import ConfigError
 
 EXPERIMENTAL = "This command is experimental: any release may change or remove it."
 
@@ -44,6 +44,13 @@ EXPERIMENTAL = "This command is experimental: any release may change or remove i
 @version_option(lambda: f"Kubernetes {KUBERNETES_VERSION}")
 def app() -> None:
     """Run a Kubernetes control plane in Python: a whole cluster (up), or a single component. For development and tests."""
+
+
+def _parse_version_option(pin: str) -> KubernetesVersion:
+    try:
+        return parse_version(pin)
+    except ConfigError as error:
+        raise click.BadParameter(str(error)) from None
 
 
 kubeconfig_option = option(
@@ -276,7 +283,8 @@ def down(state_dir: Path | None) -> None:
 @option(
     "--kubernetes-version",
     "version",
-    type=click_type(KubernetesVersion),
+    type=_parse_version_option,
+    metavar=VERSION_METAVAR,
     default=DEFAULT_VERSION,
     help="Kubernetes version to check the manifests against.",
 )
@@ -396,7 +404,8 @@ def try_(**values: Any) -> None:
 @controllers_option
 @option(
     "--kubernetes-version",
-    type=click_type(KubernetesVersion),
+    type=_parse_version_option,
+    metavar=VERSION_METAVAR,
     default=DEFAULT_VERSION,
     help="Kubernetes version to serve.",
 )
@@ -507,7 +516,8 @@ def explore(
 @option(
     "--kubernetes-version",
     "version",
-    type=click_type(KubernetesVersion),
+    type=_parse_version_option,
+    metavar=VERSION_METAVAR,
     default=DEFAULT_VERSION,
     help="Kubernetes version to serve.",
 )
@@ -572,7 +582,8 @@ def serve(context: click.Context) -> None:
 @with_flags("components", ComponentOptions)
 @option(
     "--kubernetes-version",
-    type=click_type(KubernetesVersion),
+    type=_parse_version_option,
+    metavar=VERSION_METAVAR,
     default=DEFAULT_VERSION,
     help="Kubernetes version whose API and behavior are served.",
 )

@@ -7,9 +7,11 @@ Code checks a feature by name, never a version number:
 
 gates.py has the feature gates of Kubernetes. changes.py names the changes that had no gate. lifetimes.py has the
 admission plugins and API versions that flags accept only in some versions. removed_apis.py has the API versions that
-Kubernetes no longer serves. delays.py has the delays of Kubernetes that a cluster imitates on request.
+Kubernetes no longer serves, and beta_apis.py those that can be enabled. delays.py has the delays of Kubernetes
+that a cluster imitates on request.
 """
 
+from apiserver.features.beta_apis import BETA_APIS, BetaApi
 from apiserver.features.feature_set import (
     CURRENT_FEATURES,
     DEFAULT_VERSION,
@@ -18,9 +20,12 @@ from apiserver.features.feature_set import (
     KubernetesVersion,
     current_features,
     find_features,
+    find_nearest,
     is_enabled,
     nearest_version,
     parse_gates,
+    parse_pin,
+    parse_version,
     using_features,
 )
 from apiserver.features.gates import GATES

@@ -51,6 +51,7 @@ CHANGES: dict[str, int] = {
     "IncompletePoolsIgnored": 35,  # the scheduler allocates no devices from a pool with missing slices
     "UnusedScoringShapeRejected": 35,  # requestedToCapacityRatio with another strategy; only known to be newer than 1.34
     "BalanceChangeScored": 36,  # NodeResourcesBalancedAllocation scores the change of the balance; read from the source
+    "DeviceTaintRulesInV1": 37,  # the scheduler and the controllers read them as v1, not as v1beta2
     "AuditGroupWildcard": 36,  # the group "*" in an audit policy
 }
 """Maps each change to the first minor version that has it."""

@@ -27,6 +27,8 @@ KubernetesVersion = Literal["1.34", "1.35", "1.36", "1.37"]
 DEFAULT_VERSION: KubernetesVersion = "1.37"
 RELEASES: Mapping[KubernetesVersion, str] = {"1.34": "1.34.3", "1.35": "1.35.0", "1.36": "1.36.2", "1.37": "1.37.1"}
 """Maps each version to the patch release that /version reports."""
+_PIN = re.compile(r"v?(\d{1,4}\.\d{1,4})(\.[xX*]|\.\d+([-+][\w.+-]+)?)?!?", re.ASCII)
+"""A version as test suites pin it. The wildcards and the final "!" are those of setup-envtest."""
 _GROUPS = {"AllAlpha": Stage.ALPHA, "AllBeta": Stage.BETA}
 """Maps the names that set all gates of a stage to that stage."""
 
@@ -103,11 +105,40 @@ class FeatureSet:
 
 def find_features(version: str, gates: Mapping[str, bool] = {}, *, allows_privileged: bool = True) -> FeatureSet:
     """Returns the features of a version, with the values of --feature-gates. Raises ConfigError."""
-    if not isinstance(version, str):
-        raise ConfigError(f'the Kubernetes version must be a string such as "{DEFAULT_VERSION}", not {version!r}')
+    return _build_features(parse_version(version), frozenset(gates.items()), allows_privileged)
+
+
+def parse_pin(pin: str) -> str:
+    """Returns "1.35" for a pin such as "1.35.0", "v1.35" or "1.35.x", even if it is not served. Raises ConfigError."""
+    if not isinstance(pin, str):
+        raise ConfigError(f'the Kubernetes version must be a string such as "{DEFAULT_VERSION}", not {pin!r}')
+    match = _PIN.fullmatch(pin)
+    if match is None:
+        raise ConfigError(f"{pin!r} is not a Kubernetes version; choose one of {', '.join(RELEASES)}")
+    return match[1]
+
+
+def parse_version(pin: str) -> KubernetesVersion:
+    """Returns the served version that a pin names. Raises ConfigError, which suggests the nearest served version."""
+    version = parse_pin(pin)
     if version not in RELEASES:
-        raise ConfigError(f"Kubernetes version {version!r} is not served; choose one of {', '.join(RELEASES)}")
-    return _build_features(cast(KubernetesVersion, version), frozenset(gates.items()), allows_privileged)
+        raise ConfigError(
+            f"Kubernetes version {pin!r} is not served; choose one of {', '.join(RELEASES)} "
+            f"(the nearest is {find_nearest(version)})"
+        )
+    return cast(KubernetesVersion, version)
+
+
+def find_nearest(version: str) -> KubernetesVersion:
+    """Returns the served version that is nearest to a version such as "1.33"."""
+    for served in RELEASES:  # they ascend without gaps
+        if _as_numbers(served) >= _as_numbers(version):
+            return served
+    return max(RELEASES)
+
+
+def _as_numbers(version: str) -> list[int]:
+    return [int(number) for number in version.split(".")]
 
 
 def nearest_version(info: Mapping[str, object]) -> KubernetesVersion | None:
@@ -115,7 +146,7 @@ def nearest_version(info: Mapping[str, object]) -> KubernetesVersion | None:
     minor = re.match(r"\d+", str(info.get("emulationMinor") or info.get("minor")))  # some providers report "34+"
     if minor is None:
         return None
-    return min(RELEASES, key=lambda version: abs(int(version.partition(".")[2]) - int(minor[0])))
+    return find_nearest(f"1.{minor[0]}")
 
 
 def parse_gates(settings: Iterable[str]) -> dict[str, bool]:

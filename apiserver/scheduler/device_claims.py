@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from apiserver.client import Informer, InformerFactory, Object, key_of
 from apiserver.features import is_enabled
+from apiserver.objects.placement.devices import taint_rule_resource
 from apiserver.objects.placement.resource_claims import EXTENDED_RESOURCE_CLAIM
 from apiserver.objects.placement.resources import CLASS_RESOURCES
 from apiserver.scheduler.node_info import NodeInfo
@@ -25,9 +26,8 @@ from apiserver.scheduler.pod_info import PodInfo
 if TYPE_CHECKING:
     from apiserver.scheduler.devices import DeviceInventory, DevicesInUse
 
-CLAIMS, SLICES, CLASSES, RULES = (
-    f"resource.k8s.io/v1/{plural}"
-    for plural in ("resourceclaims", "resourceslices", "deviceclasses", "devicetaintrules")
+CLAIMS, SLICES, CLASSES = (
+    f"resource.k8s.io/v1/{plural}" for plural in ("resourceclaims", "resourceslices", "deviceclasses")
 )
 
 
@@ -91,7 +91,7 @@ class DeviceClaims:
         self._informers[SLICES].add_handler(on_change=self._set_slice, on_delete=self._remove_slice)
         self._informers[CLASSES].add_handler(on_change=self._set_class, on_delete=self._remove_class)
         if is_enabled("DRADeviceTaintRules"):
-            informers.informer(RULES).add_handler(on_change=self._set_rule, on_delete=self._remove_rule)
+            informers.informer(taint_rule_resource()).add_handler(on_change=self._set_rule, on_delete=self._remove_rule)
         self._informers[CLAIMS].add_handler(on_change=self._set_claim, on_delete=self._remove_claim)
 
     # ---- queries ----

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from apiserver.config import ApiServerConfig
-from apiserver.features import DEFAULT_VERSION
+from apiserver.features import DEFAULT_VERSION, parse_pin
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local import LocalCluster
@@ -122,7 +122,7 @@ def open_real_session(hooks: RunHooks, version: str | None) -> Iterator[RealSess
     with RealSession(hooks.kubeconfig, hooks.run, pytest.skip) as real:
         if version:
             actual = real.read_version()
-            if actual != version:
+            if actual != parse_pin(version):
                 pytest.fail(f"--kvcluster-version is {version}, but the real cluster has {actual}", pytrace=False)
         yield real
 

@@ -58,7 +58,6 @@ from apiserver.config import (
 )
 from apiserver.controllers import Controller, choose_controllers
 from apiserver.errors import ORDINARY_ERRORS, not_found
-from apiserver.features import KubernetesVersion
 from apiserver.features.delays import OBSERVER_TIMEOUT_S, REACTION_TIME_S, REALISTIC, Delays
 from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.nodes.simulated import Devices, DeviceSource
@@ -153,7 +152,7 @@ class LocalBackend:
         nodes: int = 1,
         apply: Manifests = (),
         install: Manifests = (),
-        version: KubernetesVersion | None = None,
+        version: str | None = None,
         feature_gates: Switches = "",
         runtime_config: Switches = "",
         time: Time = "real",
@@ -195,7 +194,7 @@ class LocalBackend:
             install: The manifests of an operator, such as `["config/default"]`. They are adapted to the cluster as by
                 `KubeCluster.install`, precede the objects of `apply`, and are part of the baseline too.
             version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
-                `server`, whose version it replaces if that is the default.
+                `server`, whose version it replaces if that is the default. "v1.35", "1.35.0" and "1.35.x" mean "1.35".
             feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
             runtime_config: The API versions and resources to enable or disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
@@ -281,7 +280,7 @@ class LocalBackend:
             reaction_time_s=_choose_setting("reaction_time_s", reaction_time_s, server),
         )
         features = features_of(server)
-        check_choices(server._replace(version=features.version))
+        check_choices(server)
         check_choices(access)
 
         # All arguments are validated now, so that a mistake is reported at the line that has made it.

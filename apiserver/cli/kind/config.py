@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from apiserver.features import RELEASES
-from kvcluster.support.errors import KvClusterError
+from apiserver.features import DEFAULT_VERSION, RELEASES, find_nearest, parse_pin
+from kvcluster.support.errors import ConfigError, KvClusterError
 
 API_VERSION = "kind.x-k8s.io/v1alpha4"
 DEFAULT_NAME = "kind"
@@ -333,16 +333,22 @@ def find_version(config: ClusterConfig) -> str | None:
     Raises:
         KindError: A tag has no version, the nodes have different ones, or the version is not served.
     """
-    hint = f"{OPTIONS_VARIABLE}='--kubernetes-version {max(RELEASES)}' overrides the image"
     versions = set()
     for image in filter(None, (node.image for node in config.nodes)):
-        match = re.search(r":v?(\d+\.\d+)[^:/]*$", image.partition("@")[0])
-        if match is None:
-            raise KindError(f'the tag of the image "{image}" names no Kubernetes version; {hint}')
-        if match[1] not in RELEASES:
-            served = ", ".join(RELEASES)
-            raise KindError(f"kvcluster's stand-in for kind serves Kubernetes {served}, but not {match[1]}; {hint}")
-        versions.add(match[1])
+        tag = image.partition("@")[0].rpartition("/")[2].partition(":")[2]
+        try:
+            version = parse_pin(re.split("[-_]", tag)[0])  # a custom image may have a suffix, as in v1.35-cuda
+        except ConfigError:
+            hint = _suggest_override(DEFAULT_VERSION)
+            raise KindError(f'the tag of the image "{image}" names no Kubernetes version; {hint}') from None
+        if version not in RELEASES:
+            served, hint = ", ".join(RELEASES), _suggest_override(find_nearest(version))
+            raise KindError(f"kvcluster's stand-in for kind serves Kubernetes {served}, but not {version}; {hint}")
+        versions.add(version)
     if len(versions) > 1:
         raise KindError(f"all nodes must have the same Kubernetes version, not {' and '.join(sorted(versions))}")
     return versions.pop() if versions else None
+
+
+def _suggest_override(version: str) -> str:
+    return f"{OPTIONS_VARIABLE}='--kubernetes-version {version}' overrides the image"

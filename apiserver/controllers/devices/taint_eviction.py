@@ -22,12 +22,11 @@ from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import ignoring
 from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.placement.devices import rule_selects
+from apiserver.objects.placement.devices import rule_selects, taint_rule_resource, taint_rule_version
 from apiserver.objects.placement.nodes import toleration_matches
 from apiserver.objects.placement.resource_claims import claim_devices, claim_names, is_reserved_for, uses_claims
 
 SLICES = "resource.k8s.io/v1/resourceslices"
-RULES = "resource.k8s.io/v1/devicetaintrules"
 STATUS_S = 10.0
 """The minimum interval between status updates of a DeviceTaintRule, in seconds. Upstream: ruleStatusPeriod."""
 _IN_PROGRESS = "EvictionInProgress"
@@ -63,7 +62,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
             on_add=self._on_slice_event, on_update=self._on_slice_event, on_delete=self._on_slice_event
         )
         if is_enabled("DRADeviceTaintRules"):
-            rules = context.informers.informer(RULES)
+            rules = context.informers.informer(taint_rule_resource())
             rules.add_handler(on_add=self._on_rule_event, on_update=self._rule_updated, on_delete=self._rule_deleted)
             self._rules = rules.store
 
@@ -199,13 +198,15 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
             return
         condition["lastTransitionTime"] = format_time(now_s)
         applied = {
-            "apiVersion": "resource.k8s.io/v1",
+            "apiVersion": taint_rule_version(),
             "kind": "DeviceTaintRule",
             "metadata": {"name": metadata["name"], "uid": metadata["uid"]},
             "status": {"conditions": [condition]},
         }
         with ignoring("NotFound"):
-            await self._client.apply(RULES, applied, field_manager=self.component, force=True, subresource="status")
+            await self._client.apply(
+                taint_rule_resource(), applied, field_manager=self.component, force=True, subresource="status"
+            )
 
     def _describe_rule(self, rule: Object) -> tuple[str, str, str]:
         """Returns the status, reason and message of the rule's condition EvictionInProgress."""

@@ -1,40 +1,57 @@
-"""The one beta version that can be served: MutatingAdmissionPolicy and its binding in admissionregistration.k8s.io/v1beta1.
+"""Serves the beta APIs of features/beta_apis.py as views of v1.
 
-Before Kubernetes 1.36 it is their only version, so test suites enable it. It has the same fields as v1, and is a view of
-v1 here. Before 1.36 the objects are also stored as v1, which is not served then, so they survive an upgrade.
+The objects are stored as v1 even in a Kubernetes version that does not serve v1 yet, so they survive an upgrade.
 
-Upstream: pkg/registry/admissionregistration/rest.
+Upstream: the storage providers in pkg/registry, and apiserver/pkg/endpoints/deprecation.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 
+from apiserver.features import BetaApi
 from apiserver.objects.kinds import builtin
 from apiserver.objects.kinds.catalogs import Catalog
-from apiserver.objects.kinds.resource import HubConversion
+from apiserver.objects.kinds.resource import HubConversion, Resource
 from apiserver.objects.meta import Object
 
-GATE = "MutatingAdmissionPolicy"
-GROUP, VERSION = "admissionregistration.k8s.io", "v1beta1"
-_PLURALS = ("mutatingadmissionpolicies", "mutatingadmissionpolicybindings")
 
-
-def add_beta_versions(catalog: Catalog, kubernetes_version: str) -> Catalog:
-    """Returns the catalog of a Kubernetes version with the beta resources."""
+def add_beta_versions(catalog: Catalog, apis: Iterable[BetaApi], kubernetes_version: str) -> Catalog:
+    """Returns the catalog of a Kubernetes version with the resources of these beta APIs."""
     views, hidden_hubs = [], []
-    for plural in _PLURALS:
-        hub = catalog.find(GROUP, "v1", plural)
-        if hub is None:
-            newest = builtin.load_resource(builtin.catalog.builtin(GROUP, "v1", plural))
-            hub = replace(newest, kubernetes_version=kubernetes_version)
-            hidden_hubs.append(hub)
-        conversion = HubConversion(hub, partial(_with_version, "v1"), partial(_with_version, VERSION))
-        schema_name = hub.schema_name.replace(".v1.", f".{VERSION}.")
-        views.append(replace(builtin.load_resource(hub), version=VERSION, schema_name=schema_name, hub=conversion))
-    return Catalog((*catalog.resources(), *views), hidden_hubs)
+    for api in apis:
+        for plural in api.resources.split():
+            hub = catalog.find(api.group, "v1", plural)
+            if hub is None:
+                newest = builtin.load_resource(builtin.catalog.builtin(api.group, "v1", plural))
+                hub = replace(newest, kubernetes_version=kubernetes_version)
+                hidden_hubs.append(hub)
+            views.append(_build_view(api, builtin.load_resource(hub)))
+    return catalog.with_views(views, hidden_hubs)
 
 
-def _with_version(version: str, obj: Object) -> Object:
-    return obj | {"apiVersion": f"{GROUP}/{version}"}
+def _build_view(api: BetaApi, hub: Resource) -> Resource:
+    return replace(
+        hub,
+        version=api.version,
+        schema_name=hub.schema_name.replace(".v1.", f".{api.version}."),
+        hub=HubConversion(hub, partial(_with_version, hub.api_version), partial(_with_version, api.api_version)),
+        deprecation=_describe_deprecation(api, hub),
+    )
+
+
+def _describe_deprecation(api: BetaApi, hub: Resource) -> str:
+    if hub.kubernetes_version < api.deprecated:
+        return ""
+    warning = (
+        f"{api.api_version} {hub.kind} is deprecated in v{api.deprecated}+, unavailable in v{api.releases.removed}+"
+    )
+    if api.recommends_v1:
+        warning += f"; use {hub.api_version} {hub.kind}"
+    return warning
+
+
+def _with_version(api_version: str, obj: Object) -> Object:
+    return obj | {"apiVersion": api_version}

@@ -108,6 +108,10 @@ class Catalog:
         )
         return Catalog((*self._resources, *custom), self.disabled.values())
 
+    def with_views(self, views: Iterable[Resource], hidden_hubs: Iterable[Resource]) -> Catalog:
+        """Returns a catalog that also serves these views, as the least preferred versions. `hidden_hubs` are not served."""
+        return Catalog((*self._resources, *views), (*self.disabled.values(), *hidden_hubs))
+
     def without(self, resources: Collection[Resource]) -> Catalog:
         """Returns a catalog in which these resources are disabled."""
         served = (resource for resource in self._resources if resource not in resources)

@@ -1,4 +1,4 @@
-"""--runtime-config: disables API versions and resources. Feature gates can disable resources too.
+"""--runtime-config: enables and disables API versions and resources. Feature gates can disable resources too.
 
     api/all, api/ga, api/beta, api/alpha     all versions, or those of a stage
     apps/v1, v1                              one version of a group
@@ -15,8 +15,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from apiserver.features import GATES, FeatureSet, find_prereleases
-from apiserver.objects.kinds import beta_versions
+from apiserver.features import BETA_APIS, GATES, BetaApi, FeatureSet, find_prereleases
+from apiserver.objects.kinds.beta_versions import add_beta_versions
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.index import KINDS
 from apiserver.objects.kinds.resource import Resource
@@ -63,10 +63,22 @@ def _check_key(key: str, catalog: Catalog, features: FeatureSet) -> None:
 
 def offer_beta_versions(catalog: Catalog, config: Mapping[str, bool], features: FeatureSet) -> Catalog:
     """Adds the beta resources if a setting may enable them. Most servers have none, and so share one catalog."""
-    keys = ("api/all", "api/beta", f"{beta_versions.GROUP}/{beta_versions.VERSION}")
-    if features.enabled[beta_versions.GATE] and any(value and key.startswith(keys) for key, value in config.items()):
-        return beta_versions.add_beta_versions(catalog, features.version)
-    return catalog
+    enabled_keys = [key for key, is_enabled in config.items() if is_enabled]
+    offered = []
+    for api in BETA_APIS:
+        is_requested = any(key.startswith(("api/all", "api/beta", api.api_version)) for key in enabled_keys)
+        if is_requested and not _explain_unavailable(api, features):
+            offered.append(api)
+    return add_beta_versions(catalog, offered, features.version) if offered else catalog
+
+
+def _explain_unavailable(api: BetaApi, features: FeatureSet) -> str:
+    """Returns why a beta API cannot be enabled; "" if it can."""
+    if not api.releases.includes(features.version):
+        return f"Kubernetes {features.version} does not have this API"
+    if api.gate and not features.enabled[api.gate]:
+        return f"this API is served only with the feature gate {api.gate}=true"
+    return ""
 
 
 def find_unserved_stages(config: Mapping[str, bool]) -> list[str]:
@@ -86,15 +98,15 @@ def find_unserved_apis(config: Mapping[str, bool], catalog: Catalog, features: F
 def _explain_unserved(key: str, is_enabled: bool, catalog: Catalog, features: FeatureSet) -> str:
     """Returns why a setting cannot have its effect; "" if it can."""
     group, version, *plural = key.split("/")
-    if not catalog.serves(group, version):
-        if not is_enabled:
-            return ""
-        if (group, version) == (beta_versions.GROUP, beta_versions.VERSION):
-            return f"this API version is served only with the feature gate {beta_versions.GATE}=true"
-        return "kvcluster does not serve this API version"
-    if not plural or catalog.find(group, version, plural[0]):
-        return ""
     api_version = join_api_version(group, version)
+    is_version_served = catalog.serves(group, version)
+    if is_version_served and (not plural or catalog.find(group, version, plural[0])):
+        return ""
+    for api in BETA_APIS:
+        if api.api_version == api_version and (not plural or plural[0] in api.resources.split()):
+            return _explain_unavailable(api, features) if is_enabled else ""
+    if not is_version_served:
+        return "kvcluster does not serve this API version" if is_enabled else ""
     if f"{api_version} {plural[0]}" in KINDS:  # one configuration may be used with several Kubernetes versions
         return f"Kubernetes {features.version} does not have this resource" if is_enabled else ""
     plurals = [resource.plural for resource in catalog.resources(group, version)]

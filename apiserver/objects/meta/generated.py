@@ -13,10 +13,31 @@ from typing import Any
 
 import orjson
 
+from apiserver.features import BETA_APIS
 from apiserver.objects.meta.patches import merge_patch
 
-_POLICY_TYPES = "admissionregistration.v1."
-_BETA_POLICY_TYPES = "admissionregistration.v1beta1."
+_BETA_PACKAGES = frozenset(f"{api.group.partition('.')[0]}.{api.version}" for api in BETA_APIS)
+"""The prefixes of the names of beta types, such as "resource.v1beta2"."""
+
+
+class _Table(dict[str, Any]):
+    """The entries of one Kubernetes version. `table[name]` also finds the types that beta APIs need.
+
+    A beta type is derived from its v1 type when it is asked for, so a server without beta APIs does not pay for it. If v1
+    came in a later Kubernetes version, its type is taken from the newest one.
+    """
+
+    def __init__(self, entries: dict[str, Any], newest: dict[str, Any]) -> None:
+        super().__init__(entries)
+        self._later_entries = {name: newest[name] for name in newest.keys() - entries.keys()}
+
+    def __missing__(self, name: str) -> Any:
+        package, _, type_name = name.rpartition(".")
+        if package not in _BETA_PACKAGES:
+            return self._later_entries[name]
+        v1_package = f"{package.partition('.')[0]}.v1"
+        v1_entry = orjson.dumps(self[f"{v1_package}.{type_name}"]).decode()
+        return orjson.loads(v1_entry.replace(f"{v1_package}.", f"{package}."))
 
 
 def load_table(package: str, filename: str, key: str, version: str) -> dict[str, Any]:
@@ -29,11 +50,4 @@ def load_table(package: str, filename: str, key: str, version: str) -> dict[str,
             table = merge_patch(table, patch)
             if older == version:
                 break
-    return _derive_policy_types(newest) | table
-
-
-def _derive_policy_types(newest: dict[str, Any]) -> dict[str, Any]:
-    """Returns the types that kinds/beta_versions.py needs in every Kubernetes version: those of v1, and copies for v1beta1."""
-    types = {name: entry for name, entry in newest.items() if name.startswith(_POLICY_TYPES)}
-    copies: dict[str, Any] = orjson.loads(orjson.dumps(types).decode().replace(_POLICY_TYPES, _BETA_POLICY_TYPES))
-    return types | copies
+    return _Table(table, newest)

@@ -177,7 +177,11 @@ class Types:
             return made
 
     def __contains__(self, name: str) -> bool:
-        return name in self._table
+        try:
+            self._table[name]  # `in` would miss the entries that a table derives on demand
+        except KeyError:
+            return False
+        return True
 
     def _resolve(self, name: str) -> Type:
         entry = self._table[name]

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Protocol
 
-from apiserver.features import FeatureSet, current_features
+from apiserver.features import FeatureSet, current_features, is_enabled
 from apiserver.objects.meta import Object
 
 MAX_SELECTOR_COST = 1_000_000
@@ -63,6 +63,16 @@ def device_taints(resource_slice: Object, device: Object, rules: Iterable[Object
     driver, pool = spec["driver"], spec["pool"]["name"]
     of_rules = [rule["spec"]["taint"] for rule in rules if rule_selects(rule, driver, pool, device["name"])]
     return [*(device.get("taints") or ()), *of_rules]
+
+
+def taint_rule_version() -> str:
+    """Returns the apiVersion of DeviceTaintRules in the current cluster."""
+    return "resource.k8s.io/v1" if is_enabled("DeviceTaintRulesInV1") else "resource.k8s.io/v1beta2"
+
+
+def taint_rule_resource() -> str:
+    """Returns the resource of DeviceTaintRules in the current cluster, for a client."""
+    return f"{taint_rule_version()}/devicetaintrules"
 
 
 def rule_selects(rule: Object, driver: str, pool: str, device_name: str) -> bool:

@@ -51,7 +51,11 @@ def _load_messages(version: str) -> dict[str, dict[str, str]]:
 
 
 def has_message(name: str) -> bool:
-    return name in messages()
+    try:
+        messages()[name]  # `in` would miss the beta messages, which the table derives on demand
+    except KeyError:
+        return False
+    return True
 
 
 def fields_of(name: str) -> tuple[WireField, ...]:

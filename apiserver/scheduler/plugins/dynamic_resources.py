@@ -25,10 +25,11 @@ from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, 
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.meta import parse_duration, parse_time
+from apiserver.objects.placement.devices import taint_rule_resource
 from apiserver.objects.placement.nodes import selector_matches
 from apiserver.objects.placement.resource_claims import is_owned_by_pod, is_reserved_for, pod_claims
 from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, check_binding_conditions
-from apiserver.scheduler.device_claims import CLAIMS, CLASSES, RULES, SLICES, DeviceClaims, allocation_of
+from apiserver.scheduler.device_claims import CLAIMS, CLASSES, SLICES, DeviceClaims, allocation_of
 from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError
 from apiserver.scheduler.extended_resources import extended_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, normalize_to_max, unresolvable
@@ -75,7 +76,8 @@ class DynamicResources:
         binding_timeout: str = "600s",
     ) -> None:
         if is_enabled("DRADeviceTaintRules"):
-            self.events += (f"{RULES}/Update", f"{RULES}/Delete")
+            rules = taint_rule_resource()
+            self.events += (f"{rules}/Update", f"{rules}/Delete")
         self._binding_timeout_s = parse_duration(binding_timeout) or 0.0
         self.binding_limit_s = self._binding_timeout_s + TIMEOUT_MARGIN_S
         self._clock: TimerClock = clock or LoopClock()

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from apiserver.config import ApiServerConfig
+from apiserver.features import parse_version
 from apiserver.server.admission import (
     IGNORED_OBJECTS,
     NODE_RESTRICTION,
@@ -32,4 +33,5 @@ def build_plugins(config: ApiServerConfig, decide: Decide, others: Iterable[Plug
     if not config.has_own_nodes:
         off_by_default.add(IGNORED_OBJECTS.name)
     plugins = [*standard, *optional, IGNORED_OBJECTS, *others]
-    return select_plugins(plugins, off_by_default, config.enabled_admission, config.disabled_admission, config.version)
+    version = parse_version(config.version)
+    return select_plugins(plugins, off_by_default, config.enabled_admission, config.disabled_admission, version)

@@ -28,8 +28,12 @@ _VERSION_PRIORITIES = {
     ("", "v1"): 1,
     ("admissionregistration.k8s.io", "v1beta1"): 12,
     ("autoscaling", "v2"): 30,
+    ("certificates.k8s.io", "v1beta1"): 9,
     ("flowcontrol.apiserver.k8s.io", "v1"): 21,
+    ("networking.k8s.io", "v1beta1"): 9,
     ("resource.k8s.io", "v1"): 21,
+    ("storage.k8s.io", "v1beta1"): 9,
+    ("storagemigration.k8s.io", "v1beta1"): 9,
 }
 _VERSION_PRIORITY = 15
 """These priorities are those that kube-apiserver registers. They determine the order of discovery."""

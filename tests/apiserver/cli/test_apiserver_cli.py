@@ -226,7 +226,7 @@ async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
         (("up", "--devices", "nope"), 2, "neither a file nor a preset"),
         (("up", "--runtime-config", "nope/v1=true"), 2, "unknown api groups nope"),
         (("up", "--runtime-config", "batch/v1/cronjob=false"), 2, "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
-        (("up", "--runtime-config", "resource.k8s.io/v1beta2", "--processes"), 2, "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
+        (("up", "--runtime-config", "resource.k8s.io/v1beta1", "--processes"), 2, "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
         (
             ("serve", "--etcd-servers=http://127.0.0.1:1", "--runtime-config=batch/v1beta1"),
             2,

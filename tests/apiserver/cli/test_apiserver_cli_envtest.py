@@ -330,10 +330,10 @@ def test_parallel_calls_write_one_directory_and_repair_it(tmp_path: Path):
     ("option", "message"),
     [
         ("--controllers=garbage", "'garbage-controller' is not a controller"),
-        ("--kubernetes-version=1.20", "1.34"),
+        ("--kubernetes-version=1.20.x", "the nearest is 1.34"),
         ("--feature-gates=Color=true", "Color"),
         ("--runtime-config=apps/v1beta9=true", "apps/v1beta9 that has not been registered"),
-        ("--runtime-config=resource.k8s.io/v1beta2=true", "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
+        ("--runtime-config=resource.k8s.io/v1beta1=true", "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
         ("--enable-admission-plugins=Color", 'plugin "Color" is unknown'),
         ("1.34", "--kubernetes-version 1.34"),
         ("--version", "--kubernetes-version"),

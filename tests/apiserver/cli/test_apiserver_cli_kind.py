@@ -287,6 +287,7 @@ networking: {apiServerPort: 6444, serviceSubnet: 10.97.0.0/16, ipFamily: ipv4, d
         (HEADER + "nodes: [{labels: {a: [b]}}]", "labels.a must be a single value"),
         (HEADER + "nodes: [{image: 'localhost:5000/node'}]", "names no Kubernetes version"),
         (HEADER + "nodes: [{image: 'kindest/node:v1.28.15'}]", "but not 1.28"),
+        (HEADER + "nodes: [{image: 'localhost:5000/node:v1.33.1-cuda'}]", "--kubernetes-version 1.34"),
         (HEADER + "nodes: [{image: 'a:v1.34.0'}, {image: 'a:v1.35.0'}]", "not 1.34 and 1.35"),
         (HEADER + "nodes: [{extraMounts: [{hostPath: /a}]}]", "needs a hostPath and a containerPath"),
         (HEADER + "nodes: [{extraMounts: [{hostPath: a, containerPath: /a, readOnly: 2}]}]", "must be true or false"),

@@ -61,7 +61,7 @@ def test_a_repeated_flag_that_is_no_list_keeps_its_commas():
         ("--secure-port=65536", "--secure-port: 65536 is greater than 65535"),
         ("--allow-privileged=yes", 'expected true or false, not "yes"'),
         ("--bind-address=localhost", 'expected an IP address, not "localhost"'),
-        ("--kubernetes-version=1.2", "--kubernetes-version: expected one of 1.34"),
+        ("--kubernetes-version=1.2", "--kubernetes-version: Kubernetes version '1.2' is not served"),
         ("--request-timeout=60", '"60" is not a duration'),
         ("--goaway-chance=often", 'expected a number, not "often"'),
         ("--encryption-provider-config=keys.yaml", "is not supported: there is no encryption at rest"),

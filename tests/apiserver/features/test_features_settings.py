@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import apiserver
+from apiserver.config import ApiServerConfig
 from apiserver.features import GATES, RELEASES, find_features, parse_gates
 from apiserver.features.changes import CHANGES
 from apiserver.testing.local_backend import LocalBackend
@@ -70,6 +71,25 @@ def test_an_invalid_gate_is_an_error(version: Any, setting: str, message: str):
         LocalBackend(version=version, feature_gates=setting)
 
 
+@pytest.mark.parametrize("pin", ["v1.35", "1.35.0", "v1.35.7", "1.35.x", "1.35.*", "1.35.x!", "v1.35.0-rc.1"])
+def test_a_pin_selects_its_minor_version(pin: str):
+    assert find_features(pin) is find_features("1.35")
+    LocalBackend(version=pin, server=ApiServerConfig(version="1.35"))  # the two do not conflict
+
+
+@pytest.mark.parametrize(
+    ("pin", "message"),
+    [
+        *((pin, "the nearest is 1.34") for pin in ("1.33.x", "1.4", "v0.35.0")),
+        *((pin, "the nearest is 1.37") for pin in ("1.38.0", "1.350", "2.0")),
+        *((pin, "is not a Kubernetes version") for pin in ("1", "1.35.", "1.35.0.0", "1.35x", "<1.35")),
+    ],
+)
+def test_a_pin_without_a_served_version_is_an_error(pin: str, message: str):
+    with pytest.raises(ConfigError, match=message):
+        LocalBackend(version=pin)
+
+
 def test_a_gate_wins_over_the_value_for_its_stage():
     enabled = find_features("1.34", parse_gates(["kube:EnvFiles=0", "AllAlpha=True"])).enabled
     assert (enabled["EnvFiles"], enabled["HPAScaleToZero"], enabled["ImageVolume"]) == (False, True, False)
@@ -85,7 +105,8 @@ def test_a_gate_wins_over_the_value_for_its_stage():
         ("apps=true", "runtime-config invalid key apps"),
         ("apps/v1=maybe", "invalid value of apps/v1"),
         ("apps/v1/Deployments=false", "always lowercase plural"),
-        ("resource.k8s.io/v1beta2", r"v1beta2=true: kvcluster does not serve this .*KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
+        ("networking.k8s.io/v1beta1", r"Kubernetes 1\.37 does not have this API"),
+        ("resource.k8s.io/v1beta1", r"v1beta1=true: kvcluster does not serve this .*KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
         ("api/all=true,resource.k8s.io/v1alpha3/devicetaintrules=true", "does not serve this API version"),
         ("batch/v1/cronjob=false", "batch/v1/cronjob=false: batch/v1 has no such resource, only cronjobs, jobs"),
         ("api/v1/pod=true", "v1/pod=true: v1 has no such resource"),
@@ -104,6 +125,8 @@ async def test_an_invalid_runtime_config_is_an_error(setting: str, message: str)
     ("setting", "message"),
     [
         ("resource.k8s.io/v1/devicetaintrules=true", r"Kubernetes 1\.34 does not have this resource"),
+        ("resource.k8s.io/v1beta2/devicetaintrules", r"Kubernetes 1\.34 does not have this API"),
+        ("certificates.k8s.io/v1beta1", "only with the feature gate ClusterTrustBundle=true"),
         (BETA, "served only with the feature gate MutatingAdmissionPolicy=true"),
     ],
 )
@@ -153,9 +176,9 @@ async def test_one_warning_names_the_settings_that_are_not_implemented(
 ):
     monkeypatch.setenv("KVCLUSTER_ALLOW_UNSERVED_APIS", "1")
     gates = {"ContainerStopSignals": True, "ImageVolume": True, "WatchList": True, "MutatingAdmissionPolicy": True}
-    async with api_with(version="1.34", feature_gates=gates, runtime_config="resource.k8s.io/v1beta2,apps/v1=true"):
+    async with api_with(version="1.34", feature_gates=gates, runtime_config="resource.k8s.io/v1beta1,apps/v1=true"):
         (warning,) = caplog.messages
-    assert warning.endswith(": ContainerStopSignals=true, MutatingAdmissionPolicy=true, resource.k8s.io/v1beta2=true")
+    assert warning.endswith(": ContainerStopSignals=true, MutatingAdmissionPolicy=true, resource.k8s.io/v1beta1=true")
 
 
 async def test_the_runtime_config_has_the_api_versions_of_the_release():

@@ -38,7 +38,7 @@ from yarl import URL
 
 from apiserver.cli.serve_flags import parse_flags
 from apiserver.server import ApiServer
-from apiserver.server.configuration import authorization_webhook, webhook_calls
+from apiserver.server.configuration import authorization_webhook, oidc_issuers, webhook_calls
 from kvcluster import AsyncCluster
 from kvcluster.support.errors import ConfigError
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca
@@ -133,6 +133,7 @@ class Stage(AsyncExitStack):
         self.enter_context(
             patch.object(authorization_webhook, "BACKOFFS_S", [0] * len(authorization_webhook.BACKOFFS_S))
         )
+        self.enter_context(patch.multiple(oidc_issuers, FIRST_DISCOVERY_WAIT_S=WAIT_S, FETCH_TIMEOUT_S=WAIT_S))
         return self
 
     @asynccontextmanager

@@ -217,7 +217,7 @@ class LocalChannel:
 
 
 async def run_workers(plan: Plan, channels: list[LocalChannel] | None = None) -> Result:
-    """Like `run_plan`, with all workers in this event loop. Their share of its CPU time means nothing, and is left out."""
+    """Like `run_plan`, with all workers in this event loop. Their CPU time and throttling mean nothing, and are left out."""
     channels = [] if channels is None else channels
     channels += [LocalChannel(channels) for _ in range(count_processes(plan))]
     async with prepared(plan) as ready:
@@ -226,4 +226,4 @@ async def run_workers(plan: Plan, channels: list[LocalChannel] | None = None) ->
             results = await asyncio.gather(*workers)
         finally:  # if one worker cannot start, the others would wait for it for ever
             await cancel_tasks(workers)
-    return build_result(plan, [replace(result, cpu_share=0.0, waited_share=0.0) for result in results])
+    return build_result(plan, [replace(result, cpu_share=0.0, waited_share=0.0, cpu_quotas=()) for result in results])

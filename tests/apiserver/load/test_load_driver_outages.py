@@ -149,6 +149,34 @@ async def test_a_server_that_stays_away_fails_the_run_and_the_result_is_kept(
     assert result.watch.duplicates == result.watch.out_of_order == 0
 
 
+async def test_a_server_that_comes_back_empty_fails_the_run(relays: list[Relay], monkeypatch: pytest.MonkeyPatch):
+    relay, faults = relays[0], ExitStack()
+    async with (
+        LocalBackend(nodes=0, controllers=None, scheduler=None) as first,
+        LocalBackend(nodes=0, controllers=None, scheduler=None) as empty,
+    ):
+        relay.target_port = urlsplit(first.url).port
+
+        def restart() -> None:
+            faults.enter_context(relay.inject(Fault.REFUSE))
+            relay.target_port = urlsplit(empty.url).port
+
+        call_during_run(monkeypatch, restart)
+        call_after_failed_probe(monkeypatch, faults.close)
+        endpoints = [f"http://127.0.0.1:{relay.port}"]
+        result = await run_workers(
+            Plan(
+                workload="kube-watch",
+                endpoints=endpoints,
+                model=MODEL,
+                put_total=WRITES,
+                warm_up_s=0.0,
+                timeout_s=WAIT_S,
+            )
+        )
+    assert result.outcome == "failed" and "the store lost writes" in str(result.interrupted), result.claims
+
+
 async def test_a_wrong_second_endpoint_is_an_error_and_no_failover(plan: Plan):
     with pytest.raises(LoadError, match=r"127\.0\.0\.1:1: Connect"):
         await run_workers(replace(plan, endpoints=[plan.endpoints[0], "https://127.0.0.1:1"]))

@@ -13,6 +13,7 @@ sweep/        the search for the knee leader            --target-leader         
 measurements  the result's components records           results as JSON         server_metrics  reads /metrics
 ownership     which keys are ours     claims            what a pass asserts     pacer             when an operation is due
 metrics       names and conditions    report/           text, files and plots
+clocks        offsets between hosts   cpu_quota         throttled containers
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 The load tests for Kubernetes (apiserver/load) import only `driver` and this module, which has more names than `__all__` for them.
@@ -29,6 +30,7 @@ from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import (
     SATURATED,
     STOPPED_BY_USER,
+    CpuQuota,
     GeneratorUsage,
     GroupResult,
     Host,
@@ -44,6 +46,7 @@ from kvcluster.bench.measurements import (
     TimelineRow,
     Violation,
     WatchResult,
+    find_tightest_quota,
 )
 from kvcluster.bench.metrics import METRICS, FailCondition, format_number, is_latency, metrics_of
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watched, Watchers, Writers
@@ -66,6 +69,7 @@ from kvcluster.support.claims import Claim, Outcome
 __all__ = [
     "BenchProgress",
     "Claim",
+    "CpuQuota",
     "Curve",
     "DataSet",
     "Incident",

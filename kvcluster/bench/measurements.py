@@ -171,6 +171,11 @@ class CpuQuota(Record):
     throttled_periods: int = 0
 
 
+def find_tightest_quota(quotas: list[CpuQuota]) -> CpuQuota | None:
+    """Returns the quota that throttled most, or else the lowest."""
+    return max(quotas, key=lambda quota: (quota.throttled_periods, -quota.cores), default=None)
+
+
 @dataclass(frozen=True, kw_only=True)
 class ServerProcess(Record):
     """The CPU time that a local server used during the measurement, and its resident memory at the end."""

@@ -26,6 +26,7 @@ from kvcluster.bench.measurements import (
     ServerProcess,
     TimelineRow,
     WatchResult,
+    find_tightest_quota,
 )
 from kvcluster.bench.outage_rule import SAME_FAILURE_S
 from kvcluster.bench.plan import Plan
@@ -271,7 +272,7 @@ def build_result(
         histogram=merge_histograms(recordings).encode(),
         started_at=started_at,
         host=host,
-        cpu_quota=max(quotas, key=lambda quota: (quota.throttled_periods, -quota.cores), default=None),
+        cpu_quota=find_tightest_quota(quotas),
         clock_offset_ms=(max(offsets_ns) - min(offsets_ns)) / 1e6,
         clock_uncertainty_ms=uncertainty_ns / 1e6,
         stated_doubts=_find_clock_doubts(workers, uncertainty_ns),

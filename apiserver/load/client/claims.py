@@ -168,7 +168,7 @@ def judge_condition(condition: FailCondition, result: Result) -> Claim:
     metric = condition.metric
     if metric == "kb_per_object":  # a slow host does not change what the first pass keeps in memory
         doubts = _list_doubts_about_first_pass(result)
-        result = replace(result, host=None, generator=GeneratorUsage(), stated_doubts=doubts)
+        result = replace(result, host=None, cpu_quota=None, generator=GeneratorUsage(), stated_doubts=doubts)
     claim = condition.claim(result)
     has_passed = claim.outcome is Outcome.PASSED
     reason = ""

@@ -34,6 +34,7 @@ from kvcluster.bench import (
     Sweep,
     build_search,
     describe_host,
+    find_tightest_quota,
     parse_slo,
     run_sweep,
 )
@@ -247,7 +248,13 @@ class _Session:
         host = host_usage.add_to(replace(host, load=[*host.load, *describe_host().load]))
 
         result = build_client_result(machine)
-        result = replace(result, started_at=started_at, host=host, notes=[*result.notes, *self.notes])
+        result = replace(
+            result,
+            started_at=started_at,
+            host=host,
+            cpu_quota=find_tightest_quota(host_usage.quotas),
+            notes=[*result.notes, *self.notes],
+        )
         result = add_claims(result, machine, len(self._load.incidents))
         assert machine.measurement is not None
         if not machine.measurement.is_idle:  # it would begin the next step of a sweep with a backlog
@@ -258,4 +265,4 @@ class _Session:
         if self._load.log is not None:
             output = "".join(f"{line}\n" for line in self._supervisor.read_whole_log())
             output = redact(output, await read_hidden_values(self._cluster))
-            await asyncio.to_thread(Path(self._load.log).write_text, output)
+            await asyncio.to_thread(Path(self._load.log).write_text, output, encoding="utf-8")

@@ -22,7 +22,7 @@ from apiserver.load.client.samples import ANNOTATION
 from apiserver.load.client.settings import parse_change
 from apiserver.load.client.watches import WatchFollower
 from apiserver.testing.local_backend import LocalBackend
-from kvcluster.bench import LoadError, PlanError, Sweep
+from kvcluster.bench import CpuQuota, LoadError, PlanError, Sweep
 from kvcluster.bench.report import read_runs
 from tests.apiserver.load.recordings import CLIENT, CRD, EXAMPLES, SITE, SUBJECTS, build_load
 
@@ -280,6 +280,14 @@ async def test_a_client_that_exits_interrupts_the_run(tmp_path: Path) -> None:
     result = await run_client_load(build_load("exits", duration_s=60, log=tmp_path / "log"))
     assert result.interrupted == "the client exited with code 1; its last output is: the first event is too much"
     assert (tmp_path / "log").read_text() == "the first event is too much\n"
+
+
+@pytest.mark.integration
+async def test_the_report_names_a_cpu_quota_that_throttled_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    quota = CpuQuota(cores=0.5, throttled_periods=3)
+    monkeypatch.setattr("kvcluster.bench.cpu_quota.QuotaMeter.read", lambda meter: [quota])
+    report = format_client_report(await run_client_load(build_load("reads", duration_s=0.1)))
+    assert "CPU quota: 0.5 cores" in report and "a CPU quota throttled the run" in report
 
 
 @pytest.mark.integration

@@ -12,7 +12,7 @@ from apiserver.load.client.claims import NO_WRITES, LoadStatement, add_claims, a
 from apiserver.load.client.machine import Phase
 from apiserver.load.client.results import OUR_SIDE, build_client_result
 from apiserver.load.client.samples import Change
-from kvcluster.bench import STOPPED_BY_USER, Curve, Result, Sweep, evaluate_step, parse_slo
+from kvcluster.bench import STOPPED_BY_USER, CpuQuota, Curve, Result, Sweep, evaluate_step, parse_slo
 from kvcluster.bench.report import parse_condition
 from kvcluster.support.claims import Claim, Outcome, Statement
 from tests.apiserver.load.recordings import NAMES, SUBJECTS, RecordedRequest, read_recording, replay
@@ -98,6 +98,7 @@ def test_work_is_not_lost_if_the_client_had_no_time_for_it() -> None:
 @pytest.mark.parametrize(("name", "outcome"), [("forgets", "failed"), ("mirrors-after-restart", "passed")])
 def test_a_slow_host_puts_only_the_timings_in_doubt(name: str, outcome: str) -> None:
     result = replay_result(name, waited_share=0.95)
+    result = replace(result, cpu_quota=CpuQuota(cores=1, throttled_periods=3))
     assert OUR_SIDE in result.doubts
     assert result.outcome == judge("unanswered > 0", result) == outcome
     assert judge("kb_per_object > 1e9", result) is Outcome.PASSED

@@ -6,6 +6,7 @@ Upstream: etcd's tools/benchmark/cmd/util.go.
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
@@ -40,9 +41,13 @@ class BenchChannel:
         channel: The underlying channel, for its callbacks. Calls made directly on it have no token.
         connection: Sends unary calls.
         endpoint_index: The place of its endpoint in the plan.
+        tls_context: The context for further connections of the run, or None if no endpoint has TLS.
     """
 
-    def __init__(self, channel: Channel, token: Token | None, endpoint_index: int) -> None:
+    def __init__(
+        self, channel: Channel, token: Token | None, endpoint_index: int, tls_context: ssl.SSLContext | None
+    ) -> None:
+        self.tls_context = tls_context
         self.endpoint_index = endpoint_index
         self.channel = channel
         self._token = token
@@ -117,8 +122,22 @@ class BenchChannel:
         self.channel.close()
 
 
+def build_tls_context(plan: Plan) -> ssl.SSLContext | None:
+    """Returns None if no endpoint has TLS. It blocks the event loop for up to 100 ms, so retries must not repeat it."""
+    endpoints = parse_endpoints(plan.endpoints, is_tls=any(plan.tls))
+    if not any(endpoint.is_tls for endpoint in endpoints):
+        return None
+    context: ssl.SSLContext = build_grpc_client_context(**plan.tls._asdict())
+    return context
+
+
 async def open_channels(
-    plan: Plan, count: int, *, offset: int = 0, limits: WireLimits = CLIENT_LIMITS
+    plan: Plan,
+    count: int,
+    *,
+    offset: int = 0,
+    limits: WireLimits = CLIENT_LIMITS,
+    tls_context: ssl.SSLContext | None = None,
 ) -> list[BenchChannel]:
     """Opens `count` connections, round-robin over the plan's endpoints from index `offset`, and logs in once at each.
 
@@ -127,8 +146,7 @@ async def open_channels(
         LoadError: A connection or the authentication failed. The other connections are closed.
     """
     endpoints = parse_endpoints(plan.endpoints, is_tls=any(plan.tls))
-    has_tls = any(endpoint.is_tls for endpoint in endpoints)
-    context = build_grpc_client_context(**plan.tls._asdict()) if has_tls else None
+    context = tls_context or build_tls_context(plan)
     tokens: dict[Endpoint, Token] = {endpoint: Token(plan.user, plan.password) for endpoint in endpoints if plan.user}
     channels: list[BenchChannel] = []
     try:
@@ -137,7 +155,7 @@ async def open_channels(
             endpoint = endpoints[index]
             channel = await open_channel(endpoint, context, timeout_s=CONNECT_TIMEOUT_S, limits=limits)
             channel.ping_timeout_s = plan.timeout_s  # the keepalive must not end a stall before the timeout does
-            channels.append(BenchChannel(channel, tokens.get(endpoint), index))
+            channels.append(BenchChannel(channel, tokens.get(endpoint), index, context))
         for first in channels[: len(endpoints)]:
             await first.log_in(plan.timeout_s)
     except BaseException as error:

@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ssl
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
 
 from kvcluster import pb
-from kvcluster.bench.connections import RANGE, BenchChannel, LoadError, open_channels
+from kvcluster.bench.connections import RANGE, BenchChannel, LoadError, build_tls_context, open_channels
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.outage_rule import MIN_BACKOFF_S, Outage, find_check_interval_s
 from kvcluster.bench.plan import Plan
@@ -149,7 +150,7 @@ class ReconnectingChannel:
             await self._left.wait()
             order = [*self._list_other_endpoints(), self.current.endpoint_index]
             try:
-                self._use(await connect_to_any(plan, self._reason, order, self.current.channel.connection.limits))
+                self._use(await self._connect(self._reason, order))
             except LoadError as error:
                 self._context.interrupt(str(error))
                 return
@@ -170,11 +171,15 @@ class ReconnectingChannel:
 
     async def _has_alternative(self) -> bool:
         try:
-            other = await connect_to_any(self._context.plan, "no response", self._list_other_endpoints())
+            other = await self._connect("no response", self._list_other_endpoints())
         except LoadError:
             return False
         other.close()
         return True
+
+    async def _connect(self, reason: str, endpoints: Sequence[int]) -> BenchChannel:
+        limits = self.current.channel.connection.limits
+        return await connect_to_any(self._context.plan, reason, endpoints, limits, tls_context=self.current.tls_context)
 
     def _list_other_endpoints(self) -> list[int]:
         index = self.current.endpoint_index
@@ -182,17 +187,24 @@ class ReconnectingChannel:
 
 
 async def connect_to_any(
-    plan: Plan, reason: str, endpoints: Sequence[int] = (), limits: WireLimits = CLIENT_LIMITS
+    plan: Plan,
+    reason: str,
+    endpoints: Sequence[int] = (),
+    limits: WireLimits = CLIENT_LIMITS,
+    *,
+    tls_context: ssl.SSLContext | None = None,
 ) -> BenchChannel:
     """Returns a connection to the first endpoint that serves a read.
 
     Args:
         reason: Why a connection is needed, for the error.
         endpoints: The indexes of the endpoints, in the order of preference. By default, all.
+        tls_context: That of an earlier connection. By default, a new one.
 
     Raises:
         LoadError: No endpoint has worked within the plan's timeout.
     """
+    tls_context = tls_context or build_tls_context(plan)
     now = asyncio.get_running_loop().time
     outage = Outage(reason=reason, began_s=now(), timeout_s=plan.timeout_s)
     opened: dict[int, BenchChannel] = {}
@@ -203,7 +215,7 @@ async def connect_to_any(
         await asyncio.sleep(rank * min(HEAD_START_S, find_check_interval_s(plan.timeout_s)))
         while True:
             try:
-                (opened[index],) = await open_channels(plan, 1, offset=index, limits=limits)
+                (opened[index],) = await open_channels(plan, 1, offset=index, limits=limits, tls_context=tls_context)
                 await _read(plan, opened[index])
             except LoadError as error:
                 last_error = str(error)

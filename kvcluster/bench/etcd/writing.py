@@ -68,9 +68,10 @@ class _Connections:
         self._tasks.start(self._observe_again(endpoint, reason), "wait for a failed member")
 
     async def _observe_again(self, endpoint: int, reason: str) -> None:
+        tls_context = self._observed[endpoint].tls_context
         while True:
             with contextlib.suppress(LoadError):  # the run does not need this member
-                self._observe(await connect_to_any(self._context.plan, reason, [endpoint]))
+                self._observe(await connect_to_any(self._context.plan, reason, [endpoint], tls_context=tls_context))
                 return
 
 

@@ -8,10 +8,11 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from cryptography.hazmat.primitives.serialization import (
@@ -21,9 +22,13 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from kvcluster import AsyncCluster, cli
+from kvcluster import AsyncCluster, cli, pb
 from kvcluster.bench import BenchProgress, LoadError, Model, Plan, Readers, run_on_dask, run_plan
+from kvcluster.bench.connections import open_channels
+from kvcluster.bench.ownership import MARK
 from kvcluster.bench.permissions import check_permissions
+from kvcluster.bench.reconnecting import ReconnectingChannel
+from kvcluster.bench.workloads.unary import PUT
 from kvcluster.client import connect, prefix_end, sync
 from kvcluster.client.admin import READ, READWRITE, WRITE
 from kvcluster.errors import KvClusterError
@@ -112,6 +117,19 @@ async def test_workers_on_dask_use_mtls_and_the_user(plan: Plan):
     async with LocalCluster(host="127.0.0.1", protocol="tcp", asynchronous=True, **options) as cluster:
         result = await run_on_dask(replace(plan, workload="watch", clock="time"), cluster.scheduler_address, print)
     assert result.error_messages == {} and result.interrupted is None and result.operations == 4 * plan.put_total
+
+
+async def test_a_channel_logs_in_again_and_does_not_load_its_certificates_again(plan: Plan):
+    (first,) = await open_channels(plan, 1)
+    outcome = asyncio.get_running_loop().create_future()
+    context = mock.Mock(plan=replace(plan, ca_file="deleted.crt"))
+    with closing(ReconnectingChannel(context, first)) as channel:
+        channel.leave("a restart")
+        # The user of the certificate may not write, so this needs alice's token.
+        request = pb.PutRequest(key=b"bench/reconnected", value=MARK)
+        channel.call_unary(PUT, request.SerializeToString(), outcome.set_result)
+        assert (await asyncio.wait_for(outcome, WAIT_S)).ok
+        assert channel.current is not first
 
 
 async def test_an_expired_token_is_renewed(tmp_path: Path, pki: Path):

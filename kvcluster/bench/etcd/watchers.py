@@ -20,6 +20,8 @@ SLOW_WINDOW_BYTES = 256 * 1024
 """The HTTP/2 window of a slow stream. It is small, so that the backlog is in the server and not in the load tester."""
 REOPEN_S = 0.1
 """The backoff after the server has ended a slow stream, so that a server that ends each one causes no busy loop."""
+RESUMABLE_CODES = (codes.UNAVAILABLE, codes.INTERNAL)
+"""As in clientv3 (isHaltErr). An etcd with TLS that shuts down ends its streams without trailers, which is INTERNAL."""
 CONFIRMATIONS_PER_S = 1000
 """A server may take longer than the plan's timeout for many watchers, if it confirms at least this many in a second."""
 
@@ -164,7 +166,7 @@ class EtcdWatchers:
 
     def _on_end(self, number: int, outcome: Outcome) -> None:
         reason = f"a watch stream ended: {outcome.details} (code {outcome.code})"
-        if outcome.code == codes.UNAVAILABLE:
+        if outcome.code in RESUMABLE_CODES:
             channel = self.channels[number]
             channel.leave(f"{channel.current.channel.endpoint}: {outcome.details}")
         elif self._read_rate is not None:  # etcd's grpc-proxy ends the stream of a slow watcher

@@ -80,6 +80,9 @@ class StubCluster(Stub):
             goaway = frames.frame_header(frames.GOAWAY, 0, 0, 8) + frames.MAX_STREAM_ID.to_bytes(4) + bytes(4)
             for connection in connections:
                 connection._transport.write(goaway)
+        elif action == "break the watches":
+            for call, _ in self._watchers:
+                call.fail(codes.INTERNAL, "the response ended without trailers")
         elif action == "kill":
             self._stopped.add(member)
             for connection in connections:
@@ -189,6 +192,12 @@ def test_a_closed_loop_that_ends_with_timeouts_passes_only_if_the_server_recover
     plan = replace(WORKLOADS[workload], clients=clients)
     run(plan, Case(1, {6: ("lose the leader",), 7: ("elect",)}))
     run(plan, Case(1, {6: ("lose the leader",)}, "failed"))
+
+
+def test_watchers_resume_after_the_shutdown_of_an_etcd_with_tls():
+    actions = {3: ("drain",), 4: ("break the watches",), 5: ("kill",), 6: ("start",)}
+    result = run(WORKLOADS["watch with a reader"], Case(1, actions, incidents=1))
+    assert result.watch.delivered == result.watch.expected == 60
 
 
 def test_churn_opens_watches_at_its_rate_and_leaves_none_open():

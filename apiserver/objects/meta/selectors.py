@@ -16,6 +16,7 @@ import re
 from bisect import bisect_left
 from collections.abc import Callable, Mapping
 from functools import lru_cache, partial
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from apiserver.errors import bad_request
@@ -171,7 +172,7 @@ def parse_label_selector(text: str) -> LabelSelector:
                 raise bad_request(f"found '{following}', expected: identifier after ','")
         elif separator:
             raise bad_request(f"found '{separator}', expected: ',' or 'end of string'")
-    return LabelSelector(tuple(sorted(requirements)))
+    return LabelSelector(tuple(sorted(requirements, key=attrgetter("key"))))
 
 
 def _parse_requirement(tokens: _Tokens) -> Requirement:

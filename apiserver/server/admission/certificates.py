@@ -19,7 +19,7 @@ from typing import Any
 
 from apiserver.errors import invalid
 from apiserver.objects.meta import Object, forbidden, format_time
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, changes_only_owners, reject
 from apiserver.server.auth import MASTERS, AuthorizationRequest, Decide, Decision, User
 
 GROUP = "certificates.k8s.io"
@@ -53,7 +53,7 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
         signer = signer_of(attributes.obj)
         if (
             signer
-            and not _changes_only_owners(attributes)
+            and not changes_only_owners(attributes)
             and not (await decide_signer(attributes.options.user, "attest", signer)).allowed
         ):
             raise reject(attributes, f'user not permitted to attest for signerName "{signer}"')
@@ -66,7 +66,7 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
     async def decide_signer(user: User, verb: str, signer: str) -> Decision:
         access = AuthorizationRequest(user, verb, GROUP, "signers", name=signer, version="*")
         decision = await decide(access)
-        if decision.allowed or decision.error:
+        if decision.allowed:
             return decision
         return await decide(access._replace(name=signer.partition("/")[0] + "/*"))
 
@@ -88,16 +88,6 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
 
 def signer_of(obj: Object | None) -> str:
     return str(((obj or {}).get("spec") or {}).get("signerName", ""))
-
-
-def _changes_only_owners(attributes: Attributes) -> bool:
-    """Returns whether an update changes only ownerReferences and finalizers, as the garbage collector does."""
-
-    def without_gc_fields(obj: Object) -> Object:
-        ignored = ("ownerReferences", "finalizers", "managedFields", "resourceVersion")
-        return {**obj, "metadata": {key: value for key, value in obj["metadata"].items() if key not in ignored}}
-
-    return attributes.old is not None and without_gc_fields(attributes.obj) == without_gc_fields(attributes.old)
 
 
 async def _set_requester(attributes: Attributes) -> None:

@@ -215,6 +215,16 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
         return steps
 
 
+def changes_only_owners(attributes: Attributes) -> bool:
+    """Returns whether an update changes only ownerReferences and finalizers, as the garbage collector does."""
+
+    def without_gc_fields(obj: Object) -> Object:
+        ignored = ("ownerReferences", "finalizers", "managedFields", "resourceVersion")
+        return {**obj, "metadata": {key: value for key, value in obj["metadata"].items() if key not in ignored}}
+
+    return attributes.old is not None and without_gc_fields(attributes.obj) == without_gc_fields(attributes.old)
+
+
 def reject(attributes: Attributes, message: str, causes: list[Cause] | None = None) -> StatusError:
     """Returns the 403 error `pods "x" is forbidden: message`.
 

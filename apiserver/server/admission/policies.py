@@ -20,7 +20,7 @@ from apiserver.server.admission.chain import Attributes
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, UndecidedCheckError
 from apiserver.server.admission.mutating import VersionedObjects
 from apiserver.server.admission.reviews import build_request
-from apiserver.server.auth import AuthorizationRequest, Decide, Decision, service_account_user
+from apiserver.server.auth import ALL_AUTHENTICATED, AuthorizationRequest, Decide, Decision, service_account_user
 
 VersionsOf = Callable[[Resource], Sequence[Resource]]
 Decisions = dict[object, Decision]
@@ -219,7 +219,10 @@ async def build_activation(
         known[key] = await decide(access)
 
     def authorize(*, account: tuple[str, str] | None = None, **fields: Any) -> CheckResult:
-        user = attributes.options.user if account is None else service_account_user(*account)
+        user = attributes.options.user
+        if account is not None:  # nobody has authenticated it, so it lacks that group
+            user = service_account_user(*account)
+            user = user._replace(groups=tuple(group for group in user.groups if group != ALL_AUTHENTICATED))
         access = AuthorizationRequest(user, version="*", needs_reason=True, **fields)
         key = (account, *access[1:])  # a User is not hashable
         if key not in known:

@@ -4,7 +4,7 @@
     RoleBinding, ClusterRoleBinding    the user needs the verb `bind` on the role, or every permission in it
     aggregationRule                    the user needs all permissions, because it may select any role later
 
-An update that changes the labels of a role is checked too: an aggregationRule selects roles by their labels.
+Every update is checked, unless it changes only ownerReferences and finalizers.
 
 As in kube-apiserver, the check comes before validation, so the object may be invalid.
 
@@ -14,12 +14,10 @@ Upstream: pkg/registry/rbac.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any
 
 from apiserver.errors import not_found
-from apiserver.objects.meta import Object
 from apiserver.server import auth  # loads the modules for RBAC on first use
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, changes_only_owners, reject
 from apiserver.server.auth import (
     SUPERUSER_RULES,
     AuthorizationRequest,
@@ -48,27 +46,23 @@ def build_plugin(
             return
         obj, old = attributes.obj, attributes.old or {}
         rules, aggregation = obj.get("rules") or [], obj.get("aggregationRule")
-        before = old.get("rules") or [], old.get("aggregationRule")
-        if attributes.operation != CREATE and (rules, aggregation) == before and _labels(old) == _labels(obj):
-            return
         name = "" if attributes.operation == CREATE else attributes.name
         if (await decide_verb(attributes, "escalate", attributes.resource.plural, name)).allowed:
             return
+        if changes_only_owners(attributes):
+            return
         held = rules_of(attributes.options.user, attributes.namespace)
         message = auth.escalation_message(attributes.options.user, held, rules)
-        is_aggregated = aggregation is not None or before[1] is not None
+        is_aggregated = aggregation is not None or old.get("aggregationRule") is not None
         if not message and is_aggregated and auth.escalation_message(attributes.options.user, held, SUPERUSER_RULES):
             message = "must have cluster-admin privileges to use the aggregationRule"
         if message:
             raise reject(attributes, message)
 
     async def check_binding(attributes: Attributes) -> None:
-        if is_superuser(attributes.options.user):
+        if is_superuser(attributes.options.user) or changes_only_owners(attributes):
             return
-        obj, old = attributes.obj, attributes.old
-        reference = obj.get("roleRef") or {}
-        if old is not None and old.get("roleRef") == reference and _subjects(old) == _subjects(obj):
-            return
+        reference = attributes.obj.get("roleRef") or {}
         kind, name = reference.get("kind", ""), reference.get("name", "")
         plural = "clusterroles" if kind == "ClusterRole" else "roles"
         if (await decide_verb(attributes, "bind", plural, name)).allowed:
@@ -94,11 +88,3 @@ def build_plugin(
             PluginStep(check_binding, (CREATE, UPDATE), BINDINGS),
         ),
     )
-
-
-def _labels(obj: Object) -> Object:
-    return obj["metadata"].get("labels") or {}
-
-
-def _subjects(obj: Object) -> list[Any]:
-    return obj.get("subjects") or []

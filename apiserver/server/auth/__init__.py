@@ -44,6 +44,7 @@ from apiserver.server.auth.service_account_tokens import (
 from apiserver.server.auth.signing_keys import KeyFileError, PublicKey, SigningKeys
 from apiserver.server.auth.user import (
     ADMIN_USER,
+    ALL_AUTHENTICATED,
     ANONYMOUS_USER,
     LEASES_NAMESPACE,
     LOOPBACK_USER,

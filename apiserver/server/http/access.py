@@ -97,7 +97,10 @@ def authorization_request(request: Request, verb: str = "") -> AuthorizationRequ
         return AuthorizationRequest(request.user, verb, path=request.path)
     name, node = info.name, ""
     fields = labels = ""
-    if verb in ("list", "watch", "deletecollection"):
+    # Upstream reads no selectors for the deprecated paths with /watch/.
+    if verb in ("list", "deletecollection") or (
+        verb == "watch" and request.segments[3 if info.group else 2] != "watch"
+    ):
         fields, labels = request.query.get("fieldSelector", ""), request.query.get("labelSelector", "")
     if fields and not name:
         node = selected_field_value(request.query, "spec.nodeName")

@@ -17,7 +17,7 @@ from base64 import b64decode
 from binascii import Error as Base64Error
 from typing import Any
 
-from apiserver.errors import invalid
+from apiserver.errors import StatusError, invalid
 from apiserver.objects.meta import Object, forbidden, format_time
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, changes_only_owners, reject
 from apiserver.server.auth import MASTERS, AuthorizationRequest, Decide, Decision, User
@@ -33,11 +33,12 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
     """Builds the plugins. "Certificates" has the steps that are not plugins upstream. `decide` is the server's authorizer."""
 
     async def check_approval(attributes: Attributes) -> None:
-        await check(attributes, "approve")
+        if denial := await find_denial(attributes, "approve"):
+            raise denial
 
     async def check_status(attributes: Attributes) -> None:
-        if _is_signed(attributes.obj, attributes.old or {}):
-            await check(attributes, "sign")
+        if _is_signed(attributes.obj, attributes.old or {}) and (denial := await find_denial(attributes, "sign")):
+            raise denial
 
     async def check_pod_status(attributes: Attributes) -> None:
         signer, user = signer_of(attributes.old), attributes.options.user
@@ -58,10 +59,11 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
         ):
             raise reject(attributes, f'user not permitted to attest for signerName "{signer}"')
 
-    async def check(attributes: Attributes, verb: str) -> None:
+    async def find_denial(attributes: Attributes, verb: str) -> StatusError | None:
         signer = signer_of(attributes.old)
-        if not (await decide_signer(attributes.options.user, verb, signer)).allowed:
-            raise reject(attributes, f'user not permitted to {verb} requests with signerName "{signer}"')
+        if (await decide_signer(attributes.options.user, verb, signer)).allowed:
+            return None
+        return reject(attributes, f'user not permitted to {verb} requests with signerName "{signer}"')
 
     async def decide_signer(user: User, verb: str, signer: str) -> Decision:
         access = AuthorizationRequest(user, verb, GROUP, "signers", name=signer, version="*")

@@ -10,6 +10,7 @@ Upstream: plugin/pkg/admission/gc.
 
 from __future__ import annotations
 
+from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.auth import AuthorizationRequest, Decide, Decision
@@ -24,12 +25,14 @@ def build_plugin(decide: Decide) -> Plugin:
         owners, old_owners = _owners_of(attributes.obj), _owners_of(attributes.old)
         if owners == old_owners:
             return
-        if attributes.operation != CREATE:
-            await _check_deletion(attributes, decide)
+        if attributes.operation != CREATE and (denial := await _find_deletion_denial(attributes, decide)):
+            raise denial
         was_blocking = {owner.get("uid") for owner in old_owners if owner.get("blockOwnerDeletion")}
         for owner in owners:
             if owner.get("blockOwnerDeletion") and owner.get("uid") not in was_blocking:
-                await _check_blocking(attributes, owner, decide)
+                denial = await _find_blocking_denial(attributes, owner, decide)
+                if denial is not None:
+                    raise denial
 
     return Plugin("OwnerReferencesPermissionEnforcement", validate=(PluginStep(check, (CREATE, UPDATE)),))
 
@@ -42,8 +45,8 @@ def _owners_of(obj: Object | None) -> list[Object]:
     return ((obj or {}).get("metadata") or {}).get("ownerReferences") or []
 
 
-async def _check_deletion(attributes: Attributes, decide: Decide) -> None:
-    """Raises Forbidden unless the user may delete the object."""
+async def _find_deletion_denial(attributes: Attributes, decide: Decide) -> StatusError | None:
+    """Returns Forbidden, or None if the user may delete the object."""
     resource = attributes.requested
     request = AuthorizationRequest(
         attributes.options.user, "delete", resource.group, resource.plural, attributes.namespace, attributes.name,
@@ -51,18 +54,19 @@ async def _check_deletion(attributes: Attributes, decide: Decide) -> None:
     )  # fmt: skip
     decision = await decide(request)
     if not decision.allowed:
-        raise reject(attributes, f"cannot set an ownerRef on a resource you can't delete: {_explain(decision)}")
+        return reject(attributes, f"cannot set an ownerRef on a resource you can't delete: {_explain(decision)}")
+    return None
 
 
-async def _check_blocking(attributes: Attributes, owner: Object, decide: Decide) -> None:
-    """Raises Forbidden unless the user may update the finalizers of the owner."""
+async def _find_blocking_denial(attributes: Attributes, owner: Object, decide: Decide) -> StatusError | None:
+    """Returns Forbidden, or None if the user may update the finalizers of the owner."""
     user = attributes.options.user
     if (await decide(AuthorizationRequest(user, "update", "*", "*", "", "*", "finalizers", "*"))).allowed:
-        return  # even if the owner's kind is not served
+        return None  # even if the owner's kind is not served
     api_version, kind = owner.get("apiVersion", ""), owner.get("kind", "")
     resource = attributes.objects.find_kind(api_version, kind)
     if resource is None:
-        raise reject(
+        return reject(
             attributes,
             f"cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion {api_version} "
             f'Kind {kind}: no matches for kind "{kind}" in version "{api_version}"',
@@ -80,8 +84,9 @@ async def _check_blocking(attributes: Attributes, owner: Object, decide: Decide)
     )
     decision = await decide(request)
     if not decision.allowed:
-        raise reject(
+        return reject(
             attributes,
             "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: "
             f"{_explain(decision)}",
         )
+    return None

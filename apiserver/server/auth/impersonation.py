@@ -88,14 +88,14 @@ async def impersonate(access: AuthorizationRequest, headers: Mapping[str, str], 
     denials = []
     for mode in _modes(access.user, wanted) if is_enabled("ConstrainedImpersonation") else (_UNCONSTRAINED,):
         verb = f"impersonate:{mode}" if mode else "impersonate"
-        try:
-            if mode:
-                await _require(decide, access._replace(verb=f"impersonate-on:{mode}:{access.verb}"))
-            await _authorize_identity(decide, AuthorizationRequest(access.user, verb), wanted, mode)
-        except StatusError as denial:
-            denials.append(denial)
-        else:
+        denial = None
+        if mode:
+            denial = await _find_denial(decide, [access._replace(verb=f"impersonate-on:{mode}:{access.verb}")])
+        if denial is None:
+            denial = await _find_identity_denial(decide, AuthorizationRequest(access.user, verb), wanted, mode)
+        if denial is None:
             return Impersonation(wanted._replace(groups=_all_groups(wanted, mode)), verb if mode else "")
+        denials.append(denial)
     raise denials[0]
 
 
@@ -132,67 +132,69 @@ def _modes(requester: User, wanted: User) -> Iterator[str]:
     yield _UNCONSTRAINED
 
 
-async def _authorize_identity(decide: Decide, base: AuthorizationRequest, wanted: User, mode: str) -> None:
-    """Checks the permission for each header. `base` has the requester and the verb. Raises Forbidden."""
+async def _find_identity_denial(
+    decide: Decide, base: AuthorizationRequest, wanted: User, mode: str
+) -> StatusError | None:
+    """Returns Forbidden for the first header that is not permitted, or None. `base` has the requester and the verb."""
     check_v1 = partial(base._replace, group=_GROUP, version="v1")
     check = check_v1 if mode else base._replace
     if mode in (_ASSOCIATED_NODE, _ARBITRARY_NODE):
-        await _require(
-            decide, check(resource="nodes", name="*" if mode == _ASSOCIATED_NODE else _find_node(wanted.name))
-        )
+        name = check(resource="nodes", name="*" if mode == _ASSOCIATED_NODE else _find_node(wanted.name))
     elif account := _find_account(wanted.name):
-        await _require(decide, check(resource="serviceaccounts", namespace=account[0], name=account[1]))
+        name = check(resource="serviceaccounts", namespace=account[0], name=account[1])
     else:
-        await _require(decide, check(resource="users", name=wanted.name))
+        name = check(resource="users", name=wanted.name)
+    uids = [check_v1(resource="uids", name=wanted.uid)] if wanted.uid else []
+    group, extra = check(resource="groups"), check_v1(resource="userextras")
+    groups = [group._replace(name=value) for value in wanted.groups]
+    extras = [extra._replace(subresource=key, name=value) for key, values in wanted.extra.items() for value in values]
+
     # The filter for constrained impersonation checks the UID second. The older filter checks it last.
-    uid = check_v1(resource="uids", name=wanted.uid)
-    is_uid_last = not is_enabled("ConstrainedImpersonation")
-    if wanted.uid and not is_uid_last:
-        await _require(decide, uid)
-    groups, extras = check(resource="groups"), check_v1(resource="userextras")
-    if mode:
-        _check_groups(groups, wanted.groups)
-    checks = [groups._replace(name=group) for group in wanted.groups]
-    await _require_all(decide, checks, groups._replace(name="*") if mode else None)
-    if mode:
-        _check_extra(extras, wanted.extra)
-    checks = [extras._replace(subresource=key, name=value) for key, values in wanted.extra.items() for value in values]
-    await _require_all(decide, checks, extras._replace(subresource="*", name="*") if mode else None)
-    if wanted.uid and is_uid_last:
-        await _require(decide, uid)
+    if not is_enabled("ConstrainedImpersonation"):
+        return await _find_denial(decide, [name, *groups, *extras, *uids])
+    if not mode:
+        return await _find_denial(decide, [name, *uids, *groups, *extras])
+    return (
+        await _find_denial(decide, [name, *uids])
+        or _find_groups_error(group, wanted.groups)
+        or await _find_denial(decide, groups, wildcard=group._replace(name="*"))
+        or _find_extra_error(extra, wanted.extra)
+        or await _find_denial(decide, extras, wildcard=extra._replace(subresource="*", name="*"))
+    )
 
 
-def _check_groups(access: AuthorizationRequest, groups: tuple[str, ...]) -> None:
-    """Raises Forbidden for groups that no constrained mode may impersonate."""
+def _find_groups_error(access: AuthorizationRequest, groups: tuple[str, ...]) -> StatusError | None:
+    """Returns Forbidden for groups that no constrained mode may impersonate, or None."""
     if "" in groups:
-        raise rejection(access, "impersonating the empty string group is not allowed")
+        return rejection(access, "impersonating the empty string group is not allowed")
     if MASTERS in groups:
-        raise rejection(access._replace(name=MASTERS), f"impersonating the {MASTERS} group is not allowed")
+        return rejection(access._replace(name=MASTERS), f"impersonating the {MASTERS} group is not allowed")
+    return None
 
 
-def _check_extra(access: AuthorizationRequest, extra: Mapping[str, tuple[str, ...]]) -> None:
-    """Raises Forbidden for extras that no constrained mode may impersonate."""
+def _find_extra_error(access: AuthorizationRequest, extra: Mapping[str, tuple[str, ...]]) -> StatusError | None:
+    """Returns Forbidden for extras that no constrained mode may impersonate, or None."""
     for key, values in extra.items():
         domain, _, path = key.partition("/")
         if check_dns1123_subdomain(domain) or not _EXTRA_PATH.fullmatch(path):
             why = f'extra.key: Invalid value: "{key}": must be a domain-prefixed path (such as "acme.io/foo")'
-            raise rejection(access, f"impersonating an invalid key in extra is not allowed: {why}")
+            return rejection(access, f"impersonating an invalid key in extra is not allowed: {why}")
         if "" in values:
-            raise rejection(access, "impersonating the empty string value in extra is not allowed")
+            return rejection(access, "impersonating the empty string value in extra is not allowed")
+    return None
 
 
-async def _require(decide: Decide, access: AuthorizationRequest) -> None:
-    decision = await decide(access)
-    if not decision.allowed:
-        raise rejection(access, decision.reason)
-
-
-async def _require_all(
-    decide: Decide, checks: list[AuthorizationRequest], wildcard: AuthorizationRequest | None
-) -> None:
-    if wildcard is None or len(checks) < MANY_VALUES or not (await decide(wildcard)).allowed:
-        for access in checks:
-            await _require(decide, access)
+async def _find_denial(
+    decide: Decide, checks: list[AuthorizationRequest], wildcard: AuthorizationRequest | None = None
+) -> StatusError | None:
+    """Returns Forbidden for the first check that is not allowed, or None. `wildcard` may stand for many checks."""
+    if wildcard is not None and len(checks) >= MANY_VALUES and (await decide(wildcard)).allowed:
+        return None
+    for access in checks:
+        decision = await decide(access)
+        if not decision.allowed:
+            return rejection(access, decision.reason)
+    return None
 
 
 def _find_node(user_name: str) -> str:

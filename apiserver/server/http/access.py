@@ -37,8 +37,11 @@ ADMIN_FROM_POD_MESSAGE = (
 # Users ----------------------------------------------------------------------------------------------------------------
 
 
-async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
-    """Authenticates and authorizes a request, and sets its user. Raises Unauthorized, Forbidden or AuthorizerError."""
+async def authenticate_and_authorize(request: Request, auth: AuthChain) -> StatusError | None:
+    """Sets the user of a request, and authorizes it. Returns the error to raise, or None if it is allowed.
+
+    Raises Unauthorized, Forbidden or BadRequest if the request cannot act as that user.
+    """
     request.auth = auth
     # An in-process caller or `authenticate_early` may have set the user already.
     if request.user is ANONYMOUS_USER:
@@ -55,11 +58,12 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
         access = authorization_request(request)
         request.user, request.impersonation_constraint = await impersonate(access, request.headers, decide)
     if auth.authorizer is ALWAYS_ALLOW or is_superuser(request.user):
-        return
+        return None
     access = authorization_request(request)
     decision = await decide(access)
-    if not decision.allowed:
-        raise AuthorizerError(request.url, decision.error) if decision.error else rejection(access, decision.reason)
+    if decision.allowed:
+        return None
+    return AuthorizerError(request.url, decision.error) if decision.error else rejection(access, decision.reason)
 
 
 async def authenticate_early(request: Request) -> User:

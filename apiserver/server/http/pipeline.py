@@ -164,7 +164,8 @@ class Pipeline:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
             # This comes first: the seat depends on the user, and a denied client must not use one or have its body
             # read.
-            await authenticate_and_authorize(request, request.auth)
+            if denial := await authenticate_and_authorize(request, request.auth):
+                raise denial
             seat = self.in_flight.try_acquire_seat(request)
             if seat is not None and request.unread is not None and request.method not in READ_ONLY_METHODS:
                 self.in_flight.release(seat)  # a request is not counted while its body arrives

@@ -71,18 +71,30 @@ def access_control_for(access: AccessConfig, runtime: str) -> AccessConfig:
     Real pods run with the permissions of the user who started the cluster, so no one else may create them. An open API
     server therefore gets TLS and RBAC, unless `is_exposed` explicitly allows everything. So does one that would allow
     everything to all users of an OIDC issuer.
+
+    Raises ValueError if AlwaysAllow, in a chain that the user has chosen, could apply to those users or to anonymous
+    ones. Raises OSError or ValueError for an unusable authorization file.
     """
     if runtime == "simulated" or access.is_exposed:
         return access
+    modes: tuple[str, ...] = tuple(access.authorization_modes)
+    admits_outsiders = access.has_external_authentication
     if access.authorization_config:
-        # Unlike in the flag, AlwaysAllow in this file does not turn anonymous requests off.
-        if access.anonymous_auth is None and not access.authentication_config:
+        from apiserver.server.configuration.authorization_config import read_modes  # noqa: PLC0415 - CEL is slow to load
+
+        modes = read_modes(access.authorization_config)
+        access = access._replace(tls=True)
+        if "AlwaysAllow" in modes:  # unlike in the flag, it does not turn anonymous requests off
+            admits_outsiders = admits_outsiders or bool(access.anonymous_auth)
             access = access._replace(anonymous_auth=False)
-        return access._replace(tls=True)
-    trusts_outsiders = access.has_external_authentication and tuple(access.authorization_modes) == ("AlwaysAllow",)
-    if not (access.is_open or trusts_outsiders):
-        return access
-    return access._replace(tls=True, authorization_modes=("RBAC",))
+    elif access.is_open or (admits_outsiders and modes == ("AlwaysAllow",)):
+        return access._replace(tls=True, authorization_modes=("RBAC",))
+    if admits_outsiders and "AlwaysAllow" in modes:
+        raise ValueError(
+            "with the authorizer AlwaysAllow, anonymous users or all users of an OIDC issuer could run programs on this "
+            "host: replace it by RBAC, or pass --insecure"
+        )
+    return access
 
 
 def build_extra_mount(host_path: str, node_path: str, *, read_only: bool = False, node: str = "") -> ExtraMount:

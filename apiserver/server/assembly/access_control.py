@@ -176,7 +176,7 @@ class AccessControl:
             others.append(self._issuers.find_user)
             if loaded.anonymous is not None:
                 anonymous, anonymous_paths = loaded.anonymous, loaded.anonymous_paths
-        if anonymous and not anonymous_paths and self._chain.allows_everything:
+        if anonymous and not anonymous_paths and self._chain.has_always_allow:
             _check_unprotected_host(config, host)
 
         return Authenticator(

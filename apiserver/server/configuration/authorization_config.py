@@ -101,6 +101,11 @@ def load_chain(config: AccessConfig) -> list[str | WebhookSettings]:
     return chain
 
 
+def read_modes(path: str) -> tuple[str, ...]:
+    """Returns the types of the authorizers in a file, without validating them. Raises OSError or ValueError."""
+    return tuple(entry.get("type", "") for entry in _decode(path).get("authorizers") or ())
+
+
 def _read_flags(config: AccessConfig) -> WebhookSettings:
     version = config.authorization_webhook_version
     if version not in _REVIEW_VERSIONS:

@@ -8,7 +8,6 @@ Upstream: apiserver/pkg/authorization/union.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import takewhile
 from typing import TYPE_CHECKING, get_args
 
 from apiserver.config import AccessConfig, AuthorizationMode
@@ -52,7 +51,7 @@ class AuthorizerChain:
 
     Attributes:
         authorizer: The whole chain.
-        allows_everything: Whether the chain has AlwaysAllow, and no webhook before it that could deny.
+        has_always_allow: Whether AlwaysAllow is in the chain. It allows whatever no earlier webhook denies.
         has_rbac: Whether RBAC is in the chain.
         roles: RBAC alone. In any chain, users hold only the permissions of their roles, and may grant no others. It is
             None for the mode AlwaysAllow, in which everybody may escalate.
@@ -65,7 +64,7 @@ class AuthorizerChain:
 
             with using_features(registry.features):
                 links = load_chain(config)
-        self.allows_everything = "AlwaysAllow" in takewhile(lambda link: isinstance(link, str), links)
+        self.has_always_allow = "AlwaysAllow" in links
         self.has_rbac = "RBAC" in links
         self.authorizer = ALWAYS_ALLOW
         self.roles: Authorizer | None = None

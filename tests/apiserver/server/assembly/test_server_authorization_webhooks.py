@@ -88,7 +88,10 @@ async def test_a_file_closes_the_server_and_a_silent_webhook_times_out(start, we
         "connectionInfo": connection,
     }
     first = {"type": "Webhook", "name": "opa", "webhook": settings}
-    server = await start(write_config(tmp_path, first, {"type": "AlwaysAllow", "name": "alwaysallow"}))
+    access = write_config(tmp_path, first, {"type": "AlwaysAllow", "name": "alwaysallow"})
+    server = await start(access)
+    with pytest.raises(ValueError, match="--insecure"):  # the webhook may have no opinion about anonymous users
+        AccessControl(access._replace(tls=True), "192.0.2.1", server.registry, "", None)
     assert (await call_over_socket(server, "GET", f"{DEFAULT}/pods", token="wrong"))[0] == 401
     review = {"spec": {"user": "ada", "resourceAttributes": {"verb": "get"}}}
     _, review = await call(server, ADMIN_USER, "POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
@@ -101,6 +104,20 @@ async def test_a_file_that_allows_everything_exposes_no_host(start, tmp_path):
     assert access_control_for(access, "process") == access._replace(tls=True, anonymous_auth=False)
     with pytest.raises(ValueError, match="--insecure"):
         AccessControl(access, "192.0.2.1", (await start(access)).registry, "", None)
+
+
+def test_real_runtimes_do_not_allow_everything_to_outsiders(tmp_path):
+    from_file = write_config(tmp_path, {"type": "AlwaysAllow", "name": "alwaysallow"})
+    unsafe = [from_file._replace(anonymous_auth=True)]
+    for chain in (from_file, AccessConfig(authorization_modes=("Webhook", "AlwaysAllow"))):
+        unsafe += [chain._replace(authentication_config="file"), chain._replace(oidc_issuer_url="https://a.example")]
+    for access in unsafe:
+        with pytest.raises(ValueError, match="--insecure"):
+            access_control_for(access, "process")
+        assert access_control_for(access, "simulated") == access
+        assert access_control_for(access._replace(is_exposed=True), "process") == access._replace(is_exposed=True)
+    safe = write_config(tmp_path, {"type": "RBAC", "name": "rbac"})._replace(oidc_issuer_url="https://a.example")
+    assert access_control_for(safe, "process") == safe._replace(tls=True)
 
 
 async def prepare_places(server):

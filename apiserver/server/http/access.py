@@ -43,6 +43,8 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> Statu
     Raises Unauthorized, Forbidden or BadRequest if the request cannot act as that user.
     """
     request.auth = auth
+    if request.authentication_error is not None:
+        raise request.authentication_error
     # An in-process caller or `authenticate_early` may have set the user already.
     if request.user is ANONYMOUS_USER:
         _check_request_origin(request)
@@ -69,15 +71,19 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> Statu
 async def authenticate_early(request: Request) -> User:
     """Authenticates a request ahead of the pipeline, for middleware. Returns the user before impersonation.
 
-    The name is empty if the credentials or the origin are invalid; the pipeline rejects such a request later.
+    The name is empty if the credentials or the origin are invalid; the pipeline rejects such a request later. It is
+    not authenticated again: if its issuer had recovered meanwhile, it would be served, but audited without a user.
     """
+    if request.authentication_error is not None:
+        return User("")
     if request.user is ANONYMOUS_USER:
         try:
             _check_request_origin(request)
             request.user = await request.auth.authenticator.authenticate(
                 request.headers, request.certificate, request.warnings.append, request.path
             )
-        except StatusError:
+        except StatusError as error:
+            request.authentication_error = error
             return User("")
     return request.user
 

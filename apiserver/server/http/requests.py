@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
-from apiserver.errors import bad_request
+from apiserver.errors import StatusError, bad_request
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import go_quote, parse_duration
 from apiserver.server.auth import ANONYMOUS_USER, AuthChain, User
@@ -133,6 +133,7 @@ class Request:
             have all values, separated by newlines.
         unread: A callback that reads a body that has not arrived yet. The pipeline calls it after authorization.
         user: The user, set by authentication or by an in-process caller.
+        authentication_error: Why `authenticate_early` has rejected the request, or None.
         process: The ID of the sender's ServiceAccount token, or else its user name. The fault injector sets it.
         impersonation_constraint: The verb that has allowed a constrained impersonation, for the audit log; or "".
         certificate: The client certificate (DER), verified by TLS; b"" without one.
@@ -156,7 +157,7 @@ class Request:
     __slots__ = (
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
-        "transport", "http2_connection", "served", "_url",
+        "transport", "http2_connection", "served", "_url", "authentication_error",
         "lag", "waited_s", "is_during_startup", "dropped_parameter", "segments",
     )  # fmt: skip
 
@@ -180,6 +181,7 @@ class Request:
         self.headers = headers
         self.body = body
         self.user = user
+        self.authentication_error: StatusError | None = None
         self.process = ""
         self.impersonation_constraint = ""
         self.certificate = certificate

@@ -23,6 +23,7 @@ from apiserver.server.assembly.access_control import AccessControl
 from apiserver.server.auth import InvalidTokenError
 from apiserver.server.auth.authentication_config import load_authentication_config
 from apiserver.server.configuration import oidc_issuers
+from apiserver.server.http import authenticate_early
 from kvcluster.support.errors import ConfigError
 from kvcluster.support.security.pki import issue_serving, make_ca
 from kvcluster.support.security.trust import load_certificate
@@ -174,6 +175,20 @@ async def test_a_silent_issuer_stops_neither_the_server_nor_other_users(start, p
     server = await start(provider.access)
     assert await whoami(server, provider.token()) == 401
     assert (await whoami(server, server.credentials.token))["username"] == "kubernetes-admin"
+
+
+async def test_no_request_is_served_that_middleware_has_seen_without_a_user(start, provider):
+    server, names = await start(provider.access), []
+
+    async def audit(request, serve):
+        names.append((await authenticate_early(request)).name)
+        return await serve(request)
+
+    server.interceptor = audit
+    provider.responses["/keys"] = web.Response(status=503)
+    assert await whoami(server, provider.token()) == 401
+    assert (await whoami(server, provider.token()))["username"] == "ada"
+    assert names == ["", "ada"]
 
 
 async def test_discovery_is_retried(issuers, provider, issuer_clock):

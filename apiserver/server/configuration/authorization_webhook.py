@@ -6,9 +6,9 @@ Upstream: apiserver/plugin/pkg/authorizer/webhook.
 from __future__ import annotations
 
 import logging
-from collections import OrderedDict
-from collections.abc import Iterable
-from contextlib import suppress
+from collections import Counter, OrderedDict
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from hashlib import sha256
 
@@ -36,6 +36,11 @@ MAX_CACHED_DECISIONS = 8192
 """The size of upstream's cache for one webhook. Beyond it, the least recently used decision is dropped."""
 MAX_CACHED_BYTES = 10_000
 """A decision is not cached if its attributes have this size (upstream's maxControlledAttrCacheSize), or its reason."""
+MAX_CALLS_PER_USER = 600
+"""The most concurrent calls about one user, each of which has a connection. Further requests get status 429.
+
+It is the sum of the default max-in-flight limits, which upstream applies before authorization, and this server after it.
+"""
 MIN_TTL_S = 1e-4
 """A shorter TTL, such as 1ns, is over before the next request. It must cache nothing even if a virtual clock stands still."""
 BACKOFFS_S = (0.5, 0.75, 1.125, 1.6875)
@@ -52,9 +57,13 @@ class WebhookAuthorizer:
         self._clock = clock
         self._client = WebhookClient(kubeconfig=settings.kubeconfig)
         self._cache: OrderedDict[bytes, tuple[Decision, float]] = OrderedDict()  # each with its time of expiry
+        self._calls_by_user: Counter[str] = Counter()
 
     async def decide(self, access: AuthorizationRequest) -> Decision:
-        """Returns the webhook's decision. After a failure, that is the decision of the failurePolicy, with the error."""
+        """Returns the webhook's decision. After a failure, that is the decision of the failurePolicy, with the error.
+
+        Raises StatusError 429 or 504 for what a client can bring about, so that the next authorizer is not asked.
+        """
         settings, spec = self._settings, _build_spec(access)
         try:
             if settings.conditions and not await evaluate_with_budget(partial(self._matches, spec)):
@@ -64,13 +73,28 @@ class WebhookAuthorizer:
             if cached is not None and self._clock.monotonic_s() < cached[1]:
                 self._cache.move_to_end(key)
                 return cached[0]
-            decision = _read_decision(await self._post(_build_review(spec, settings.version)), settings.version)
+            with self._count_call(access.user.name):
+                response = await self._post(_build_review(spec, settings.version))
+            decision = _read_decision(response, settings.version)
         except (CallError, MatchConditionError) as error:
             check_deadline()  # a client that ends its own request must not get past the webhook that way
             log.info("an authorization webhook failed: %s", error)
             return Decision(False, denied=settings.denies_on_failure, error=str(error) or "unknown")
         self._remember(key, access, decision)
         return decision
+
+    @contextmanager
+    def _count_call(self, user_name: str) -> Iterator[None]:
+        if self._calls_by_user[user_name] >= MAX_CALLS_PER_USER:
+            message = "too many requests of this user are waiting for an authorization webhook"
+            raise StatusError(429, "TooManyRequests", message, {"retryAfterSeconds": 1})
+        self._calls_by_user[user_name] += 1
+        try:
+            yield
+        finally:
+            self._calls_by_user[user_name] -= 1
+            if not self._calls_by_user[user_name]:
+                del self._calls_by_user[user_name]
 
     def _matches(self, spec: Object, budget: Budget) -> bool:
         """Returns whether all conditions are true. Raises MatchConditionError if one fails and none is false."""

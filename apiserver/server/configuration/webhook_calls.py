@@ -57,6 +57,7 @@ Beyond it, the oldest is closed, so only a burst of more concurrent calls pays f
 """
 MAX_RETRIES = 10
 """The default of client-go for responses with Retry-After. After them, the last response counts."""
+_PASSWORD = re.compile(r"^(https?://[^/:]*):[^/]*@")
 _SECONDS = re.compile(r"[+-]?[0-9]{1,9}")
 
 
@@ -131,7 +132,7 @@ class WebhookClient:
             reason = error.message
         else:
             return _read(response)
-        raise error_type(f'Post "{url}{query}": {reason}')
+        raise error_type(f'Post "{_hide_password(url)}{query}": {reason}')
 
     async def _post(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes) -> _Response:
         """Posts the body once. `ca_bundle` is a caBundle; raises ValueError if it is invalid."""
@@ -159,6 +160,11 @@ class WebhookClient:
         idle, self._idle = self._idle, []
         for _, session in idle:
             await session.close()
+
+
+def _hide_password(url: str) -> str:
+    """Masks the password in the URL of a kubeconfig, as Go does: even anonymous clients see the errors of an authorizer."""
+    return _PASSWORD.sub(r"\1:***@", url)
 
 
 def _service_url(service: Object) -> str:

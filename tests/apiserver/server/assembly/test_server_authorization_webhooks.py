@@ -80,7 +80,9 @@ async def test_the_recipe_works_and_its_cache_is_bounded(start, webhook, monkeyp
 
 
 async def test_a_file_closes_the_server_and_a_silent_webhook_times_out(start, webhook, tmp_path):
-    connection = {"type": "KubeConfigFile", "kubeConfigFile": webhook.access.authorization_webhook_config_file}
+    kubeconfig = tmp_path / "opa.kubeconfig"
+    kubeconfig.write_text(kubeconfig.read_text().replace("http://", "http://server:swordfish@"))
+    connection = {"type": "KubeConfigFile", "kubeConfigFile": str(kubeconfig)}
     settings = {
         "timeout": "1ns",
         "subjectAccessReviewVersion": "v1",
@@ -97,6 +99,21 @@ async def test_a_file_closes_the_server_and_a_silent_webhook_times_out(start, we
     _, review = await call(server, ADMIN_USER, "POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
     assert review["status"]["denied"]
     assert review["status"]["evaluationError"].endswith("context deadline exceeded")
+    assert "swordfish" not in review["status"]["evaluationError"]
+
+
+async def test_one_user_cannot_take_all_connections_to_a_webhook(start, webhook, monkeypatch):
+    monkeypatch.setattr(authorization_webhook, "MAX_CALLS_PER_USER", 1)
+    server = await start(webhook.access._replace(authorization_modes=("Webhook", "AlwaysAllow")))
+    webhook.word, webhook.behavior = "secrets", "hangs"
+    async with asyncio.timeout(WAIT_S), asyncio.TaskGroup() as tasks:
+        waiting = tasks.create_task(call(server, ADA, "GET", f"{DEFAULT}/secrets"))
+        release = await webhook.held.get()
+        codes = [(await call(server, user, "GET", f"{DEFAULT}/pods"))[0] for user in (ADA, User("bob"))]
+        waiting.cancel()
+        release.set()
+    assert codes == [429, 200]
+    assert (await call(server, ADA, "GET", f"{DEFAULT}/pods"))[0] == 200
 
 
 async def test_a_file_that_allows_everything_exposes_no_host(start, tmp_path):

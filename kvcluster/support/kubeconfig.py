@@ -103,6 +103,9 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
     server = str(cluster.get("server") or "").rstrip("/")
     if not server.startswith(("http://", "https://")):
         raise KubeconfigError(f"{cluster_location}: server {server!r} is not an http:// or https:// URL")
+    for field in ("client-key", "tokenFile"):
+        if user.get(field):
+            hide_from_pods(file.parent / str(user[field]))
     token, namespace = _token(file, user_location, user), str(chosen.get("namespace") or "default")
     token_file = str(file.absolute().parent / user["tokenFile"]) if user.get("tokenFile") else ""
     if server.startswith("http://"):

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from kvcluster.support.kubeconfig import load_kubeconfig
 from kvcluster.support.process.private_dir import (
     PrivateDir,
     find_temp_files,
@@ -232,3 +233,17 @@ def test_a_file_below_a_descriptor_is_hidden_under_its_real_path(tmp_path: Path,
     finally:
         os.close(descriptor)
     assert str(tmp_path / "0.log") in private_paths()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has real nodes")
+def test_the_credentials_that_a_kubeconfig_names_are_private_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    (tmp_path / "token").write_text("secret")
+    (tmp_path / "kubeconfig").write_text("""
+        current-context: webhook
+        contexts: [{name: webhook, context: {cluster: webhook, user: server}}]
+        clusters: [{name: webhook, cluster: {server: "http://127.0.0.1:8181"}}]
+        users: [{name: server, user: {tokenFile: token, client-key: key.pem}}]
+    """)
+    load_kubeconfig(tmp_path / "kubeconfig")
+    assert {str(tmp_path / "token"), str(tmp_path / "key.pem")} <= {*private_paths()}

@@ -178,7 +178,7 @@ def extract_context(file: Path, context: str = "") -> ContextDocument:
         "current-context": name,
         "contexts": [{"name": name, "context": chosen}],
         "clusters": [{"name": chosen.get("cluster"), "cluster": cluster}],
-        "users": [{"name": chosen["user"], "user": user}] if chosen.get("user") else [],
+        "users": [{"name": chosen.get("user"), "user": user}] if user or chosen.get("user") else [],
     }
     return ContextDocument(document)
 
@@ -187,12 +187,17 @@ def _select(file: Path, context: str) -> tuple[str, dict[str, Any], dict[str, An
     """Returns the name and the entry of a context, or of the current one, and the entries of its cluster and user."""
     document = _read(file)
     name = context or document.get("current-context") or ""
-    if not name:
+    if name or "" in _list_names(document, "contexts"):
+        chosen = _entry(file, document, "contexts", "context", name)
+    elif "" in _list_names(document, "clusters"):  # the file of a webhook often has only entries without names
+        chosen = {}
+    else:
         raise KubeconfigError(f"{file}: no current-context; there are: {_names(document, 'contexts')}")
-    chosen = _entry(file, document, "contexts", "context", name)
     cluster = _entry(file, document, "clusters", "cluster", chosen.get("cluster") or "")
-    user = _entry(file, document, "users", "user", chosen["user"]) if chosen.get("user") else {}
-    return name, chosen, cluster, user
+    user_name, user_names = chosen.get("user") or "", _list_names(document, "users")
+    if not user_names or (not user_name and "" not in user_names):
+        return name, chosen, cluster, {}
+    return name, chosen, cluster, _entry(file, document, "users", "user", user_name)
 
 
 def _read(file: Path) -> dict[str, Any]:
@@ -213,7 +218,9 @@ def _read(file: Path) -> dict[str, Any]:
 
 def _list_names(document: dict[str, Any], section: str) -> list[str]:
     entries = document.get(section)
-    return [str(entry.get("name")) for entry in entries if isinstance(entry, dict)] if isinstance(entries, list) else []
+    if not isinstance(entries, list):
+        return []
+    return [str(entry.get("name") or "") for entry in entries if isinstance(entry, dict)]
 
 
 def _names(document: dict[str, Any], section: str) -> str:
@@ -223,8 +230,10 @@ def _names(document: dict[str, Any], section: str) -> str:
 def _entry(file: Path, document: dict[str, Any], section: str, field: str, name: str) -> dict[str, Any]:
     entries = document.get(section)
     for entry in entries if isinstance(entries, list) else ():
-        if isinstance(entry, dict) and entry.get("name") == name:
+        if isinstance(entry, dict) and (entry.get("name") or "") == name:
             value = entry.get(field)
+            if value is None and field == "user":  # a user without credentials
+                return {}
             if isinstance(value, dict):
                 return value
             raise KubeconfigError(f"{file}: {section}: {name!r} has no {field}")

@@ -69,7 +69,7 @@ def build_plugin(
             return
         rules = await find_rules(kind, attributes.namespace, name)
         if rules is None:
-            raise not_found(GROUP, plural, name)
+            raise not_found(GROUP, attributes.resource.plural, name)  # as upstream, with the name of the role
         message = auth.escalation_message(
             attributes.options.user, rules_of(attributes.options.user, attributes.namespace), rules
         )

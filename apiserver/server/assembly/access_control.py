@@ -62,11 +62,13 @@ def check_access_config(config: AccessConfig, host: str) -> None:
     """Raises ValueError for contradictory settings, and for an unprotected server on a non-loopback address."""
     unknown = [mode for mode in config.authorization_modes if mode not in MODES]
     if unknown or not config.authorization_modes:
+        shown = ",".join(unknown)
         raise ValueError(
-            f"authorization mode {', '.join(unknown) or '(none)'}: expected one or more of {', '.join(MODES)}"
+            f'authorization-mode "{shown}" is not a valid mode: expected one or more of {", ".join(MODES)}'
         )
     if len(set(config.authorization_modes)) != len(config.authorization_modes):
-        raise ValueError("authorization modes: duplicates are not allowed")
+        shown = " ".join(f'"{mode}"' for mode in config.authorization_modes)
+        raise ValueError(f"authorization-mode [{shown}] has mode specified more than once")
     _check_webhook_flags(config)
     if not 0 <= config.goaway_chance <= MAX_GOAWAY_CHANCE:
         raise ValueError(f"--goaway-chance can not be less than 0 or greater than {MAX_GOAWAY_CHANCE}")

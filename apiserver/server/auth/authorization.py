@@ -116,11 +116,12 @@ class AuthorizerError(StatusError):
 
 
 def _denial_message(access: AuthorizationRequest) -> str:
+    cannot = f"User {go_quote(access.user.name)} cannot {access.verb}"
     if access.path:
-        return f'User "{access.user.name}" cannot {access.verb} path "{access.path}"'.translate(_ESCAPES)
+        return f"{cannot} path {go_quote(access.path)}".translate(_ESCAPES)
     resource = f"{access.resource}/{access.subresource}" if access.subresource else access.resource
-    action = f'User "{access.user.name}" cannot {access.verb} resource "{resource}" in API group "{access.group}"'
-    scope = f'in the namespace "{access.namespace}"' if access.namespace else "at the cluster scope"
+    action = f"{cannot} resource {go_quote(resource)} in API group {go_quote(access.group)}"
+    scope = f"in the namespace {go_quote(access.namespace)}" if access.namespace else "at the cluster scope"
     return f"{action} {scope}".translate(_ESCAPES)
 
 

@@ -18,6 +18,11 @@ from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_yaml
 from kvcluster.support.process.user_files import read_file
 
 API_VERSIONS = tuple(f"apiserver.config.k8s.io/{version}" for version in ("v1", "v1beta1", "v1alpha1"))
+_KINDS = ("AuthenticationConfiguration", "AuthorizationConfiguration")
+
+
+class EmptyConfigError(ValueError):
+    """A configuration file has no document."""
 
 
 def read_config_file(path: str, kind: str, shape: dict[str, Any]) -> Object:
@@ -27,13 +32,15 @@ def read_config_file(path: str, kind: str, shape: dict[str, Any]) -> Object:
     except yaml.YAMLError as error:
         raise ValueError(describe_yaml_error(error)) from None
     if document is None:
-        raise ValueError("empty config data")
+        raise EmptyConfigError("empty config data")
     if not isinstance(document, dict) or not document.get("kind"):
         raise ValueError("Object 'Kind' is missing")
     if not document.get("apiVersion"):
         raise ValueError("Object 'apiVersion' is missing")
-    if document["kind"] != kind or document["apiVersion"] not in API_VERSIONS:
+    if document["kind"] not in _KINDS or document["apiVersion"] not in API_VERSIONS:
         raise ValueError(f'no kind "{document["kind"]}" is registered for version "{document["apiVersion"]}"')
+    if document["kind"] != kind:
+        raise ValueError(f"expected {kind}, got *apiserver.{document['kind']}")
     decoded: Object = _decode(document, {"apiVersion": str, "kind": str, **shape}, "", problems)
     if problems:
         raise ValueError(f"strict decoding error: {', '.join(problems)}")

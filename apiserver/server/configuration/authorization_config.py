@@ -22,7 +22,7 @@ from apiserver.objects.meta import (
     parse_duration,
 )
 from apiserver.objects.meta.cel import LIST, CelType, Program, StructType, parse_type
-from apiserver.server.auth.config_files import format_causes, read_config_file
+from apiserver.server.auth.config_files import EmptyConfigError, format_causes, read_config_file
 from kvcluster.support.configuration.settings import format_duration
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError, load_kubeconfig
 
@@ -157,6 +157,8 @@ def _compile(expression: str) -> Program:
 def _decode(path: str) -> Object:
     try:
         return read_config_file(path, "AuthorizationConfiguration", _SHAPE)
+    except EmptyConfigError:
+        return {}  # validation reports that it has no authorizers
     except ValueError as error:
         raise ValueError(f"failed to load AuthorizationConfiguration from file: {error}") from None
 

@@ -202,12 +202,13 @@ def _read_decision(review: object, version: str) -> Decision:
     """Returns the decision in a webhook's response. Raises CallError."""
     if not isinstance(review, dict):
         raise CallError("couldn't get version/kind; json parse error: the response is not an object")
-    _check_types(review, apiVersion=str, kind=str, metadata=dict, spec=dict, status=dict)
+    _check_types(review, apiVersion=str, kind=str)
     expected = f"{_GROUP}/{version}"
     kind, api_version = review.get("kind") or _KIND, review.get("apiVersion") or expected
     if (kind, api_version) != (_KIND, expected):
         actual = f"{api_version.removeprefix(_GROUP + '/')}.{kind}"
         raise CallError(f"converting ({actual}) to ({version}.{_KIND}): unknown conversion")
+    _check_types(review, metadata=dict, spec=dict, status=dict)
     status = review.get("status") or {}
     _check_types(status, allowed=bool, denied=bool, reason=str, evaluationError=str)
     allowed, denied, reason = status.get("allowed") is True, status.get("denied") is True, status.get("reason") or ""

@@ -3,7 +3,7 @@
     at the start, until it succeeds       the discovery document, which has the URL of the keys
     if no known key has signed a token    the keys, unless those of the last response are still fresh
 
-Known keys stay valid until a response replaces them, so an outage of an issuer locks nobody out. No token is cached.
+Known keys stay valid until a response replaces them, so an outage of an issuer locks nobody out.
 
 Upstream: apiserver/plugin/pkg/authenticator/token/oidc, and remoteKeySet in coreos/go-oidc.
 """
@@ -14,9 +14,11 @@ import asyncio
 import base64
 import logging
 import re
+from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
+from hashlib import sha256
 from urllib.parse import urljoin, urlsplit
 
 import aiohttp
@@ -37,6 +39,10 @@ FETCH_TIMEOUT_S = 30.0
 """The timeout of upstream's HTTP client for issuers."""
 EXPIRY_MARGIN_S = 30.0
 """Keys that expire within this time are no longer fresh, as in go-oidc."""
+TOKEN_CACHE_S = 10.0
+"""How long a verified token stays valid, even if it expires or its key is withdrawn. Upstream: TokenSuccessCacheTTL."""
+MAX_CACHED_TOKENS = 1024
+"""Enough for a thousand users who are active at once. Beyond it, the oldest token has to be verified again."""
 MAX_REDIRECTS = 10
 """The limit of Go's HTTP client. Beyond it, the fetch fails."""
 MAX_DOCUMENT_BYTES = 1024 * 1024
@@ -54,6 +60,8 @@ class OidcIssuers:
         self._tasks = Tasks(on_failure=lambda _: None)  # the tokens that needed the task are rejected
         self._clients = {issuer.url: _IssuerClient(issuer, clock, self._tasks) for issuer in issuers}
         self._is_started = False
+        self._clock = clock
+        self._verified: OrderedDict[bytes, tuple[User, float]] = OrderedDict()  # each with its time of expiry
 
     def start(self) -> None:
         """Starts discovery in the background, so that readiness depends on no issuer. It is idempotent."""
@@ -71,7 +79,18 @@ class OidcIssuers:
         """Returns the user of a token, or None if it names none of the issuers. Raises InvalidTokenError."""
         claims = id_tokens.read_claims(token)
         client = self._clients.get(id_tokens.issuer_url_of(claims))
-        return None if client is None else await client.verify(token, claims)
+        if client is None:
+            return None
+        digest = sha256(token.encode(errors="surrogatepass")).digest()
+        cached = self._verified.get(digest)
+        if cached is not None and self._clock.monotonic_s() < cached[1]:
+            return cached[0]
+        user = await client.verify(token, claims)
+        self._verified[digest] = user, self._clock.monotonic_s() + TOKEN_CACHE_S
+        self._verified.move_to_end(digest)
+        if len(self._verified) > MAX_CACHED_TOKENS:
+            self._verified.popitem(last=False)
+        return user
 
 
 class _IssuerClient:

@@ -215,6 +215,27 @@ async def test_keys_are_fetched_once_during_their_max_age(issuers, provider, iss
     assert await issuers.find_user(provider.token())
 
 
+@pytest.mark.parametrize(("age_s", "other_tokens"), [(10, 0), (0, 1)], ids=["expired", "evicted"])
+async def test_a_token_outlives_its_key_only_while_it_is_cached(
+    issuers, provider, issuer_clock, monkeypatch, age_s, other_tokens
+):
+    monkeypatch.setattr(oidc_issuers, "MAX_CACHED_TOKENS", 2)
+    issuers.start()
+    old = provider.token()
+    assert await issuers.find_user(old)
+    issuer_clock.elapsed_s = 3600
+    assert await issuers.find_user(old)
+    provider.rotate()
+    assert await issuers.find_user(provider.token())
+    assert await issuers.find_user(old)
+
+    issuer_clock.elapsed_s += age_s
+    for _ in range(other_tokens):
+        assert await issuers.find_user(provider.token(sub="bob"))
+    with pytest.raises(InvalidTokenError, match="signature"):
+        await issuers.find_user(old)
+
+
 async def test_an_unusable_key_set_replaces_no_keys(issuers, provider, issuer_clock):
     issuers.start()
     known = provider.token()
@@ -226,6 +247,7 @@ async def test_an_unusable_key_set_replaces_no_keys(issuers, provider, issuer_cl
         provider.responses["/keys"] = web.Response(text=body)
         with pytest.raises(InvalidTokenError, match="fetching keys"):
             await issuers.find_user(provider.token())
+        issuer_clock.elapsed_s += oidc_issuers.TOKEN_CACHE_S
         assert await issuers.find_user(known)
 
 

@@ -121,7 +121,7 @@ async def test_users_can_only_grant_permissions_that_they_have(server):
     assert status == 403
     assert '{APIGroups:["*"], Resources:["*"], Verbs:["*"]}' in obj["message"]
     status, obj = await call(server, ADA, "POST", bindings, binding("z", "ClusterRole", "gone", "ada"))
-    assert (status, obj["message"]) == (404, 'clusterroles.rbac.authorization.k8s.io "gone" not found')
+    assert (status, obj["message"]) == (404, 'rolebindings.rbac.authorization.k8s.io "gone" not found')
     aggregated = {**role("all"), "aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {"a": "b"}}]}}
     status, obj = await call(server, ADA, "POST", f"{GROUP}/clusterroles", aggregated)
     assert (status, obj["message"]) == (
@@ -138,7 +138,7 @@ async def test_an_invalid_binding_does_not_show_the_rules_of_a_namespaced_role(s
     await create(server, "namespaces/default/roles", role("hidden", rule(["get"], "", ["secrets"])))
     invalid = binding("x", "Role", "default/hidden", "ada")
     status, obj = await call(server, ADA, "POST", f"{GROUP}/clusterrolebindings", invalid)
-    assert (status, obj["message"]) == (404, 'roles.rbac.authorization.k8s.io "default/hidden" not found')
+    assert (status, obj["message"]) == (404, 'clusterrolebindings.rbac.authorization.k8s.io "default/hidden" not found')
 
 
 async def test_a_label_that_adds_rules_to_other_roles_needs_these_rules(server):

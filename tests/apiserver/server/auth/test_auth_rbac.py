@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from apiserver.server.auth import AuthorizationRequest, User, rejection, service_account_user
+from apiserver.server.auth import AuthorizationRequest, Decision, User, rejection, service_account_user
 from apiserver.server.auth.rbac import CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, RoleIndex
 from tests.call_counter import CountedCalls
 from tests.repetitions import slow_after
@@ -208,7 +208,9 @@ def test_a_decision_names_the_binding_the_role_and_the_subject():
         cluster_role_bindings=[binding("all-dev", "ClusterRole", "reader", ("Group", "dev"))],
     )
     decision = roles.decide(AuthorizationRequest(ADA, "get", resource="pods", namespace="shop"))
-    assert decision == (True, 'RBAC: allowed by ClusterRoleBinding "all-dev" of ClusterRole "reader" to Group "dev"')
+    assert decision == Decision(
+        True, 'RBAC: allowed by ClusterRoleBinding "all-dev" of ClusterRole "reader" to Group "dev"'
+    )
 
 
 def test_a_role_binding_is_named_with_its_namespace():
@@ -225,7 +227,7 @@ def test_a_role_binding_is_named_with_its_namespace():
 def test_a_missing_bound_role_is_named_in_the_reason():
     roles = index(cluster_role_bindings=[binding("x", "ClusterRole", "gone", ("User", "ada"))])
     decision = roles.decide(AuthorizationRequest(ADA, "get", resource="pods"))
-    assert decision == (False, 'RBAC: clusterrole.rbac.authorization.k8s.io "gone" not found')
+    assert decision == Decision(False, 'RBAC: clusterrole.rbac.authorization.k8s.io "gone" not found')
 
 
 def test_members_of_system_masters_may_do_everything():

@@ -34,7 +34,7 @@ from apiserver.client import (
 from apiserver.controllers.catalog import Factory, choose_controllers
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from apiserver.errors import ORDINARY_ERRORS, StatusError
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.predicates import check_callback
@@ -89,7 +89,7 @@ class ControllerManager:
         signing: Callable[[], tuple[bytes, bytes]] | None = None,
         sign_account_token: Callable[[Object, str], str] | None = None,
         others: Mapping[str, Callable[[ControllerContext], Controller[Any]]] = {},
-        version: KubernetesVersion = DEFAULT_VERSION,
+        version: str = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
         gate: StateGate | None = None,

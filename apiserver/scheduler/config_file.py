@@ -26,7 +26,7 @@ from base64 import b64decode
 from typing import Any
 
 from apiserver.errors import Causes
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta import Object, check_qualified_name, child, duplicate, invalid, missing
 from apiserver.objects.placement.resources import is_native
 from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
@@ -42,7 +42,7 @@ _REMOVED_PLUGINS = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits
 _REMOVED = f'was invalid in version "v1" (KubeSchedulerConfiguration is version "{API_VERSION}")'
 
 
-def parse_config(document: Any, *, version: KubernetesVersion = DEFAULT_VERSION) -> SchedulerConfig:
+def parse_config(document: Any, *, version: str = DEFAULT_VERSION) -> SchedulerConfig:
     """Parses a KubeSchedulerConfiguration.
 
     Args:

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from apiserver.client import Client, TimerClock
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
 from apiserver.scheduler.config_types import raise_field_errors
 from apiserver.scheduler.device_claims import DeviceClaims
@@ -33,7 +33,7 @@ from kvcluster.support.configuration.argument_types import check_types, checked,
 
 
 @checked
-def check_config(config: SchedulerConfig, *, version: KubernetesVersion = DEFAULT_VERSION) -> None:
+def check_config(config: SchedulerConfig, *, version: str = DEFAULT_VERSION) -> None:
     """Validates a configuration by creating all of its plugins. Use it to fail before a cluster starts.
 
     Args:

@@ -25,7 +25,7 @@ from typing import Any
 
 from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
 from apiserver.errors import ORDINARY_ERRORS
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, is_enabled, using_features
+from apiserver.features import DEFAULT_VERSION, find_features, is_enabled, using_features
 from apiserver.features.delays import StateGate
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig
@@ -96,7 +96,7 @@ class Scheduler:
         config: SchedulerConfig | None = None,
         *,
         clock: TimerClock | None = None,
-        version: KubernetesVersion = DEFAULT_VERSION,
+        version: str = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         gate: StateGate | None = None,
     ) -> None:

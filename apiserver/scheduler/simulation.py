@@ -15,7 +15,7 @@ from copy import deepcopy
 from random import Random
 from typing import Any, NamedTuple
 
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.placement.resources import default_requests, resource_list_of
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig
@@ -83,7 +83,7 @@ class Simulation:
         *,
         others: Collection[Object] = (),
         reschedule: bool = False,
-        version: KubernetesVersion = DEFAULT_VERSION,
+        version: str = DEFAULT_VERSION,
     ) -> None:
         self._features = find_features(version)
         with using_features(self._features):
@@ -179,7 +179,7 @@ def simulate(
     pods: Iterable[Object],
     config: SchedulerConfig | None = None,
     *,
-    version: KubernetesVersion = DEFAULT_VERSION,
+    version: str = DEFAULT_VERSION,
 ) -> list[Placement]:
     """Schedules pods offline, with the decisions of the real scheduler. Use it to test a plugin or plan capacity.
 

@@ -13,7 +13,7 @@ import yaml
 
 from apiserver.client import Manifests
 from apiserver.controllers import choose_controllers
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features
+from apiserver.features import DEFAULT_VERSION, find_features
 from kvcluster.bench import Incident, PlanError
 
 MAX_OBJECTS = 1_000_000
@@ -99,7 +99,7 @@ class ClientLoad:
     deployment: str | None = None
     controllers: Sequence[str] = ()
     nodes: int = 0
-    version: KubernetesVersion | None = None
+    version: str | None = None
 
     def __post_init__(self) -> None:
         if isinstance(self.command, str) or not self.command:

@@ -31,7 +31,7 @@ from apiserver.client import (
     resource_name,
 )
 from apiserver.errors import ORDINARY_ERRORS
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
@@ -130,7 +130,7 @@ class Fleet:
         renew_leases: RenewLeases = renew_none,
         skipper: Skipper | None = None,
         ledger: Ledger | None = None,
-        version: KubernetesVersion = DEFAULT_VERSION,
+        version: str = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
         max_log_lines: int = MAX_LINES,

@@ -74,6 +74,10 @@ def describe_removal(plan: Plan) -> str | None:
     # `etcdctl del` would delete by name. This is the shortest run, of the one workload that can overwrite nothing.
     command = ["kvcluster", "bench", "txn", f"--endpoints={','.join(plan.endpoints)}", f"--prefix={plan.prefix}"]
     command += ["--total=1", "--warm-up=0", "--delete"]
-    return "The keys of the test are still in the store. This command deletes them, and no others: " + format_command(
-        *command
-    )
+    tls_files = {"--cacert": plan.ca_file, "--cert": plan.cert_file, "--key": plan.key_file}
+    command += [f"{flag}={path}" for flag, path in tls_files.items() if path]
+    if plan.insecure_skip_verify:
+        command.append("--insecure-skip-tls-verify")
+    subject = "With the same --user, this command" if plan.user else "This command"  # credentials are never printed
+    advice = f"{subject} deletes them, and no others: {format_command(*command)}"
+    return f"The keys of the test are still in the store. {advice}"

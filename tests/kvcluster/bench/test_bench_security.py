@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -24,6 +25,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from kvcluster import AsyncCluster, cli, pb
 from kvcluster.bench import BenchProgress, LoadError, Model, Plan, Readers, run_on_dask, run_plan
+from kvcluster.bench.cleanup import describe_removal
 from kvcluster.bench.connections import open_channels
 from kvcluster.bench.ownership import MARK
 from kvcluster.bench.permissions import check_permissions
@@ -239,6 +241,14 @@ def etcdctl_variables(plan: Plan, monkeypatch: pytest.MonkeyPatch) -> None:
     variables = {"ENDPOINTS": endpoint, "CACERT": plan.ca_file, "CERT": plan.cert_file, "KEY": plan.key_file}
     for name, value in variables.items():
         monkeypatch.setenv(f"ETCDCTL_{name}", value)
+
+
+def test_the_command_that_removes_the_keys_has_the_tls_flags(plan: Plan, capsys: pytest.CaptureFixture[str]):
+    advice, _, command = str(describe_removal(replace(plan, prefix="bench/removal/"))).partition(": kvcluster ")
+    assert "--user" in advice and PASSWORD not in command
+    with pytest.raises(SystemExit) as exit:
+        cli.run([*shlex.split(command), f"--user=alice:{PASSWORD}", f"--timeout={WAIT_S}"])
+    assert exit.value.code == 0 and "Deleted" in capsys.readouterr().out
 
 
 def read_descendants(pid: int) -> Iterator[bytes]:

@@ -79,13 +79,29 @@ class _DaskChannel:
         """Reads the coordinator's messages. If they cease, it sets the deadline of the cleanup and raises LoadError."""
         while True:
             try:
-                kind, data = await asyncio.to_thread(self._in.get, timeout=SILENCE_S)
+                kind, data = await self._read_message()
             except OSError as error:  # the timeout, or the scheduler is gone
                 self.is_orphaned = True
                 deadline.reschedule(asyncio.get_running_loop().time() + ORPHAN_CLEANUP_S)
                 raise LoadError(COORDINATOR_LOST) from error
             if kind != "heartbeat":
                 self._received.put_nowait((kind, data))
+
+    async def _read_message(self) -> Any:
+        """Raises TimeoutError after SILENCE_S. With the queue's own timeout, Dask's scheduler would log errors."""
+        reading = asyncio.get_running_loop().run_in_executor(None, self._in.get)
+        try:
+            await asyncio.wait([reading], timeout=SILENCE_S)
+            if not reading.done():
+                raise TimeoutError
+            return reading.result()
+        finally:
+            reading.cancel()
+
+    def close(self) -> None:
+        """Wakes the thread that still waits for a message, because the task cannot end before it."""
+        with contextlib.suppress(OSError):
+            self._in.put(["heartbeat", None])
 
 
 def _read_wall_clock_ns() -> int:
@@ -135,7 +151,7 @@ def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
                 return "lost", COORDINATOR_LOST
             return "failed", str(error)
         finally:
-            channel.send("over")
+            channel.close()
 
     return asyncio.run(work())
 
@@ -254,8 +270,6 @@ async def _listen(run: BenchRun, messages: Any, workers: Sequence[_DaskWorker]) 
             return
         if kind == "started":
             workers[index].address = data
-        elif kind == "over":
-            workers[index].send("stop")  # every worker waits for a message until it gets this one
         else:
             run.on_message(workers[index], kind, data)
 

@@ -13,7 +13,8 @@ import pytest
 from kvcluster import AsyncCluster
 from kvcluster.bench import LoadError, Plan, dask, run_on_dask
 
-pytestmark = pytest.mark.integration
+# A Dask worker logs that error if it is closed during one of its own heartbeats.
+pytestmark = [pytest.mark.integration, pytest.mark.logs_errors("Failed to communicate with scheduler during heartbeat")]
 
 
 async def test_too_few_threads_are_reported():
@@ -74,7 +75,6 @@ async def test_the_latencies_are_corrected_for_a_clock_that_is_a_day_ahead():
     assert result.outcome == "passed" and not result.stated_doubts and 0 < result.latency_ms.max < day_ms / 2
 
 
-@pytest.mark.logs_errors("Exception while handling op queue_get")
 async def test_a_task_ends_if_the_command_is_silent(monkeypatch: pytest.MonkeyPatch):
     distributed = pytest.importorskip("distributed")
     monkeypatch.setattr(dask, "SILENCE_S", 600)

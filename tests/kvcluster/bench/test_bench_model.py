@@ -178,6 +178,7 @@ async def test_a_file_runs_on_etcd_and_through_its_proxy(tmp_path: Path, etcd_ur
 
 
 @pytest.mark.integration
+@pytest.mark.logs_errors("Failed to communicate with scheduler during heartbeat")  # if Dask's worker closes during one
 async def test_a_file_runs_on_dask(tmp_path: Path):
     distributed = pytest.importorskip("distributed")
     text = "{put_total: 10, warm_up_s: 0, data: {preloaded: 5}, writers: [{}], watchers: [{since: history}]}"

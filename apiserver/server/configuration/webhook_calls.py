@@ -208,13 +208,23 @@ async def _receive(response: aiohttp.ClientResponse) -> bytes:
     return b"".join(chunks)
 
 
-def _read_failure(body: bytes) -> str:
-    """Returns the message if the body is a Status that reports a failure, or else ""."""
+def _read_failure(body: bytes) -> Object | None:
+    """Returns the body if it is a Status that reports a failure."""
     with suppress(CallError):
         status = parse_json(body, CallError)
         if isinstance(status, dict) and (status.get("kind"), status.get("status")) == ("Status", "Failure"):
-            return str(status.get("message") or "")
-    return ""
+            return status
+    return None
+
+
+def _is_transient(failure: Object) -> bool:
+    """Returns whether a Status asks for a retry. The HTTP status does not matter then. Upstream: DefaultShouldRetry."""
+    reason, code, details = failure.get("reason"), failure.get("code"), failure.get("details")
+    if reason in ("InternalError", "Timeout", "TooManyRequests") or code == 429:
+        return True
+    if not reason and code in (500, 504):
+        return True
+    return isinstance(details, dict) and (reason == "ServerTimeout" or bool(details.get("retryAfterSeconds")))
 
 
 def _read(response: _Response) -> object:
@@ -224,10 +234,14 @@ def _read(response: _Response) -> object:
             shown = content_type or "application/json"
             raise CallError(f"0-length response with status code: {status} and content type: {shown}")
         return parse_json(body, CallError)
-    is_transient = status == 429 or (status >= 500 and status != 503) or bool(retry_after_s)
+    failure = _read_failure(body)
+    if failure is not None:
+        is_transient = _is_transient(failure)
+    else:
+        is_transient = status == 429 or (status >= 500 and status != 503) or bool(retry_after_s)
     error_type = TransientCallError if is_transient else CallError
-    if message := _read_failure(body):
-        raise error_type(message)
+    if failure is not None and failure.get("message"):
+        raise error_type(str(failure["message"]))
     is_text = not content_type or content_type.lower().startswith("text/")
     text = body[:2048].decode(errors="replace").strip() if is_text else "unknown"
     if status in (403, 415) or (status == 406 and text not in ("", "unknown")):

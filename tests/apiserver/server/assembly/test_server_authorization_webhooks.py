@@ -45,6 +45,10 @@ class Webhook:
             return web.json_response({"status": {"allowed": True}})
         if self.behavior == "denies":
             return web.json_response({"status": {"denied": True}})
+        if self.behavior == "reports a lasting failure once":
+            self.word = "nothing"
+            failure = {"apiVersion": "v1", "kind": "Status", "status": "Failure", "message": "no", "code": 403}
+            return web.json_response(failure, status=500)
         if self.behavior == "hangs":
             release = asyncio.Event()
             self.held.put_nowait(release)
@@ -77,6 +81,14 @@ async def test_the_recipe_works_and_its_cache_is_bounded(start, webhook, monkeyp
     rows = [("secrets", 403, 1), ("pods", 200, 2), ("secrets", 403, 2), ("services", 200, 3), ("pods", 200, 4)]
     for plural, code, reviews in rows:
         assert ((await call(server, ADA, "GET", f"{DEFAULT}/{plural}"))[0], webhook.reviews) == (code, reviews)
+
+
+async def test_the_status_in_the_body_decides_whether_a_failure_is_retried(start, webhook):
+    server = await start(webhook.access)
+    webhook.word, webhook.behavior = "secrets", "reports a lasting failure once"
+    review = {"spec": {"user": "ada", "resourceAttributes": {"verb": "get", "resource": "secrets"}}}
+    _, review = await call(server, ADMIN_USER, "POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
+    assert (review["status"]["allowed"], webhook.reviews) == (False, 1)
 
 
 async def test_a_file_closes_the_server_and_a_silent_webhook_times_out(start, webhook, tmp_path):

@@ -47,14 +47,18 @@ def change(setting: Setting) -> Any:
         "advertise-address": "192.0.2.1", "etcd-compaction-interval": "0", "event-ttl": "1h30m",
         "service-account-max-token-expiration": "24h", "service-node-port-range": "7-8", "observer-timeout": "5s",
         "max-requests-inflight": "0", "max-mutating-requests-inflight": "7", "goaway-chance": 0.01, "reaction-time": "0",
+        "authorization-webhook-cache-authorized-ttl": "0", "authorization-webhook-cache-unauthorized-ttl": "1m",
     }  # fmt: skip
     return special.get(setting.flag.name, "a=b" if isinstance(setting.default_argument, str) else ["a=b", "-c d"])
 
 
 @pytest.mark.parametrize("name", SETTINGS)
 def test_up_gives_each_setting_to_the_process_of_the_server(name: str):
-    config = build(ApiServerConfig, {name: change(SETTINGS[name])})
-    assert config != ApiServerConfig()
+    required = {}
+    if name.startswith("oidc-"):
+        required = {"oidc-issuer-url": "https://issuer.example", "oidc-client-id": "kubernetes"}
+    config = build(ApiServerConfig, required | {name: change(SETTINGS[name])})
+    assert config != build(ApiServerConfig, required)
     assert read(*arguments_of(config)) == config
     assert parse_flags(["--allow-privileged", *arguments_of(config)])[0].server == config
 

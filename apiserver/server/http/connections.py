@@ -35,7 +35,7 @@ MAX_UNREAD_BYTES = 256 * 1024 * 1024
 Beyond it, the connections and streams with the largest buffers are aborted.
 """
 DRAINED_SHARE = 1 / 16
-"""A burst that exceeded MAX_UNREAD_BYTES is over when at most this share of MAX_UNREAD_BYTES is still unread.
+"""A burst lasts while more than this share of MAX_UNREAD_BYTES is unread.
 
 The share is not zero, because the buffers of a busy server are never all empty.
 """
@@ -72,7 +72,7 @@ class HttpServer:
         self._http2_settings = http2
         self._http2_connections: dict[Http2Connection, None] = {}
         self._sweeper: asyncio.TimerHandle | None = None
-        self._was_full = False
+        self._is_in_burst = False
 
     def __call__(self) -> asyncio.Protocol:
         if self._sweeper is None:
@@ -115,19 +115,21 @@ class HttpServer:
 
     def _return_memory_of_burst(self) -> None:
         """Returns the memory of drained buffers to the system. The allocator would keep whatever lies between live blocks."""
-        if not self._was_full:
+        if not self._is_in_burst:
             return
         unread_bytes = sum(buffer.buffered_bytes for buffer in self._list_buffers())
         if unread_bytes <= DRAINED_SHARE * MAX_UNREAD_BYTES:
-            self._was_full = False
+            self._is_in_burst = False
             return_free_memory()
 
     def _enforce_buffer_limit(self) -> None:
         buffers = self._list_buffers()
-        excess_bytes = sum(buffer.buffered_bytes for buffer in buffers) - MAX_UNREAD_BYTES
+        unread_bytes = sum(buffer.buffered_bytes for buffer in buffers)
+        if unread_bytes > DRAINED_SHARE * MAX_UNREAD_BYTES:
+            self._is_in_burst = True
+        excess_bytes = unread_bytes - MAX_UNREAD_BYTES
         if excess_bytes <= 0:
             return
-        self._was_full = True
         for buffer in sorted(buffers, key=attrgetter("buffered_bytes"), reverse=True):
             if excess_bytes <= 0:
                 break

@@ -274,6 +274,20 @@ async def test_the_limit_on_unread_responses_resets_the_streams_with_the_most(ht
         assert large.reset_code == frames.INTERNAL_ERROR
 
 
+async def test_memory_is_returned_after_a_burst_that_stays_below_the_limit(http: Http, monkeypatch):
+    trims = []
+    monkeypatch.setattr(connections, "return_free_memory", lambda: trims.append(True))
+    monkeypatch.setattr(connections, "MAX_UNREAD_BYTES", 100_000)
+    await http.create("large", filler="x" * 50_000)
+    async with connect_http2(await open_tls(http.server), window_bytes=1000) as client:
+        large = client.open("GET", f"{CONFIGMAPS}/large")
+        await large.status()
+        let_time_pass(http, 0)
+        await large.read()
+        let_time_pass(http, 0)
+        assert len(trims) == 1
+
+
 async def test_memory_is_returned_once_after_a_burst_of_unread_responses(http: Http, monkeypatch):
     trims = []
     monkeypatch.setattr(connections, "return_free_memory", lambda: trims.append(True))

@@ -38,13 +38,13 @@ ADMIN_FROM_POD_MESSAGE = (
 
 
 async def authenticate_and_authorize(request: Request, auth: AuthChain) -> StatusError | None:
-    """Sets the user of a request, and authorizes it. Returns the error to raise, or None if it is allowed.
+    """Sets the user of a request, and authorizes it. Returns the error to respond with, or None if it is allowed.
 
     Raises Unauthorized, Forbidden or BadRequest if the request cannot act as that user.
     """
     request.auth = auth
     if request.authentication_error is not None:
-        raise request.authentication_error
+        return request.authentication_error
     # An in-process caller or `authenticate_early` may have set the user already.
     if request.user is ANONYMOUS_USER:
         _check_request_origin(request)
@@ -83,7 +83,8 @@ async def authenticate_early(request: Request) -> User:
                 request.headers, request.certificate, request.warnings.append, request.path
             )
         except StatusError as error:
-            request.authentication_error = error
+            # The copy has no traceback, which would refer back to the request.
+            request.authentication_error = StatusError(error.code, error.reason, error.message, error.details)
             return User("")
     return request.user
 

@@ -165,7 +165,8 @@ class Pipeline:
             # This comes first: the seat depends on the user, and a denied client must not use one or have its body
             # read.
             if denial := await authenticate_and_authorize(request, request.auth):
-                raise denial
+                # If it were raised, its traceback and this variable would keep the request in a reference cycle.
+                return error_response(denial, request.headers.get("accept", ""))
             seat = self.in_flight.try_acquire_seat(request)
             if seat is not None and request.unread is not None and request.method not in READ_ONLY_METHODS:
                 self.in_flight.release(seat)  # a request is not counted while its body arrives

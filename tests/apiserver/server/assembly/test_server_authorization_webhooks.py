@@ -1,6 +1,7 @@
 """Authorization webhooks: the recipe, the limits, and the places that the recordings of test_auth_recorded.py do not reach."""
 
 import asyncio
+import gc
 import json
 import re
 from pathlib import Path
@@ -15,6 +16,7 @@ from apiserver.cluster.runtimes import access_control_for
 from apiserver.server.assembly.access_control import AccessControl
 from apiserver.server.auth import ADMIN_USER, User
 from apiserver.server.configuration import authorization_webhook
+from apiserver.server.http.requests import Request
 from tests.apiserver.server.assembly import test_server_device_claims as claims
 from tests.apiserver.server.assembly.conftest import call, call_over_socket
 from tests.apiserver.server.assembly.test_server_certificates import BODIES
@@ -89,6 +91,18 @@ async def test_the_status_in_the_body_decides_whether_a_failure_is_retried(start
     review = {"spec": {"user": "ada", "resourceAttributes": {"verb": "get", "resource": "secrets"}}}
     _, review = await call(server, ADMIN_USER, "POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
     assert (review["status"]["allowed"], webhook.reviews) == (False, 1)
+
+
+@pytest.mark.usefixtures("small_heap")
+async def test_a_denied_request_is_freed_without_the_garbage_collector(start):
+    server = await start(AccessConfig(authorization_modes=("RBAC",)))
+    path = f"{DEFAULT}/secrets/denied-and-freed"
+    gc.disable()
+    try:
+        assert (await call(server, ADA, "GET", path))[0] == 403
+        assert not [obj for obj in gc.get_objects() if type(obj) is Request and obj.path == path]
+    finally:
+        gc.enable()
 
 
 async def test_a_file_closes_the_server_and_a_silent_webhook_times_out(start, webhook, tmp_path):

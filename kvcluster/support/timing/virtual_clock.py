@@ -36,7 +36,7 @@ import math
 import selectors
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from time import thread_time
 from typing import Any, Literal, NamedTuple, Protocol
 
@@ -159,6 +159,7 @@ class _Timer:
         """Cancels the timer and releases its callback at once, because the timer may stay in its heap for a long time."""
         self.is_cancelled = True
         self.callback, self.args = _do_nothing, ()
+        self.context = Context()  # a context variable may refer to a whole cluster that has stopped
 
     def run(self) -> None:
         """Runs the callback in the context of `call_later`, as asyncio does. The timer may be cancelled by now."""

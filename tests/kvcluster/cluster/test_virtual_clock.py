@@ -58,6 +58,16 @@ def test_cancelled_timers_keep_no_memory():
     assert len(clock.heap) <= MIN_PURGE
 
 
+def test_a_cancelled_timer_releases_its_context_variables():
+    clock = VirtualClock("manual")
+    cluster: ContextVar[object] = ContextVar("cluster")
+    cluster.set(asyncio.Event())
+    reference = weakref.ref(cluster.get())
+    clock.call_later(60, print).cancel()
+    cluster.set(None)
+    assert reference() is None
+
+
 def test_routine_runs_at_its_own_time_on_the_way_to_skipped_work():
     clock = VirtualClock("auto")
     times_s: list[float] = []

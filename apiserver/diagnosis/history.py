@@ -159,13 +159,13 @@ class IncompleteHistory(History):
     def check_complete(self) -> NoReturn:
         raise self._error.with_traceback(None)
 
-    def _refuse(self, *_: object) -> NoReturn:
+    def _reject(self, *_: object) -> NoReturn:
         self.check_complete()
 
-    __len__ = __iter__ = __reversed__ = __getitem__ = __contains__ = _refuse
-    __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = _refuse
-    __add__ = __radd__ = __mul__ = __rmul__ = _refuse
-    copy = count = index = pop = _refuse
+    __len__ = __iter__ = __reversed__ = __getitem__ = __contains__ = _reject
+    __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = _reject
+    __add__ = __radd__ = __mul__ = __rmul__ = _reject
+    copy = count = index = pop = _reject
 
 
 def _find_mention(change_object: str, text: str) -> int:

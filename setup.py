@@ -22,8 +22,10 @@ COMPILED = {
     "apiserver/objects/protobuf": "decoder encoder envelope wire",
     "apiserver/server/registry": "metadata writes",
     "apiserver/server/storage": "interning",
-    "apiserver/scheduler": "affinity_terms cache cycle event_handlers framework node_index node_info node_sets node_usage "
-    "plugin_results plugin_table pod_counts pod_index pod_info profile queue resource_pass uncached_plugins",
+    "apiserver/scheduler": "cache framework queue",
+    "apiserver/scheduler/cycle": "cycle plugin_table resource_pass uncached_plugins",
+    "apiserver/scheduler/runtime": "plugin_results profile",
+    "apiserver/scheduler/plugins/helpers": "pod_counts",
     "apiserver/scheduler/plugins": "balanced_allocation basic image_locality inter_pod_affinity node_affinity "
     "node_resources_fit pod_topology_spread",
 }
@@ -36,7 +38,7 @@ requests and the watch cache: compiled, their attributes take interpreted code l
 A compiled class must not inherit from an interpreted exception: its instances crash the garbage collector. Such classes are in
 the modules `errors`.
 
-scheduler/plugin_calls stays Python, because the watchdog looks for its frames to name a plugin that hangs."""
+scheduler/runtime/plugin_calls stays Python, because the watchdog looks for its frames to name a plugin that hangs."""
 
 INTERPRETED = {
     "kvcluster/apply": "attributes auth membership",

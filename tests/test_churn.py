@@ -9,8 +9,9 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.nodes.reports import assumptions
-from apiserver.scheduler import cache, plugin_results
+from apiserver.scheduler.cache import cache
 from apiserver.scheduler.plugins import pod_topology_spread
+from apiserver.scheduler.runtime import plugin_results
 from apiserver.scheduler.scheduler import Scheduler
 from apiserver.testing.access import backend_of
 from kvcluster import Cluster

@@ -19,7 +19,7 @@ from itertools import count
 from random import Random
 
 from apiserver.nodes.simulated import shell
-from apiserver.nodes.simulated.command_outcomes import predict_pod
+from apiserver.nodes.simulated.containers.command_outcomes import predict_pod
 from tests.apiserver.nodes.simulated.costly_scripts import LOOP, all_scripts, pod_with_script, random_script
 
 SMALL, LARGE = 300, 30_000

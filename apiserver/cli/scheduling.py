@@ -14,7 +14,7 @@ from apiserver.client import Client
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion, find_features, using_features
 from apiserver.objects.meta import load_config_file
 from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, check_config, parse_config
-from apiserver.scheduler.profile import PluginNotFoundError
+from apiserver.scheduler.runtime.profile import PluginNotFoundError
 from kvcluster.cli.running import UsageError
 from kvcluster.support.process.user_files import read_file
 

@@ -36,7 +36,7 @@ from apiserver.controllers.controller import Resumption
 from apiserver.features import using_features
 from apiserver.nodes.reports.assumptions import AssumptionRecord, Assumptions
 from apiserver.nodes.simulated import DeviceSource, NodeSpec
-from apiserver.nodes.simulated.node_specs import idle_after_start_s
+from apiserver.nodes.simulated.node.node_specs import idle_after_start_s
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server.auth import LOOPBACK_USER
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.observed.gate import ObserverGate
     from apiserver.controllers import ControllerManager
     from apiserver.nodes.simulated import Fleet
-    from apiserver.nodes.simulated.container_logs import WrittenLines
+    from apiserver.nodes.simulated.containers.container_logs import WrittenLines
     from apiserver.scheduler import Scheduler
     from apiserver.server import ApiServer
     from apiserver.server.http import Request

@@ -24,7 +24,7 @@ from apiserver.controllers.initial_objects import (
     describe_registration,
 )
 from apiserver.nodes.registration import LEASE_NAMESPACE, LEASES, NODES, build_lease
-from apiserver.nodes.simulated.node_specs import NodeSpec, build_registered_node
+from apiserver.nodes.simulated.node.node_specs import NodeSpec, build_registered_node
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_micro_time, merge_patch
 from apiserver.protocols.kubelet_socket import socket_annotations

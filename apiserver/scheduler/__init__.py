@@ -3,9 +3,9 @@
 A plugin implements one or more extension points, such as `FilterPlugin` or `ScorePlugin`, and is listed in a
 `SchedulerConfig`. Import all names from this module; its submodules are internal.
 
-To understand the code, read framework.py and extension_points.py first, then cycle.py (the scheduling cycle), queue.py
-and cache.py (with state diagrams) and scheduler.py (the main loop). The scheduler is an API client, and works with any
-Kubernetes API server.
+To write a plugin, read framework.py, extension_points.py and the built-in plugins in plugins/. To understand the rest,
+read scheduler.py (the main loop), then cycle/ (the scheduling cycle), queue/ and cache/ (with state diagrams).
+The scheduler is an API client, and works with any Kubernetes API server.
 
 Upstream: pkg/scheduler, which kube-scheduler runs.
 """
@@ -20,10 +20,12 @@ if TYPE_CHECKING:
     from apiserver.client import Informer, InformerFactory
     from apiserver.objects.meta import LabelSelector
     from apiserver.objects.meta.selectors import Requirement
-    from apiserver.scheduler.affinity_terms import AffinityTerm
-    from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
-    from apiserver.scheduler.config_file import parse_config
-    from apiserver.scheduler.extender_config import ExtenderConfig
+    from apiserver.scheduler.cache.affinity_terms import AffinityTerm
+    from apiserver.scheduler.cache.node_info import NodeInfo
+    from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
+    from apiserver.scheduler.config.config import ProfileConfig, SchedulerConfig
+    from apiserver.scheduler.config.config_file import parse_config
+    from apiserver.scheduler.config.extender_config import ExtenderConfig
     from apiserver.scheduler.extension_points import (
         BindPlugin,
         ClosablePlugin,
@@ -67,13 +69,11 @@ if TYPE_CHECKING:
         unschedulable,
         wait,
     )
-    from apiserver.scheduler.node_info import NodeInfo
     from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination
-    from apiserver.scheduler.pod_info import PodInfo, PodKey
-    from apiserver.scheduler.profile import PluginError, WeightedPlugin
     from apiserver.scheduler.profile_builder import check_config
+    from apiserver.scheduler.runtime.profile import PluginError, WeightedPlugin
     from apiserver.scheduler.scheduler import Scheduler
-    from apiserver.scheduler.simulation import Placement, Simulation, simulate
+    from apiserver.scheduler.simulation.simulation import Placement, Simulation, simulate
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -81,11 +81,11 @@ else:
             "apiserver.client": ["Informer", "InformerFactory"],
             "apiserver.objects.meta": ["LabelSelector"],
             "apiserver.objects.meta.selectors": ["Requirement"],
-            "apiserver.scheduler.affinity_terms": ["AffinityTerm"],
-            "apiserver.scheduler.config": ["ProfileConfig", "SchedulerConfig"],
+            "apiserver.scheduler.cache.affinity_terms": ["AffinityTerm"],
+            "apiserver.scheduler.config.config": ["ProfileConfig", "SchedulerConfig"],
             "apiserver.scheduler.profile_builder": ["check_config"],
-            "apiserver.scheduler.config_file": ["parse_config"],
-            "apiserver.scheduler.extender_config": ["ExtenderConfig"],
+            "apiserver.scheduler.config.config_file": ["parse_config"],
+            "apiserver.scheduler.config.extender_config": ["ExtenderConfig"],
             "apiserver.scheduler.extension_points": [
                 "BindPlugin",
                 "ClosablePlugin",
@@ -129,12 +129,12 @@ else:
                 "unschedulable",
                 "wait",
             ],
-            "apiserver.scheduler.node_info": ["NodeInfo"],
+            "apiserver.scheduler.cache.node_info": ["NodeInfo"],
             "apiserver.scheduler.node_to_status": ["Candidate", "NodeToStatus", "Nomination"],
-            "apiserver.scheduler.pod_info": ["PodInfo", "PodKey"],
-            "apiserver.scheduler.profile": ["PluginError", "WeightedPlugin"],
+            "apiserver.scheduler.cache.pod_info": ["PodInfo", "PodKey"],
+            "apiserver.scheduler.runtime.profile": ["PluginError", "WeightedPlugin"],
             "apiserver.scheduler.scheduler": ["Scheduler"],
-            "apiserver.scheduler.simulation": ["Placement", "Simulation", "simulate"],
+            "apiserver.scheduler.simulation.simulation": ["Placement", "Simulation", "simulate"],
         },
     )
 

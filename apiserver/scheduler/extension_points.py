@@ -16,10 +16,10 @@ from collections.abc import Collection, Hashable, Iterable, Sequence
 from typing import Any, Protocol
 
 from apiserver.client import InformerFactory
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import CycleState, Status, Tracker
-from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination
-from apiserver.scheduler.pod_info import PodInfo
 
 
 class NamedPlugin(Protocol):

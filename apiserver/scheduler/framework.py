@@ -15,8 +15,8 @@ from collections.abc import Hashable, Iterable, Mapping
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo, PodKey
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 
 MAX_NODE_SCORE = 100
 """The highest score of a node. The lowest is 0. It is upstream's MaxNodeScore, so that weights mean the same."""

@@ -10,9 +10,9 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.framework import Status
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 
 class Candidate(NamedTuple):

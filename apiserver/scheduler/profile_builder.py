@@ -12,15 +12,15 @@ from typing import Any
 
 from apiserver.client import Client, TimerClock
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
-from apiserver.scheduler.config_types import raise_field_errors
-from apiserver.scheduler.device_claims import DeviceClaims
-from apiserver.scheduler.extender_config import ExtenderConfig
-from apiserver.scheduler.plugin_args import IGNORED_ARGS, VALIDATORS, decode_args
-from apiserver.scheduler.plugin_sets import POINTS, expand, implements, score_weights
+from apiserver.scheduler.config.config import ProfileConfig, SchedulerConfig
+from apiserver.scheduler.config.config_types import raise_field_errors
+from apiserver.scheduler.config.extender_config import ExtenderConfig
+from apiserver.scheduler.config.plugin_args import IGNORED_ARGS, VALIDATORS, decode_args
+from apiserver.scheduler.config.plugin_sets import POINTS, expand, implements, score_weights
+from apiserver.scheduler.dra.device_claims import DeviceClaims
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.plugins.missing_state import find_missing_states
-from apiserver.scheduler.profile import (
+from apiserver.scheduler.runtime.profile import (
     PluginError,
     SchedulingProfile,
     WeightedPlugin,

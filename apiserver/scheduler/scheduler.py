@@ -27,22 +27,28 @@ from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
 from apiserver.errors import ORDINARY_ERRORS
 from apiserver.features import DEFAULT_VERSION, find_features, is_enabled, using_features
 from apiserver.features.delays import StateGate
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.config import SchedulerConfig
-from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
-from apiserver.scheduler.event_handlers import EventHandlers
-from apiserver.scheduler.evictions import evict
+from apiserver.scheduler.api_calls.evictions import evict
+from apiserver.scheduler.api_calls.reports import FailureReport, Reporter, scheduler_recorder
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey, nomination_of
+from apiserver.scheduler.config.config import SchedulerConfig
+from apiserver.scheduler.cycle.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.framework import SUCCESS, Code, Status, error
 from apiserver.scheduler.node_to_status import Candidate, Nomination
-from apiserver.scheduler.permits import Permits
-from apiserver.scheduler.plugin_calls import PluginFailure, call_async, call_for_status, call_plugin, describe_exception
 from apiserver.scheduler.plugins.default_preemption import nominate_best
-from apiserver.scheduler.pod_info import PodInfo, PodKey, nomination_of
-from apiserver.scheduler.profile import PluginError, SchedulingProfile
 from apiserver.scheduler.profile_builder import build_profiles
-from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
-from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
-from apiserver.scheduler.watchdog import Watchdog
+from apiserver.scheduler.queue.event_handlers import EventHandlers
+from apiserver.scheduler.queue.queue import ANY_EVENT, QueuedPod, SchedulingQueue
+from apiserver.scheduler.runtime.permits import Permits
+from apiserver.scheduler.runtime.plugin_calls import (
+    PluginFailure,
+    call_async,
+    call_for_status,
+    call_plugin,
+    describe_exception,
+)
+from apiserver.scheduler.runtime.profile import PluginError, SchedulingProfile
+from apiserver.scheduler.runtime.watchdog import Watchdog
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import callback_errors, report_bug, report_failed_check
 from kvcluster.support.process.tasks import FirstFailure, Nursery, Tasks, finish_all, run_in_task

@@ -11,9 +11,9 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
-from apiserver.nodes.simulated.run_log import FOLLOWER_HEADER, LogFollower
+from apiserver.nodes.simulated.containers.run_log import FOLLOWER_HEADER, LogFollower
 from apiserver.server.http import BodyStream
-from apiserver.server.http.reverse_proxy import ProxiedBody
+from apiserver.server.http.proxy.reverse_proxy import ProxiedBody
 from kvcluster.support.timing import unpatched
 
 STALL_S = 1.0

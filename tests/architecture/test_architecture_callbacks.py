@@ -15,7 +15,7 @@ import apiserver
 import kvcluster
 from apiserver import client, controllers, scheduler
 from apiserver.controllers.clouds import Cloud, cloud_controllers
-from apiserver.scheduler.plugin_checks import METHODS
+from apiserver.scheduler.runtime.plugin_checks import METHODS
 from kvcluster import bench
 from tests.architecture.test_architecture_arguments import list_public_callables, read_hints
 from tests.builders import workload

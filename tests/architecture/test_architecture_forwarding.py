@@ -16,10 +16,10 @@ import pytest
 
 import apiserver
 import kvcluster
-from apiserver.nodes.simulated.device_handle import DeviceHandle
+from apiserver.nodes.simulated.faults.device_handle import DeviceHandle
+from apiserver.nodes.simulated.faults.node_handle import NodeHandle
+from apiserver.nodes.simulated.faults.pod_rules import PodSelection
 from apiserver.nodes.simulated.fleet import Fleet
-from apiserver.nodes.simulated.node_handle import NodeHandle
-from apiserver.nodes.simulated.pod_rules import PodSelection
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.testing import kube, kube_async, local

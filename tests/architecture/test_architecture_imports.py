@@ -24,7 +24,7 @@ RARELY_NEEDED = {
     "prometheus_client", "re2", "rich", "uvloop", "yaml",
 }  # fmt: skip
 
-EXTRAS = ("apiserver.dashboard", "apiserver.manifest_check", "apiserver.real_nodes", "apiserver.scheduler.devices")
+EXTRAS = ("apiserver.dashboard", "apiserver.manifest_check", "apiserver.real_nodes", "apiserver.scheduler.dra.devices")
 """Applications, and the DRA allocator."""
 
 START_A_CLUSTER = """
@@ -101,10 +101,11 @@ print(*sys.modules)
 COMPONENTS = ("apiserver.controllers.", "apiserver.scheduler.", "apiserver.nodes.", "apiserver.diagnosis")
 SETTINGS_AND_INITIAL_OBJECTS = {
     "controllers.catalog", "controllers.controller", "controllers.initial_objects",
-    "scheduler.config", "scheduler.extender_config",
+    "scheduler.config", "scheduler.config.config", "scheduler.config.extender_config",
     "nodes.registration", "nodes.reports", "nodes.reports.node_conditions", "nodes.reports.pod_conditions",
-    "nodes.simulated", "nodes.simulated.addresses", "nodes.simulated.device_presets", "nodes.simulated.devices",
-    "nodes.simulated.node_objects", "nodes.simulated.node_specs",
+    "nodes.simulated", "nodes.simulated.devices", "nodes.simulated.devices.device_presets",
+    "nodes.simulated.devices.devices", "nodes.simulated.node", "nodes.simulated.node.addresses",
+    "nodes.simulated.node.node_objects", "nodes.simulated.node.node_specs",
     "nodes.reports.assumptions",  # the record is part of each snapshot
 }  # fmt: skip
 

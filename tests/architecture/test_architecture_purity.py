@@ -23,7 +23,7 @@ PURE = {
     "kvcluster/apply": {"google"},
     "kvcluster/member": {"google"},
     "apiserver/objects/placement": set(),
-    "apiserver/scheduler/devices": set(),
+    "apiserver/scheduler/dra/devices": set(),
 }
 """The pure packages, and the third-party packages that each may import."""
 IMPURE = {"asyncio", "socket", "time", "random", "os", "threading", "logging", "select", "selectors", "subprocess",

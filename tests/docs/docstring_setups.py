@@ -6,7 +6,7 @@ The code may await. `stack` is an AsyncExitStack that is closed after the exampl
 from __future__ import annotations
 
 SKETCHES = {
-    "apiserver.scheduler.devices",
+    "apiserver.scheduler.dra.devices",
     "apiserver.testing.operator.idleness",
     "apiserver.testing.operator.observer",
     "kvcluster.bench.pacer",
@@ -89,9 +89,9 @@ SETUPS = {
     "apiserver.controllers.manager": CLUSTER,
     "apiserver.diagnosis.changes": CLUSTER + "await fleet.node('node-0').cordon()",
     "apiserver.diagnosis.history": CLUSTER,
-    "apiserver.nodes.simulated.device_handle": CLUSTER,
-    "apiserver.nodes.simulated.node_handle": CLUSTER,
-    "apiserver.nodes.simulated.pod_rules": CLUSTER,
+    "apiserver.nodes.simulated.faults.device_handle": CLUSTER,
+    "apiserver.nodes.simulated.faults.node_handle": CLUSTER,
+    "apiserver.nodes.simulated.faults.pod_rules": CLUSTER,
     "apiserver.objects.kinds.declare": TABLES + "\ndef _default(obj): ...",
     "apiserver.objects.kinds.decoding": "from apiserver.objects.kinds.core.pod import RESOURCE as PODS\nbody = b'{}'",
     "apiserver.objects.meta.structural.jsonpath": "obj = {'status': {'conditions': [{'type': 'Ready', 'status': 'True'}]}}",
@@ -105,9 +105,9 @@ peer, socket = SpdyConnection(), io.BytesIO()
 peer.open({"streamtype": "stdout"})
 data = peer.take_output()
 """,
-    "apiserver.scheduler.config": "from apiserver.scheduler import check_config",
+    "apiserver.scheduler.config.config": "from apiserver.scheduler import check_config",
     "apiserver.scheduler.scheduler": CLUSTER + "from apiserver.scheduler import ProfileConfig",
-    "apiserver.scheduler.simulation": POD + "nodes, pods = [{'metadata': {'name': 'node-0'}}], [pod]",
+    "apiserver.scheduler.simulation.simulation": POD + "nodes, pods = [{'metadata': {'name': 'node-0'}}], [pod]",
     "apiserver.server.fault_injection": CLUSTER + "server, clock = cluster.api_server, cluster._clock",
     "apiserver.server.fault_injection.activity": CLUSTER + "injector = cluster.fault_injector",
     "apiserver.server.fault_injection.faults": CLUSTER,

@@ -54,7 +54,7 @@ def scripts() -> dict[str, str]:
 RUN_SCRIPTS = """
 import os, runpy, sys
 from apiserver import LocalCluster
-from apiserver.server.http.connections import HttpServer
+from apiserver.server.http.transport.connections import HttpServer
 from kvcluster.support.process.fast_exit import fast_exit
 
 failed = []

@@ -473,7 +473,7 @@ def _load_names(cluster: ClusterInfo, nodes: Sequence[str], images: Sequence[str
 
     from apiserver.cli.clients import connect  # noqa: PLC0415 - the client is slow to load
     from apiserver.errors import ServerUnreachableError, StatusError  # noqa: PLC0415 - as above
-    from apiserver.nodes.simulated.node_images import add_loaded_images  # noqa: PLC0415 - as above
+    from apiserver.nodes.simulated.containers.node_images import add_loaded_images  # noqa: PLC0415 - as above
 
     targets = [node for node in ",".join(nodes).split(",") if node] or cluster.nodes
 

@@ -29,7 +29,7 @@ from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.errors import ignoring
 from apiserver.features import RELEASES
 from apiserver.nodes.simulated.annotations import SIMULATE
-from apiserver.nodes.simulated.node_images import add_loaded_images
+from apiserver.nodes.simulated.containers.node_images import add_loaded_images
 
 STORAGE = "local-path-storage"
 DEPLOYMENTS, DAEMON_SETS = "apps/v1/deployments", "apps/v1/daemonsets"

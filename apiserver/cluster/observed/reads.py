@@ -25,7 +25,7 @@ from apiserver.server.http import (
     parse_selection,
     requested_revision,
 )
-from apiserver.server.http.media import OBJECT, RESOURCE_FORMS, TABLE, negotiate
+from apiserver.server.http.encoding.media import OBJECT, RESOURCE_FORMS, TABLE, negotiate
 from apiserver.server.storage import EncodedLines, Stored
 
 

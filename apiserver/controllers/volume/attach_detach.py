@@ -4,7 +4,7 @@
     no pod is left, and status.volumesInUse no longer lists the volume ─► the status entry and VolumeAttachment are removed
 
 Only nodes with the annotation MANAGED are handled. Simulated nodes lack that annotation, and track their
-attachments themselves (nodes/simulated/attachments.py).
+attachments themselves (nodes/simulated/pods/attachments.py).
 The rules and messages follow kube-controller-manager 1.34.3.
 
 Upstream: pkg/controller/volume/attachdetach.

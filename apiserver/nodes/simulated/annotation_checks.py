@@ -21,9 +21,9 @@ from apiserver.nodes.simulated.annotations import (
     is_exit_code,
     seconds_of,
 )
-from apiserver.nodes.simulated.behaviors import SIMULATIONS
-from apiserver.nodes.simulated.container_logs import container_names
-from apiserver.nodes.simulated.node_images import LOADED_IMAGES
+from apiserver.nodes.simulated.containers.behaviors import SIMULATIONS
+from apiserver.nodes.simulated.containers.container_logs import container_names
+from apiserver.nodes.simulated.containers.node_images import LOADED_IMAGES
 from apiserver.objects.meta import milli_value
 from apiserver.protocols.kubelet_socket import HOST_ANNOTATION, SOCKET_ANNOTATION
 

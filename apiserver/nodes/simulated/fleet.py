@@ -38,25 +38,25 @@ from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports.admit import find_forbidden_sysctl, find_rejection
 from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.nodes.reports.log_query import RejectedError
-from apiserver.nodes.simulated.addresses import MAX_NODES
 from apiserver.nodes.simulated.annotation_checks import validate_node_annotations, validate_pod_annotations
-from apiserver.nodes.simulated.attachments import Attachments
-from apiserver.nodes.simulated.behaviors import Behavior
-from apiserver.nodes.simulated.container_inputs import ContainerInputs
-from apiserver.nodes.simulated.container_logs import ContainerLogs, container_names
-from apiserver.nodes.simulated.devices import DeviceSource
-from apiserver.nodes.simulated.evictions import find_pressure_rejection
-from apiserver.nodes.simulated.kubelet_requests import KubeletRequests
-from apiserver.nodes.simulated.node_handle import NodeHandle
-from apiserver.nodes.simulated.node_images import read_loaded_images
-from apiserver.nodes.simulated.node_specs import NodeSpec
-from apiserver.nodes.simulated.nodes import RenewLeases, SimulatedNodes, renew_none
-from apiserver.nodes.simulated.pod_references import PodReferenceChecker
-from apiserver.nodes.simulated.pod_rules import PodRule, PodRules, PodSelection
-from apiserver.nodes.simulated.pod_run import RunContext
-from apiserver.nodes.simulated.pod_runs import PodRuns
-from apiserver.nodes.simulated.pod_sizes import PodSizes
-from apiserver.nodes.simulated.run_log import MAX_LINES, LogFollower
+from apiserver.nodes.simulated.containers.behaviors import Behavior
+from apiserver.nodes.simulated.containers.container_logs import ContainerLogs, container_names
+from apiserver.nodes.simulated.containers.node_images import read_loaded_images
+from apiserver.nodes.simulated.containers.run_log import MAX_LINES, LogFollower
+from apiserver.nodes.simulated.devices.devices import DeviceSource
+from apiserver.nodes.simulated.faults.node_handle import NodeHandle
+from apiserver.nodes.simulated.faults.pod_rules import PodRule, PodRules, PodSelection
+from apiserver.nodes.simulated.kubelet_api.kubelet_requests import KubeletRequests
+from apiserver.nodes.simulated.node.addresses import MAX_NODES
+from apiserver.nodes.simulated.node.evictions import find_pressure_rejection
+from apiserver.nodes.simulated.node.node_specs import NodeSpec
+from apiserver.nodes.simulated.node.nodes import RenewLeases, SimulatedNodes, renew_none
+from apiserver.nodes.simulated.pods.attachments import Attachments
+from apiserver.nodes.simulated.pods.container_inputs import ContainerInputs
+from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
+from apiserver.nodes.simulated.pods.pod_run import RunContext
+from apiserver.nodes.simulated.pods.pod_runs import PodRuns
+from apiserver.nodes.simulated.pods.pod_sizes import PodSizes
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
 from kvcluster.support.faults.ledger import Ledger
@@ -215,7 +215,7 @@ class Fleet:
         self.registered.set()
 
     def _build_server(self) -> ConnectionServer:
-        from apiserver.nodes.simulated.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
+        from apiserver.nodes.simulated.kubelet_api.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
         pods = SimulatedPods(

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any
 
 from apiserver.client import Client, TimerClock
-from apiserver.scheduler.device_claims import DeviceClaims
+from apiserver.scheduler.dra.device_claims import DeviceClaims
 from apiserver.scheduler.plugins.balanced_allocation import NodeResourcesBalancedAllocation
 from apiserver.scheduler.plugins.basic import (
     DefaultBinder,
@@ -33,7 +33,7 @@ from apiserver.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from apiserver.scheduler.plugins.volume_binding import VolumeBinding
 from apiserver.scheduler.plugins.volume_restrictions import VolumeRestrictions
 from apiserver.scheduler.plugins.volume_zone import VolumeZone
-from apiserver.scheduler.profile import WeightedPlugin
+from apiserver.scheduler.runtime.profile import WeightedPlugin
 
 
 def default_plugins(

@@ -15,12 +15,12 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
 from apiserver.features import is_enabled
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.node_usage import balance
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import CycleState
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_usage import balance
-from apiserver.scheduler.plugin_results import Reads
 from apiserver.scheduler.plugins.node_resources_fit import ALWAYS_SCORED, SCORED_RESOURCES
-from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.runtime.plugin_results import Reads
 
 UNCHANGED_TWICE = 150
 """Twice the score of a pod that leaves the balance unchanged. The change of the balance, from -50 to 50, is added to it."""

@@ -12,6 +12,8 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.placement.node_features import missing_features, required_features
 from apiserver.objects.placement.nodes import HARD_EFFECTS, tolerates
 from apiserver.objects.placement.port_conflicts import have_conflict
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import (
     SKIP,
     SUCCESS,
@@ -22,9 +24,7 @@ from apiserver.scheduler.framework import (
     unresolvable,
     unschedulable,
 )
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.plugin_results import Reads
-from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.runtime.plugin_results import Reads
 
 CORDON = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 

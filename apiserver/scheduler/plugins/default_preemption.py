@@ -17,10 +17,10 @@ from typing import Any
 
 from apiserver.client import InformerFactory, find_condition
 from apiserver.objects.meta import label_selector_of
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.framework import Code, CycleState, Status, unschedulable
-from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination, fit_message
-from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MIN_CANDIDATES, MIN_CANDIDATES_PERCENT = 100, 10
 """Upstream's minCandidateNodesAbsolute and minCandidateNodesPercentage. The search may miss better victims on other nodes."""

@@ -28,20 +28,20 @@ from apiserver.objects.meta import parse_duration, parse_time
 from apiserver.objects.placement.devices import taint_rule_resource
 from apiserver.objects.placement.nodes import selector_matches
 from apiserver.objects.placement.resource_claims import is_owned_by_pod, is_reserved_for, pod_claims
-from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, check_binding_conditions
-from apiserver.scheduler.device_claims import CLAIMS, CLASSES, SLICES, DeviceClaims, allocation_of
-from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError
-from apiserver.scheduler.extended_resources import extended_claim
+from apiserver.scheduler.api_calls.reports import scheduler_recorder
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo
+from apiserver.scheduler.dra.claim_writer import BindingError, ClaimWriter, check_binding_conditions
+from apiserver.scheduler.dra.device_claims import CLAIMS, CLASSES, SLICES, DeviceClaims, allocation_of
+from apiserver.scheduler.dra.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError
+from apiserver.scheduler.dra.extended_resources import extended_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, normalize_to_max, unresolvable
-from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
-from apiserver.scheduler.plugin_results import Reads
-from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.reports import scheduler_recorder
+from apiserver.scheduler.runtime.plugin_results import Reads
 from kvcluster.support.process.tasks import Tasks
 
 if TYPE_CHECKING:
-    from apiserver.scheduler.device_search import DeviceSearch
+    from apiserver.scheduler.dra.device_search import DeviceSearch
 
 log = logging.getLogger(__name__)
 
@@ -147,7 +147,7 @@ class DynamicResources:
         return self._last
 
     def _new_search(self, pod: PodInfo, claims: list[Object]) -> DeviceSearch:
-        from apiserver.scheduler.device_search import DeviceSearch  # noqa: PLC0415 - DRA is an extra
+        from apiserver.scheduler.dra.device_search import DeviceSearch  # noqa: PLC0415 - DRA is an extra
 
         return DeviceSearch(pod, claims, self._devices)
 

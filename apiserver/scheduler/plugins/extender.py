@@ -24,11 +24,11 @@ from typing import Any, NamedTuple
 
 from apiserver.client import HttpTransport
 from apiserver.errors import ServerUnreachableError
-from apiserver.scheduler.extender_config import ExtenderConfig
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
+from apiserver.scheduler.config.extender_config import ExtenderConfig
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable, unschedulable
-from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import Candidate
-from apiserver.scheduler.pod_info import PodInfo, PodKey
 from kvcluster.support.process.user_code import running_user_code
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.security.trust import build_client_context, load_certificate

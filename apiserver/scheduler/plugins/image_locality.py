@@ -11,12 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cache.node_index import NodeIndex
+from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, union
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import MAX_NODE_SCORE
-from apiserver.scheduler.node_index import NodeIndex
-from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, union
-from apiserver.scheduler.plugin_results import ClusterPlugin, PluginResults
-from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.runtime.plugin_results import ClusterPlugin, PluginResults
 
 MIN_BYTES, MAX_BYTES_PER_CONTAINER = 23 * 1024 * 1024, 1000 * 1024 * 1024
 """Upstream's minThreshold and maxContainerThreshold. Less than the first scores 0, and more than the second 100."""

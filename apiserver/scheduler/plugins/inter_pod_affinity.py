@@ -19,15 +19,15 @@ from collections.abc import Hashable, Iterator, Mapping
 from typing import Any
 
 from apiserver.client import InformerFactory
-from apiserver.scheduler.affinity_terms import AffinityTerm, NamespaceLabels
-from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.cache.affinity_terms import AffinityTerm, NamespaceLabels
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, union
+from apiserver.scheduler.cache.pod_index import Pods
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, Status, unresolvable, unschedulable
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, union
-from apiserver.scheduler.plugin_results import ClusterPlugin
-from apiserver.scheduler.pod_counts import DomainSums, PodCounts
-from apiserver.scheduler.pod_index import Pods
-from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.plugins.helpers.pod_counts import DomainSums, PodCounts
+from apiserver.scheduler.runtime.plugin_results import ClusterPlugin
 
 AFFINITY_MISMATCH = unresolvable("node(s) didn't match pod affinity rules")
 ANTI_AFFINITY_MISMATCH = unschedulable("node(s) didn't match pod anti-affinity rules")

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, CycleState, Status, error
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo
 
 _NEED_PRE_FILTER = (
     "NodePorts", "NodeResourcesFit", "VolumeRestrictions", "VolumeBinding", "PodTopologySpread", "InterPodAffinity",

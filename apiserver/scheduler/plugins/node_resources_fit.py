@@ -16,11 +16,11 @@ from itertools import pairwise
 from typing import Any
 
 from apiserver.objects.placement.resources import Resources, is_native, pod_requests
-from apiserver.scheduler.device_claims import DeviceClaims
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import NON_ZERO_REQUESTS, PodInfo
+from apiserver.scheduler.dra.device_claims import DeviceClaims
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, CycleState, Status, unresolvable, unschedulable
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.plugin_results import Reads
-from apiserver.scheduler.pod_info import NON_ZERO_REQUESTS, PodInfo
+from apiserver.scheduler.runtime.plugin_results import Reads
 
 SCORED_RESOURCES = ("cpu", "memory")
 ALWAYS_SCORED = (*SCORED_RESOURCES, "ephemeral-storage")

@@ -13,10 +13,10 @@ from collections import Counter
 from collections.abc import Collection, Hashable, Iterator
 
 from apiserver.client import Indexer, InformerFactory
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unschedulable
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.storage import ATTACHMENTS, CLAIM_EVENTS, CSI_NODES, DRIVERS, Storage
+from apiserver.scheduler.plugins.helpers.storage import ATTACHMENTS, CLAIM_EVENTS, CSI_NODES, DRIVERS, Storage
 
 MAX_VOLUME_COUNT_EXCEEDED = unschedulable("node(s) exceed max volume count")
 _NODE_INDEX = "node of attachments"

@@ -25,15 +25,15 @@ from apiserver.client.selection import SelectorIndex
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.meta.selectors import EVERYTHING, NOTHING, Requirement
 from apiserver.objects.placement.nodes import HARD_EFFECTS, node_matches, tolerates
-from apiserver.scheduler.affinity_terms import REQUIRED
-from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.cache.affinity_terms import REQUIRED
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, split, union
+from apiserver.scheduler.cache.pod_index import Pods
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import MAX_NODE_SCORE, Status, unresolvable, unschedulable
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, split, union
-from apiserver.scheduler.plugin_results import ClusterPlugin, NodeValues, Reads, remember
-from apiserver.scheduler.pod_counts import DomainSums, PodCounts
-from apiserver.scheduler.pod_index import Pods
-from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.plugins.helpers.pod_counts import DomainSums, PodCounts
+from apiserver.scheduler.runtime.plugin_results import ClusterPlugin, NodeValues, Reads, remember
 
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 MAX_SELECTORS = 1000

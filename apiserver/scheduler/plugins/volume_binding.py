@@ -35,10 +35,18 @@ from apiserver.objects.placement.volumes import (
     volume_fits_node,
     waits_for_first_consumer,
 )
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo, PodKey
-from apiserver.scheduler.storage import CAPACITIES, CLAIM_EVENTS, CLAIMS, DRIVERS, VOLUMES, Storage, own_claim_events
+from apiserver.scheduler.plugins.helpers.storage import (
+    CAPACITIES,
+    CLAIM_EVENTS,
+    CLAIMS,
+    DRIVERS,
+    VOLUMES,
+    Storage,
+    own_claim_events,
+)
 
 HOSTNAME = "kubernetes.io/hostname"
 UNBOUND = "pod has unbound immediate PersistentVolumeClaims"

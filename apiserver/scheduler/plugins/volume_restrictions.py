@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable
 
 from apiserver.client import InformerFactory, Object
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable, unschedulable
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.storage import CLAIM_EVENTS, Storage, named_claims, own_claim_events
+from apiserver.scheduler.plugins.helpers.storage import CLAIM_EVENTS, Storage, named_claims, own_claim_events
 
 IN_USE = unschedulable(
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"

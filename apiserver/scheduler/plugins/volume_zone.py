@@ -11,10 +11,10 @@ from collections.abc import Collection, Hashable
 
 from apiserver.client import InformerFactory
 from apiserver.objects.placement.volumes import is_bound_claim
+from apiserver.scheduler.cache.node_info import NodeInfo
+from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.storage import CLAIM_EVENTS, Storage, named_claims
+from apiserver.scheduler.plugins.helpers.storage import CLAIM_EVENTS, Storage, named_claims
 
 SUCCESSORS = {
     "failure-domain.beta.kubernetes.io/zone": "topology.kubernetes.io/zone",

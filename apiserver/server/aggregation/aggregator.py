@@ -268,7 +268,7 @@ class ApiAggregator:
             upstream = await self._addresses.resolve(service["namespace"], service["name"], service.get("port", 443))
         except StatusError:
             return text_response("service unavailable\n", 503)
-        from apiserver.server.http.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
+        from apiserver.server.http.proxy.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
 
         response = await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
         if self._rejects_redirects and 300 <= response.status < 400 and response.headers.get("Location"):

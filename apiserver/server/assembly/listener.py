@@ -30,7 +30,7 @@ from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.server.assembly.tls import ApiServerTls
-    from apiserver.server.http.connections import HttpServer
+    from apiserver.server.http.transport.connections import HttpServer
 
 log = logging.getLogger(__name__)
 
@@ -91,7 +91,7 @@ class Listener:
         """The URL for local clients. It is empty before `bind`."""
         if self._url:
             # The caller is about to connect. Loading aiohttp takes 0.2 s, which may be longer than a client waits.
-            from apiserver.server.http.connections import HttpServer  # noqa: F401 - loaded early
+            from apiserver.server.http.transport.connections import HttpServer  # noqa: F401 - loaded early
         return self._url
 
     @property
@@ -207,8 +207,8 @@ class Listener:
         The first call creates the HTTP server, which many clusters never need.
         """
         if self.web is None:
-            from apiserver.server.http.connections import HttpServer
-            from apiserver.server.http.http2 import Http2Settings
+            from apiserver.server.http.transport.connections import HttpServer
+            from apiserver.server.http.transport.http2 import Http2Settings
 
             access = self._config.access
             with using_features(self.switch.pipeline.registry.features):

@@ -87,7 +87,7 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.server.audit import Auditor, AuditPolicy
-    from apiserver.server.http.connections import HttpServer
+    from apiserver.server.http.transport.connections import HttpServer
 
 log = logging.getLogger(__name__)
 

@@ -24,20 +24,10 @@ from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import DEADLINE, MAX_BODY_BYTES, Deadline, deadline_exceeded
 from apiserver.server.auth import AuthChain
-from apiserver.server.http.access import authenticate_and_authorize
-from apiserver.server.http.cold_caches import ColdCaches
-from apiserver.server.http.discovery import (
-    find_document,
-    find_openapi_document,
-    find_openid_document,
-    find_root,
-)
-from apiserver.server.http.dropped_caches import DroppedCaches
-from apiserver.server.http.health import HealthChecks, StoreHealth
-from apiserver.server.http.in_flight import READ_ONLY_METHODS, InFlightLimiter, Seat, too_many_requests
-from apiserver.server.http.media import JSON
-from apiserver.server.http.objects import Handler, Handlers
-from apiserver.server.http.request_counts import (
+from apiserver.server.http.encoding.media import JSON
+from apiserver.server.http.filters.access import authenticate_and_authorize
+from apiserver.server.http.filters.in_flight import READ_ONLY_METHODS, InFlightLimiter, Seat, too_many_requests
+from apiserver.server.http.filters.request_counts import (
     PLAIN,
     Labels,
     RequestCounts,
@@ -45,6 +35,23 @@ from apiserver.server.http.request_counts import (
     Variant,
     request_variant,
     resource_labels,
+)
+from apiserver.server.http.filters.startup import check_installed, without_custom_resources
+from apiserver.server.http.handlers.discovery import (
+    find_document,
+    find_openapi_document,
+    find_openid_document,
+    find_root,
+)
+from apiserver.server.http.handlers.dropped_caches import DroppedCaches
+from apiserver.server.http.handlers.health import HealthChecks, StoreHealth
+from apiserver.server.http.handlers.objects import Handler, Handlers
+from apiserver.server.http.handlers.routes import (
+    check_accept,
+    check_document_route,
+    check_media_types,
+    find_handler,
+    find_target,
 )
 from apiserver.server.http.requests import (
     Request,
@@ -54,14 +61,7 @@ from apiserver.server.http.requests import (
     write_timeout_s,
 )
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
-from apiserver.server.http.routes import (
-    check_accept,
-    check_document_route,
-    check_media_types,
-    find_handler,
-    find_target,
-)
-from apiserver.server.http.startup import check_installed, without_custom_resources
+from apiserver.server.http.watches.cold_caches import ColdCaches
 from apiserver.server.registry import Registry, set_write_author
 from kvcluster.support.process.tasks import Tasks
 
@@ -306,7 +306,7 @@ class Pipeline:
     async def _serve_non_resource(self, request: Request) -> Response:
         """Serves the non-resource endpoints: discovery, OpenAPI, health and metrics."""
         if request.path in ("/metrics", "/metrics/slis"):
-            from apiserver.server.http import metrics  # noqa: PLC0415 - prometheus_client is slow to load
+            from apiserver.server.http.handlers import metrics  # noqa: PLC0415 - prometheus_client is slow to load
 
             health = metrics.HealthCollector(self._health)
             server = metrics.ServerCollector(self._counts, self.in_flight, self.registry)

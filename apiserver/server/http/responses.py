@@ -50,8 +50,8 @@ from apiserver.objects.protobuf import (
     wrap,
 )
 from apiserver.server.auth import AuthorizerError
-from apiserver.server.http.chunked_lists import CHUNKED_LIST_BYTES, ChunkedList, CompressedList, Encoding
-from apiserver.server.http.media import (
+from apiserver.server.http.encoding.chunked_lists import CHUNKED_LIST_BYTES, ChunkedList, CompressedList, Encoding
+from apiserver.server.http.encoding.media import (
     JSON,
     META_VERSION,
     OBJECT,

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from apiserver.errors import service_unavailable
-from apiserver.server.http.in_flight import READ_ONLY_METHODS
+from apiserver.server.http.filters.in_flight import READ_ONLY_METHODS
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.requests import Request
 from apiserver.server.http.responses import Response, error_response

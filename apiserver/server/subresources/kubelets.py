@@ -31,7 +31,7 @@ from kvcluster.support.process.user_files import read_file
 if TYPE_CHECKING:
     import aiohttp
 
-    from apiserver.server.http.reverse_proxy import ProxiedBody
+    from apiserver.server.http.proxy.reverse_proxy import ProxiedBody
 
 HOST = "http://kubelet"
 """The base URL of a kubelet. The host name is never resolved."""
@@ -110,7 +110,7 @@ class Kubelets:
         import aiohttp
         from yarl import URL
 
-        from apiserver.server.http.reverse_proxy import ProxiedBody
+        from apiserver.server.http.proxy.reverse_proxy import ProxiedBody
 
         session = self.open_session(kubelet)
         try:

@@ -70,7 +70,7 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
             return Response(response.status, {"Content-Type": "text/plain; charset=utf-8"}, response.body)
         message = response.body.decode("utf-8", "replace")
         raise build_rejection(response.status, message, target.name, f"pods/{target.subresource}")
-    from apiserver.server.http.tunnels import upgraded_response  # noqa: PLC0415 - aiohttp is slow to load
+    from apiserver.server.http.proxy.tunnels import upgraded_response  # noqa: PLC0415 - aiohttp is slow to load
 
     return upgraded_response(dict(response.headers.items()), *response.streams, is_kubelet=True)
 

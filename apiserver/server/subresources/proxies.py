@@ -63,7 +63,7 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
         if not rest and request.method in ("GET", "HEAD"):
             return Response(301, {"Location": f"{prefix}/{query}"})
         if is_navigation(request.headers) and not is_from_page and target.resource.plural != "nodes":
-            # Redirect to a URL with a sandbox key (http/sandbox.py). Nodes get no key, because a page that a kubelet
+            # Redirect to a URL with a sandbox key (http/filters/sandbox.py). Nodes get no key, because a page that a kubelet
             # serves must not gain access to the whole kubelet API.
             return Response(302, {"Location": f"{prefix}{key}{rest}{query}"})
         allowed = cors_headers(request.headers) if is_from_page else {}
@@ -75,7 +75,7 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
         if upstream.pod:
             upstream = upstream.needed_for(purpose)
         tls = kubelets.tls if target.resource.plural == "nodes" and not upstream.socket else tls_context(verifies=False)
-        from apiserver.server.http.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
+        from apiserver.server.http.proxy.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
 
         added = [("x-forwarded-uri", prefix + rest), ("x-forwarded-proto", "http"), ("accept-encoding", "identity")]
         if "host" in request.headers:

@@ -8,7 +8,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from apiserver.nodes.simulated import pod_access
+from apiserver.nodes.simulated.kubelet_api import pod_access
 from apiserver.objects.meta import LabelSelector
 from kvcluster.version import build_version
 from tests import builders

@@ -125,7 +125,7 @@ async def test_watches_beyond_the_servers_limit_get_another_connection(
     def limit_streams(*arguments: Any, limits: WireLimits, **options: Any) -> Http2:
         return Http2(*arguments, limits=replace(limits, max_concurrent_streams=4), **options)
 
-    monkeypatch.setattr("apiserver.server.http.http2.Http2", limit_streams)
+    monkeypatch.setattr("apiserver.server.http.transport.http2.Http2", limit_streams)
     await run_and_pass(replace(plan, informers=10, watches_per_conn=10), 240)
     assert max(map(len, watches.values())) == 4
 

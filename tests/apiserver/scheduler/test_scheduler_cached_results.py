@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from apiserver.scheduler import PodInfo
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import SchedulingCycle
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cache.pod_info import key_of
+from apiserver.scheduler.cycle.cycle import SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.pod_info import key_of
-from apiserver.scheduler.profile import SchedulingProfile
+from apiserver.scheduler.runtime.profile import SchedulingProfile
 from tests import builders
 from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE
 

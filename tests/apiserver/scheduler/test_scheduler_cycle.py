@@ -13,11 +13,11 @@ from apiserver.scheduler import (
     parse_config,
     unschedulable,
 )
-from apiserver.scheduler.cache import MIN_CHANGES, Cache
-from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
+from apiserver.scheduler.cache.cache import MIN_CHANGES, Cache
+from apiserver.scheduler.cycle.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.profile_builder import build_profiles
+from apiserver.scheduler.runtime.profile import SchedulingProfile
 from tests import builders
 from tests.apiserver.scheduler.configurations import HEADER
 from tests.call_counter import CountedCalls

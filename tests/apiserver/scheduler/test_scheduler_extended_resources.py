@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from apiserver.scheduler import PodInfo
-from apiserver.scheduler.extended_resources import extended_requests
+from apiserver.scheduler.dra.extended_resources import extended_requests
 from tests import builders
 
 GPU = "example.com/gpu"

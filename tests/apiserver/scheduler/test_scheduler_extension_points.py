@@ -11,8 +11,8 @@ import pytest
 
 from apiserver import scheduler
 from apiserver.scheduler import SUCCESS, FilterPlugin, PluginError, SchedulerConfig, check_config, simulate
-from apiserver.scheduler.plugin_checks import find_problems
 from apiserver.scheduler.plugins import default_plugins
+from apiserver.scheduler.runtime.plugin_checks import find_problems
 from tests.apiserver.scheduler.conftest import add_node, pod_with_cpu, unscheduled_because
 
 NODE = {"metadata": {"name": "a"}, "status": {"allocatable": {"cpu": "4", "memory": "4Gi", "pods": "10"}}}

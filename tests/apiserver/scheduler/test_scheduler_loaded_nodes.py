@@ -10,10 +10,10 @@ import pytest
 
 from apiserver.features import find_features, using_features
 from apiserver.scheduler import PodInfo, simulate
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.node_sets import slots_of
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cache.node_sets import slots_of
+from apiserver.scheduler.cycle.resource_pass import ResourcePass
 from apiserver.scheduler.plugins import NodeResourcesBalancedAllocation, NodeResourcesFit
-from apiserver.scheduler.resource_pass import ResourcePass
 from tests import builders
 
 

@@ -9,7 +9,7 @@ from apiserver.client import find_condition
 from apiserver.errors import StatusError
 from apiserver.objects.placement.volumes import BIND_COMPLETED, SELECTED_NODE
 from apiserver.scheduler import SUCCESS, Code, PodKey, Scheduler, SchedulerConfig, Status, allow, parse_config, wait
-from apiserver.scheduler.pod_info import key_of
+from apiserver.scheduler.cache.pod_info import key_of
 from tests.apiserver.scheduler.configurations import HEADER
 from tests.apiserver.scheduler.conftest import add_node, node_of, pod_with_cpu, unscheduled_because
 from tests.call_counter import CountedCalls

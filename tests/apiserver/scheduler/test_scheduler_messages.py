@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from apiserver.scheduler import PodInfo
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import SchedulingCycle
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cycle.cycle import SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.profile import SchedulingProfile
+from apiserver.scheduler.runtime.profile import SchedulingProfile
 from tests import builders
 
 pytestmark = pytest.mark.usefixtures("default_version")

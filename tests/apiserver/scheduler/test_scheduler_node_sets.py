@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from apiserver.scheduler.node_sets import (
+from apiserver.scheduler.cache.node_sets import (
     NodeSet,
     add_nodes,
     add_up,
@@ -17,7 +17,7 @@ from apiserver.scheduler.node_sets import (
     split,
     union,
 )
-from apiserver.scheduler.plugin_results import PluginResults, ResultCache
+from apiserver.scheduler.runtime.plugin_results import PluginResults, ResultCache
 
 
 def set_of(slots: list[int]) -> NodeSet:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from apiserver.scheduler import SKIP, NodeInfo, PodInfo, WeightedPlugin, simulate
-from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.plugins import (
     DefaultBinder,
     ImageLocality,
@@ -24,8 +24,8 @@ from apiserver.scheduler.plugins import (
     SchedulingGates,
     TaintToleration,
 )
-from apiserver.scheduler.profile import SchedulingProfile
-from apiserver.scheduler.simulated_claims import fill_informers
+from apiserver.scheduler.runtime.profile import SchedulingProfile
+from apiserver.scheduler.simulation.simulated_claims import fill_informers
 from tests import builders
 from tests.call_counter import CountedCalls
 

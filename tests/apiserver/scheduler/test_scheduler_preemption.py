@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from apiserver.scheduler import PodInfo
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cycle.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.profile import SchedulingProfile
-from apiserver.scheduler.simulated_claims import fill_informers
+from apiserver.scheduler.runtime.profile import SchedulingProfile
+from apiserver.scheduler.simulation.simulated_claims import fill_informers
 from tests import builders
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from apiserver.scheduler import SUCCESS, PodInfo, ProfileConfig, SchedulerConfig, unschedulable
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import SchedulingCycle
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cycle.cycle import SchedulingCycle
 from apiserver.scheduler.profile_builder import build_profiles
 from tests import builders
 from tests.apiserver.scheduler.conftest import add_node, node_of, pod_with_cpu

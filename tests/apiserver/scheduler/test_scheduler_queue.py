@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.scheduler import PodInfo, PodKey
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.queue import SchedulingQueue
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.queue.queue import SchedulingQueue
 from tests import builders
 from tests.clocks import ManualClock
 from tests.repetitions import more_examples

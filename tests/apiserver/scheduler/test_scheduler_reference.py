@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.scheduler import PodInfo
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import SchedulingCycle
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cache.pod_info import key_of
+from apiserver.scheduler.cycle.cycle import SchedulingCycle
 from apiserver.scheduler.node_to_status import Nomination
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.pod_info import key_of
-from apiserver.scheduler.profile import SchedulingProfile
+from apiserver.scheduler.runtime.profile import SchedulingProfile
 from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE, decide, preempt
 from tests.repetitions import more_examples
 

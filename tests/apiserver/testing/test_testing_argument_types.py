@@ -12,8 +12,8 @@ import pytest
 from apiserver import AccessConfig, ApiServerConfig, AsyncLocalCluster, LocalCluster
 from apiserver.features import find_features, using_features
 from apiserver.scheduler import PluginError, ProfileConfig, SchedulerConfig, check_config
-from apiserver.scheduler.plugin_checks import ATTRIBUTES, METHODS
 from apiserver.scheduler.profile_builder import build_profiles
+from apiserver.scheduler.runtime.plugin_checks import ATTRIBUTES, METHODS
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, Session, TlsFiles, connect
 from kvcluster.support.configuration.argument_types import check_types, checked
 from kvcluster.support.configuration.arguments import list_arguments

@@ -13,11 +13,11 @@ from typing import Any, NamedTuple
 from apiserver.client import Object
 from apiserver.features import find_features, using_features
 from apiserver.scheduler import CycleState, PodInfo, parse_config
-from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import SchedulingCycle
-from apiserver.scheduler.pod_info import nomination_of
+from apiserver.scheduler.cache.cache import Cache
+from apiserver.scheduler.cache.pod_info import nomination_of
+from apiserver.scheduler.cycle.cycle import SchedulingCycle
 from apiserver.scheduler.profile_builder import build_profiles
-from apiserver.scheduler.simulated_claims import fill_informers
+from apiserver.scheduler.simulation.simulated_claims import fill_informers
 from tests.apiserver.differential.scheduler.decisions import Decision, compare
 
 VERSION = "1.34"

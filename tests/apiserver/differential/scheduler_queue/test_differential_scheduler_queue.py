@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from apiserver.scheduler import event_handlers, scheduler
-from apiserver.scheduler.profile import SchedulingProfile
+from apiserver.scheduler import scheduler
+from apiserver.scheduler.queue import event_handlers
+from apiserver.scheduler.runtime.profile import SchedulingProfile
 from tests.apiserver.differential import recordings
 from tests.apiserver.differential.scheduler_queue.player import replay
 from tests.repetitions import divide_seeds

@@ -13,8 +13,8 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import annotations
-from apiserver.nodes.simulated.behaviors import SIMULATIONS
-from apiserver.nodes.simulated.pod_rules import RULES
+from apiserver.nodes.simulated.containers.behaviors import SIMULATIONS
+from apiserver.nodes.simulated.faults.pod_rules import RULES
 from tests.apiserver.nodes.sequences.kinds import KINDS, RECORDING, Kind, describe_event
 from tests.builders import container, pod
 from tests.repetitions import integration_after, integration_after_rows

@@ -7,8 +7,8 @@ from math import inf
 import pytest
 
 from apiserver.nodes.pods import validate_image_name
-from apiserver.nodes.simulated.behaviors import Behavior, find_behaviors
-from apiserver.nodes.simulated.image_names import is_missing
+from apiserver.nodes.simulated.containers.behaviors import Behavior, find_behaviors
+from apiserver.nodes.simulated.containers.image_names import is_missing
 from tests.apiserver.nodes.simulated.conftest import container_status, create_pod
 
 

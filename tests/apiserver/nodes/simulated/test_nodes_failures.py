@@ -15,7 +15,7 @@ from websocket import WebSocketBadStatusException, create_connection
 
 from apiserver import AssumedOutcomeWarning, AsyncLocalCluster, LocalCluster, SimulationError, StatusError
 from apiserver.client import Object
-from apiserver.nodes.simulated import commands
+from apiserver.nodes.simulated.kubelet_api import commands
 from apiserver.testing.access import backend_of, thread_of
 from kvcluster.support.faults import ledger
 from kvcluster.support.faults.checks import find_checks

@@ -11,7 +11,8 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from apiserver.nodes.simulated import container_inputs, shell
+from apiserver.nodes.simulated import shell
+from apiserver.nodes.simulated.pods import container_inputs
 from tests.processes import kubectl_command
 from tests.simulation_failures import take_failures
 from tests.waiting import WAIT_S

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.nodes.simulated import add_rules
-from apiserver.nodes.simulated.addresses import AddressesExhaustedError, PodAddresses, pod_network
+from apiserver.nodes.simulated.node.addresses import AddressesExhaustedError, PodAddresses, pod_network
 from tests.apiserver.nodes.simulated.conftest import create_pod
 
 ROOT = Path(__file__).parents[4]

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from apiserver import LocalCluster, Pods
-from apiserver.nodes.simulated.pod_rules import HANDLERS, RULES
+from apiserver.nodes.simulated.faults.pod_rules import HANDLERS, RULES
 from kvcluster.errors import UnusedFaultError
 from tests.builders import container, pod
 

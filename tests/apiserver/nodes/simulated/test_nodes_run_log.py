@@ -8,7 +8,7 @@ import itertools
 import pytest
 
 from apiserver.nodes.reports.log_query import LogQuery
-from apiserver.nodes.simulated.run_log import LogLine, RunLog, Writer
+from apiserver.nodes.simulated.containers.run_log import LogLine, RunLog, Writer
 from kvcluster.support.timing.steady_time import SteadyTime
 from tests.clocks import ManualTimerClock
 

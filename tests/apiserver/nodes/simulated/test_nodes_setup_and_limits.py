@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.nodes.simulated.usage import SharedLoad
+from apiserver.nodes.simulated.containers.usage import SharedLoad
 from kvcluster.errors import UnusedFaultError
 from tests.builders import container, pod
 

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from apiserver.nodes.simulated import shell
-from apiserver.nodes.simulated.command_outcomes import predict
+from apiserver.nodes.simulated.containers.command_outcomes import predict
 from tests.repetitions import divide_seeds
 from tests.waiting import WAIT_S
 

@@ -14,9 +14,11 @@ from types import FrameType
 import pytest
 
 from apiserver.client import Object
-from apiserver.nodes.simulated import command_outcomes, commands, container_logs, processes, shell
-from apiserver.nodes.simulated.behaviors import find_behaviors
-from apiserver.nodes.simulated.command_outcomes import COMMAND, predict, predict_pod
+from apiserver.nodes.simulated import shell
+from apiserver.nodes.simulated.containers import command_outcomes, container_logs
+from apiserver.nodes.simulated.containers.behaviors import find_behaviors
+from apiserver.nodes.simulated.containers.command_outcomes import COMMAND, predict, predict_pod
+from apiserver.nodes.simulated.kubelet_api import commands, processes
 from kvcluster.support.timing.steady_time import SteadyTime
 from tests import builders
 from tests.apiserver.nodes.simulated import costly_scripts

@@ -9,7 +9,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.controllers.initial_objects import IS_PROVISIONED_LOCALLY, KIND_PROVISIONER
-from apiserver.nodes.simulated.node_images import LOADED_IMAGES
+from apiserver.nodes.simulated.containers.node_images import LOADED_IMAGES
 from tests.repetitions import integration_after_rows
 
 MOUNT = {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}

@@ -25,7 +25,7 @@ from websocket import ABNF, WebSocket, WebSocketConnectionClosedException, WebSo
 
 from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
-from apiserver.nodes.simulated import callbacks, container_logs, run_log
+from apiserver.nodes.simulated.containers import callbacks, container_logs, run_log
 from apiserver.protocols import upgrading
 from kvcluster.support.faults.checks import find_checks
 from tests import builders

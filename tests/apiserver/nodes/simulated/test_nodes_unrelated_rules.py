@@ -16,7 +16,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from apiserver.nodes.simulated.pod_rules import HANDLERS, RULES
+from apiserver.nodes.simulated.faults.pod_rules import HANDLERS, RULES
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import container, pod
 from tests.waiting import WAIT_S

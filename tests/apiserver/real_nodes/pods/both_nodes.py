@@ -18,7 +18,7 @@ from apiserver.config import ApiServerConfig
 from apiserver.nodes.pods import PodAction
 from apiserver.nodes.runtime import PullSecret, RuntimeFailure
 from apiserver.nodes.simulated import Fleet
-from apiserver.nodes.simulated.image_names import is_missing, not_found
+from apiserver.nodes.simulated.containers.image_names import is_missing, not_found
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace, open_namespace
 from apiserver.real_nodes.runtimes.process import ProcessRuntime

@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import count
 from typing import Any, NamedTuple
 
-from apiserver.scheduler.device_errors import DeviceRejection
-from apiserver.scheduler.devices import DeviceChoice, DeviceInventory, DevicesInUse, PodDeviceRequests, allocate
+from apiserver.scheduler.dra.device_errors import DeviceRejection
+from apiserver.scheduler.dra.devices import DeviceChoice, DeviceInventory, DevicesInUse, PodDeviceRequests, allocate
 
 Object = dict[str, Any]
 DRIVER = "gpu.example.com"

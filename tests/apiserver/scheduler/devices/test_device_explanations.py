@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.scheduler.devices import PodDeviceRequests, explain
+from apiserver.scheduler.dra.devices import PodDeviceRequests, explain
 from tests.apiserver.scheduler.devices.cluster import Cluster, Node, Object, claim, device, first_of, pool, request
 
 pytestmark = pytest.mark.usefixtures("default_version")

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection
-from apiserver.scheduler.devices import DeviceInventory, DevicesInUse, PodDeviceRequests, allocate
+from apiserver.scheduler.dra.device_errors import DeviceAllocationError, DeviceRejection
+from apiserver.scheduler.dra.devices import DeviceInventory, DevicesInUse, PodDeviceRequests, allocate
 from tests.apiserver.scheduler.devices import reference
 from tests.apiserver.scheduler.devices.cluster import (
     Node,

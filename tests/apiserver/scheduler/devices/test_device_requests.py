@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.scheduler.device_errors import DeviceAllocationError, MissingClassError
+from apiserver.scheduler.dra.device_errors import DeviceAllocationError, MissingClassError
 from tests.apiserver.scheduler.devices.cluster import (
     Cluster,
     Object,

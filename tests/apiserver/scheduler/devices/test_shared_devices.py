@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.scheduler.device_errors import DeviceAllocationError
+from apiserver.scheduler.dra.device_errors import DeviceAllocationError
 from tests.apiserver.scheduler.devices.cluster import Cluster, Object, claim, device, pool, request
 
 pytestmark = pytest.mark.usefixtures("default_version")

@@ -18,7 +18,8 @@ from apiserver.client import Client, discover
 from apiserver.errors import StatusError
 from apiserver.server.aggregation import aggregator
 from apiserver.server.auth import User
-from apiserver.server.http import reverse_proxy, watching
+from apiserver.server.http.proxy import reverse_proxy
+from apiserver.server.http.watches import watching
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import serving

@@ -12,10 +12,10 @@ from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.server.assembly.server import ApiServer
 from apiserver.server.configuration import watches
-from apiserver.server.http.dropped_caches import DroppedCaches
-from apiserver.server.http.exchanges import Exchange
-from apiserver.server.http.reverse_proxy import ProxiedBody
-from apiserver.server.http.tunnels import TunnelBody
+from apiserver.server.http.handlers.dropped_caches import DroppedCaches
+from apiserver.server.http.proxy.reverse_proxy import ProxiedBody
+from apiserver.server.http.proxy.tunnels import TunnelBody
+from apiserver.server.http.transport.exchanges import Exchange
 from apiserver.server.registry import Registry
 from apiserver.server.storage.store_watch import StoreWatch
 from kvcluster import AsyncCluster

@@ -14,7 +14,7 @@ import pytest
 from apiserver.config import ApiServerConfig
 from apiserver.features import DEFAULT_VERSION
 from apiserver.server import ApiServer
-from apiserver.server.http.connections import HttpServer
+from apiserver.server.http.transport.connections import HttpServer
 from kvcluster import AsyncCluster
 from kvcluster.support.timing.timers import TimerClock
 from tests.apiserver.http2_clients import HTTP1, reach

@@ -9,9 +9,9 @@ import socket
 
 import pytest
 
-from apiserver.server.http import connections as connections_module
 from apiserver.server.http import responses
-from apiserver.server.http.chunked_lists import CompressedList, Encoding
+from apiserver.server.http.encoding.chunked_lists import CompressedList, Encoding
+from apiserver.server.http.transport import connections as connections_module
 from apiserver.server.storage import LongWork, SharedChunks, Stored
 from apiserver.server.storage.watch_cache import MAX_PAGES
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, Wire, open_wire, serve, until
@@ -69,10 +69,10 @@ async def test_readers_of_the_same_list_share_its_compression(http: Http, monkey
     monkeypatch.setattr("apiserver.server.http.responses.CHUNKED_LIST_BYTES", 1)
     await http.create("a", text="x")
     for expected_calls in (3, 2):  # the head and the tail are not shared
-        with CountedCalls("apiserver.server.http.compression") as calls:
+        with CountedCalls("apiserver.server.http.encoding.compression") as calls:
             await http.raw("GET", CONFIGMAPS, Accept_Encoding="gzip")
         assert calls.names.count("deflate_chunk") == expected_calls
-    with CountedCalls("apiserver.server.http.compression") as calls:
+    with CountedCalls("apiserver.server.http.encoding.compression") as calls:
         await http.raw("GET", CONFIGMAPS, Accept=TABLE, Accept_Encoding="gzip")
     assert calls.names == ["create_compressor"], "a Table is not shared, so one stream saves socket writes"
 

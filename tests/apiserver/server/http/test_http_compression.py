@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from apiserver.server.http import compression
+from apiserver.server.http.encoding import compression
 
 
 @pytest.mark.parametrize("hides_isal", [False, True])

@@ -17,7 +17,7 @@ from multidict import CIMultiDict
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Pipeline, Request, Response, Serve
-from apiserver.server.http.http1 import Http1Connection
+from apiserver.server.http.transport.http1 import Http1Connection
 from apiserver.server.storage import EncodedLines
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, open_wire, until
 from tests.waiting import WAIT_S

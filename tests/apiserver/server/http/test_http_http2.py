@@ -18,7 +18,7 @@ import pytest
 
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
-from apiserver.server.http import connections, exchanges, http2
+from apiserver.server.http.transport import connections, exchanges, http2
 from apiserver.server.storage import watches as watch_groups
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.wire import frames

@@ -13,8 +13,8 @@ from contextlib import AsyncExitStack
 import httpx
 import pytest
 
-from apiserver.server.http import http2, uploads
-from apiserver.server.http.uploads import BodyReader
+from apiserver.server.http.transport import http2, uploads
+from apiserver.server.http.transport.uploads import BodyReader
 from kvcluster.wire import frames
 from kvcluster.wire.intake import SLOW_CHECKS
 from tests.apiserver.http2_clients import open_tls
@@ -38,7 +38,7 @@ async def http(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Http]:
     monkeypatch.setattr(uploads, "MAX_BODY_BYTES", MAX_BODY_BYTES)
     monkeypatch.setattr(uploads, "WAITING_BYTES", LIMIT_BYTES)
     monkeypatch.setattr(uploads, "GRANTED_BYTES", LIMIT_BYTES)
-    monkeypatch.setattr("apiserver.server.http.connections.SWEEP_S", 3600)  # the tests run the checks
+    monkeypatch.setattr("apiserver.server.http.transport.connections.SWEEP_S", 3600)  # the tests run the checks
     async with serve() as http:
         await http.create("first")  # the first connection creates the HTTP server
         yield http

@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from apiserver.config import ApiServerConfig
 from apiserver.server.auth import LOOPBACK_USER, MASTERS, UNSECURED_USER, User
 from apiserver.server.http import InFlightLimiter, Request
-from apiserver.server.http.in_flight import FLOW_SEATS, LEVEL_SEATS
+from apiserver.server.http.filters.in_flight import FLOW_SEATS, LEVEL_SEATS
 from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import CONFIGMAPS, serve
 from tests.apiserver.server.storage.conftest import FaultyKv

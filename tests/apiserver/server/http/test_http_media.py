@@ -10,7 +10,7 @@ import yaml
 from apiserver.errors import StatusError
 from apiserver.objects.protobuf import decode_message, decode_object, encode_message, encode_object, open_envelope, wrap
 from apiserver.objects.protobuf.wire import delimited
-from apiserver.server.http.media import JSON, PROTOBUF, YAML, check_route, negotiate
+from apiserver.server.http.encoding.media import JSON, PROTOBUF, YAML, check_route, negotiate
 from apiserver.server.http.responses import MAX_WARNINGS_CHARS, warning_values
 from tests import builders
 from tests.apiserver.http2_clients import each_protocol

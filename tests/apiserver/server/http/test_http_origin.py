@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.http.access import check_origin
+from apiserver.server.http.filters.access import check_origin
 
 
 @pytest.mark.parametrize(

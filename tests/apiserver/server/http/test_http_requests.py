@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from apiserver.config import KUBERNETES_VERSION
-from apiserver.server.http.parsing import read_headers
+from apiserver.server.http.transport.parsing import read_headers
 from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.objects.kinds.cases import MINIMAL
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE

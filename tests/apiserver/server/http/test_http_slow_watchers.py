@@ -18,8 +18,10 @@ import pytest
 from apiserver.client import Client
 from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.fault_injection.streams import DelayingSink
-from apiserver.server.http import StreamSink, exchanges, http1, messages, watch_timers, watching
-from apiserver.server.http.reverse_proxy import ProxiedBody
+from apiserver.server.http import StreamSink
+from apiserver.server.http.proxy.reverse_proxy import ProxiedBody
+from apiserver.server.http.transport import exchanges, http1, messages
+from apiserver.server.http.watches import watch_timers, watching
 from apiserver.server.storage import watches
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, Wire, until
 from tests.clocks import ManualTimerClock

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from apiserver.objects.protobuf import decode_object, encode_object
-from apiserver.server.http.media import PROTOBUF
+from apiserver.server.http.encoding.media import PROTOBUF
 from tests import builders
 from tests.apiserver.server.http.conftest import Http
 from tests.call_counter import CountedCalls

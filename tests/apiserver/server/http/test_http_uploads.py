@@ -10,8 +10,8 @@ import pytest
 
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.server import ApiServer
-from apiserver.server.http import uploads
-from apiserver.server.http.http1 import BODY_CHUNK_BYTES
+from apiserver.server.http.transport import uploads
+from apiserver.server.http.transport.http1 import BODY_CHUNK_BYTES
 from kvcluster import AsyncCluster
 from kvcluster.wire.intake import MIN_PROGRESS_BYTES, SLOW_CHECKS
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, Http, Wire, open_wire, serve, until
@@ -96,7 +96,7 @@ async def crowded(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Http]:
     """A server on which bodies wait above the size of two, and which has grants for two."""
     monkeypatch.setattr(uploads, "WAITING_BYTES", 2 * len(BODY))
     monkeypatch.setattr(uploads, "GRANTED_BYTES", 2 * len(BODY))
-    monkeypatch.setattr("apiserver.server.http.connections.SWEEP_S", 3600)  # the tests run the checks
+    monkeypatch.setattr("apiserver.server.http.transport.connections.SWEEP_S", 3600)  # the tests run the checks
     async with serve() as http:
         await http.create("first")  # the first connection creates the HTTP server
         yield http

@@ -1,0 +1,127 @@
+"""Fault injection for simulated nodes: fail, pressure, recover, cordon and drain.
+
+    node = fleet.node("node-0")
+    node.pressure("memory")  # it reports MemoryPressure, and rejects some new pods
+    node.fail()              # its kubelet stops responding: no lease renewals, no pod status, no logs
+    node.recover()
+    await node.drain()       # as `kubectl drain` does
+
+The controllers react to a failure: after 50 s without a lease renewal, they set the node to Unknown and taint it. Its
+pods are evicted when their toleration of the taint expires (by default after 300 s), and stay Terminating until the
+node recovers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from apiserver.client import Client, EventRecorder, TimerClock
+from apiserver.nodes.registration import NODES
+from apiserver.nodes.reports.node_conditions import describe_transition
+from apiserver.nodes.simulated.devices.devices import Devices, DeviceSource
+from apiserver.nodes.simulated.faults.device_handle import DeviceHandle
+from apiserver.nodes.simulated.faults.draining import cordon, drain
+from apiserver.nodes.simulated.node.evictions import CONDITIONS, check_resource
+from apiserver.nodes.simulated.node.nodes import SimulatedNode, SimulatedNodes
+
+DETECTION_S = 60.0
+"""The time within which the control plane detects a node failure (node-monitor-grace-period is 50 s)."""
+
+
+class NodeHandle:
+    """Controls one simulated node in a test. `Fleet.node` returns it.
+
+    Args:
+        node: The node.
+        nodes: All nodes of the fleet.
+        client: Cordons and drains the node.
+        clock: Measures the time until the control plane notices a failure.
+        recorder: Records the Events of the node's kubelet.
+        on_health_change: Called with the node's name after the node or one of its devices has failed or recovered.
+        check: Called before a request is sent. It may raise.
+    """
+
+    def __init__(
+        self,
+        node: SimulatedNode,
+        nodes: SimulatedNodes,
+        client: Client,
+        clock: TimerClock,
+        recorder: EventRecorder,
+        on_health_change: Callable[[str], None],
+        check: Callable[[], None],
+    ) -> None:
+        self._check = check
+        self._node = node
+        self._nodes = nodes
+        self._client = client
+        self._clock = clock
+        self._recorder = recorder
+        self._on_health_change = on_health_change
+        self.name = node.name
+
+    def __repr__(self) -> str:
+        return f"<node {self.name}{', failed' if self._node.failed else ''}>"
+
+    def fail(self) -> None:
+        """Stops the node's kubelet, which sends no requests and no responses until `recover`. See `Node.fail`."""
+        self._node.failed = True
+        self._nodes.end_skip(self._node)
+        # This timer keeps the cluster from counting as idle before any component has detected the failure.
+        self._node.detection_timer = self._clock.call_later(DETECTION_S, lambda: None)
+        self._on_health_change(self.name)
+
+    def pressure(self, resource: str = "memory") -> None:
+        """Makes the node report a lack of a resource, and reject new pods, until `recover`. See `Node.pressure`."""
+        self._check()
+        check_resource(resource)
+        condition = CONDITIONS[resource]
+        if self._node.failed or not self._node.present:
+            raise ValueError(f"node {self.name} failed or was removed, so it cannot report {condition}")
+        if condition not in self._node.pressure:
+            self._set_pressure((*self._node.pressure, condition))
+
+    def _set_pressure(self, pressure: tuple[str, ...]) -> None:
+        changed = sorted(set(pressure) ^ set(self._node.pressure))
+        self._nodes.set_pressure(self._node, pressure)
+        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": self.name, "uid": self._node.uid}}
+        for condition in changed:
+            self._recorder.event(node, "Normal", *describe_transition(self.name, condition, pressure))
+
+    def recover(self) -> None:
+        """Undoes `fail` and `pressure`: the kubelet reports its status, and catches up on the changes to its pods."""
+        self._node.failed = False
+        self._nodes.queue.add(self.name)
+        self._on_health_change(self.name)
+        if self._node.pressure:
+            self._set_pressure(())
+
+    async def devices(self, devices: Devices) -> None:
+        """Replaces the devices of the node. See `Node.devices`."""
+        self._check()
+        await self._nodes.replace_devices(self._node, DeviceSource(devices))
+
+    def device(self, name: str, driver: str = "") -> DeviceHandle:
+        """Returns a handle to fail, remove or recover one device of the node. See `Node.device`."""
+        key = self._node.devices.find(name, driver)
+        return DeviceHandle(self._node, key, self._nodes, self._on_health_change, self._check)
+
+    async def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
+        """Cordons the node, evicts its pods, and returns when they are gone. See `Node.drain`."""
+        self._check()
+        await drain(self._client, self.name, force=force, timeout_s=timeout_s)
+
+    async def cordon(self) -> None:
+        """Marks the node as unschedulable, as `kubectl cordon` does."""
+        self._check()
+        await cordon(self._client, self.name, is_cordoned=True)
+
+    async def uncordon(self) -> None:
+        """Marks the node as schedulable again, as `kubectl uncordon` does."""
+        self._check()
+        await cordon(self._client, self.name, is_cordoned=False)
+
+    async def remove(self) -> None:
+        """Deletes the Node object. The pod garbage collector then deletes the node's pods."""
+        self._check()
+        await self._client.delete(NODES, self.name)

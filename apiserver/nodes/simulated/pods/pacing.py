@@ -1,0 +1,84 @@
+"""Keeps a simulated pod in each state for long enough that clients can see it. No I/O and no clock.
+
+The steps of a simulated pod take no time. Without pacing, a container that exits at once would start and exit within one
+status write. tests/apiserver/nodes/sequences has the states that a real kubelet reports.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from apiserver.nodes.pods.container_tracker import ContainerTracker
+from apiserver.nodes.simulated.containers.behaviors import Behavior
+from apiserver.nodes.simulated.containers.command_outcomes import COMMAND
+from apiserver.objects.placement.restarts import should_restart
+
+
+class Pace:
+    """Decides when a pod may leave its state: after the state was written, and has lasted for its minimum duration.
+
+    Attributes:
+        until_s: The end of that duration.
+        is_paused: Whether every step waits for the end of the state. Otherwise only exits and probes do.
+        is_waiting: Whether a step is due, and waits for the end of the state.
+        is_published: Whether the status writer has got the state.
+    """
+
+    __slots__ = ("is_paused", "is_published", "is_waiting", "until_s")
+
+    def __init__(self) -> None:
+        self.until_s = 0.0
+        self.is_paused = False
+        self.is_waiting = False
+        self.is_published = True
+
+    def enter_state(self, until_s: float, *, pauses: bool) -> None:
+        self.until_s = until_s
+        self.is_paused = self.is_paused or pauses
+        self.is_published = False
+
+    def try_leave_state(self, now_s: float, *, is_writing: bool) -> bool:
+        """Returns whether the next step may run. If not, the caller tries again after the write, and at `until_s`."""
+        self.is_waiting = not self.is_published or is_writing or now_s < self.until_s
+        if not self.is_waiting:
+            self.is_paused = False
+        return not self.is_waiting
+
+
+class Stage(Enum):
+    """A state of a running container before it is ready."""
+
+    NOT_STARTED = auto()
+    NOT_READY = auto()
+
+
+def plan_stages(tracker: ContainerTracker, behavior: Behavior, *, shows_every_state: bool) -> list[Stage]:
+    """Returns the stages of a container that has just been started, in order."""
+    if shows_every_state and tracker.spec.get("startupProbe"):
+        return [Stage.NOT_STARTED, Stage.NOT_READY]
+    if exits_before_ready(tracker, behavior, shows_every_state=shows_every_state):
+        # A sidecar that has started would make its pod Initialized.
+        return [Stage.NOT_STARTED if tracker.role == "sidecar" else Stage.NOT_READY]
+    if shows_every_state and tracker.spec.get("readinessProbe"):
+        return [Stage.NOT_READY]
+    return []
+
+
+def exits_before_ready(tracker: ContainerTracker, behavior: Behavior, *, shows_every_state: bool) -> bool:
+    """Returns whether a container exits at once, and must not be ready while its status says that it runs.
+
+    One status with a ready container is enough for `kubectl rollout status` to accept a server that can never work.
+    """
+    end = behavior.end
+    if end.after_s > 0:
+        return False
+    if not shows_every_state:
+        return True
+    if behavior.once_for is not None:  # `finish` and `fail` stand for a program that works until it exits.
+        return False
+    has_probe = tracker.spec.get("startupProbe") or tracker.spec.get("readinessProbe")
+    if end.exit_code != 0 and (has_probe or tracker.role == "sidecar"):
+        return True
+    command = behavior.predictions.get(COMMAND)
+    exits_by_command = command is not None and command.end == end
+    return exits_by_command and should_restart(tracker.spec, end.exit_code, tracker.restart_policy)

@@ -1,0 +1,179 @@
+"""Tracks the pods of a fleet that have pending work. Pods in a steady state are not simulated and cost nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Mapping
+from math import inf
+
+from apiserver.client import Object, Objects, TimerClock, TimerHandle, controller_of, is_deleting, is_finished, key_of
+from apiserver.nodes.pods import is_finished_early
+from apiserver.nodes.reports.assumptions import Outcome
+from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
+from apiserver.nodes.simulated.containers.behaviors import Behavior
+from apiserver.nodes.simulated.faults.rule_effects import Effect
+from apiserver.nodes.simulated.node.nodes import SimulatedNode
+from apiserver.nodes.simulated.pods.pod_run import STATUS_FIELDS, PodRun, RunContext
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Tasks
+
+FindBehaviors = Callable[[Object, Container[object]], Mapping[str, Behavior]]
+"""A callback that returns the behavior of each container by name.
+
+It takes the pod and `done`, the one-time rules that were already applied. See `find_behaviors` in behaviors.py.
+"""
+
+
+JITTER_S, MAX_JITTER_S = 0.001, 0.1
+"""The jitter per busy pod, and the maximum jitter. Pod starts and container stops get a random delay within it.
+
+Thousands of pods therefore do not write their status at once, and a test with one pod does not wait.
+"""
+REJECT_AFTER_S = 1.0
+"""The delay before a rejected pod fails. It prevents a hot loop with a controller that replaces the pod at once."""
+
+
+class PodRuns:
+    """The simulations of all pods with pending work.
+
+    `random` returns a number in [0, 1), and `owned_by` the pods of the owner with a UID.
+    """
+
+    def __init__(
+        self,
+        context: RunContext,
+        random: Callable[[], float],
+        find_behaviors: FindBehaviors,
+        owned_by: Callable[[str], Objects],
+        on_failure: Callable[[Exception], None],
+    ) -> None:
+        self._owned_by = owned_by
+        self._context = context
+        self._random = random
+        self._find_behaviors = find_behaviors
+        self._new: dict[str, tuple[Object, TimerHandle]] = {}  # The pods that are about to start, by UID.
+        self._runs: dict[str, PodRun] = {}
+        self._done: dict[str, set[object]] = {}  # the one-time rules that were applied, by pod
+        self._closing = Tasks(on_failure)
+
+    def update(self, pod: Object, node: SimulatedNode, old: Object | None = None) -> None:
+        """Handles a change of the pod or the rules. `old` is the previous version of the pod."""
+        uid = pod["metadata"]["uid"]
+        if uid in self._runs:
+            self._step(self._runs[uid], pod, self._runs[uid].update)
+        elif uid in self._new:
+            self._new[uid] = pod, self._new[uid][1]
+        elif old is not None and _has_started(old) and not is_finished(old) and is_overwritten(pod, old["status"]):
+            run = self._open(old, node)  # the old status is the only record of the containers
+            self._step(run, pod, run.update)
+        elif not _has_started(pod) and not is_deleting(pod):
+            if self._context.find_rejection(pod):
+                timer = self._clock_for_rejection(pod).call_later(REJECT_AFTER_S, self._start, uid, node)
+            else:
+                timer = self._context.clock.call_later(self._jitter_s(), self._start, uid, node)
+            self._new[uid] = pod, timer
+        elif not self._keep_steady(pod):
+            self.restore(pod, node)
+
+    def _clock_for_rejection(self, pod: Object) -> TimerClock:
+        """A controller replaces its rejected pods forever. So a virtual clock skips ahead only to the first rejection."""
+        controller = controller_of(pod)
+        if controller is not None and any(
+            (sibling.get("status") or {}).get("phase") == "Failed" for sibling in self._owned_by(controller["uid"])
+        ):
+            return self._context.clock.routine
+        return self._context.clock
+
+    def _start(self, uid: str, node: SimulatedNode) -> None:
+        pod, _ = self._new.pop(uid)
+        self.restore(pod, node)
+
+    def restore(self, pod: Object, node: SimulatedNode) -> None:
+        """Resumes a pod whose status may have changed while its node was down, or whose node has more free resources."""
+        uid = pod["metadata"]["uid"]
+        if uid in self._new:
+            return
+        run = self._runs.get(uid) or self._open(pod, node)
+        self._step(run, pod, lambda pod: run.settle())
+
+    def retry_pulls(self, pod: Object) -> None:
+        """Handles a change of the images on the pod's node."""
+        run = self._runs.get(pod["metadata"]["uid"])
+        if run is not None:
+            self._step(run, pod, lambda pod: run.retry_pulls())
+
+    def _open(self, pod: Object, node: SimulatedNode) -> PodRun:
+        uid = pod["metadata"]["uid"]
+        done = self._done.setdefault(uid, set())
+        find_behaviors = lambda pod: self._find_behaviors(pod, done)  # noqa: E731
+        run = self._runs[uid] = PodRun(pod, node, self._context, find_behaviors, done, self._check_idle, self._jitter_s)
+        return run
+
+    def stop(self, pod: Object, *, is_gone: bool = False) -> None:
+        """Stops the simulation of a pod that is idle or deleted, or whose node has failed."""
+        uid = pod["metadata"]["uid"]
+        if uid in self._new:
+            self._new.pop(uid)[1].cancel()
+        if not self._done.get(uid):
+            self._done.pop(uid, None)
+        run = self._runs.pop(uid, None)
+        if run is None:
+            return
+        run.stop()
+        if run.is_sending:
+            self._closing.start(run.close(is_gone=is_gone), "last requests of a pod")
+
+    def remove(self, pod: Object) -> None:
+        """Drops all state of a deleted pod."""
+        self._done.pop(pod["metadata"]["uid"], None)
+        self.stop(pod, is_gone=True)
+
+    async def close(self) -> None:
+        for pod in [*(pod for pod, _ in self._new.values()), *(run.state_machine.pod for run in self._runs.values())]:
+            self.stop(pod)
+        await self._closing.wait()
+
+    def _jitter_s(self) -> float:
+        return self._random() * min((len(self._new) + len(self._runs)) * JITTER_S, MAX_JITTER_S)
+
+    def _step(self, run: PodRun, pod: Object, act: Callable[[Object], None]) -> None:
+        try:
+            act(pod)
+        except Exception as error:
+            report_bug(f"simulation of pod {key_of(pod)}", error)
+            run.show_failure(error)
+        self._check_idle(run)
+
+    def _check_idle(self, run: PodRun) -> None:
+        if run.is_idle:
+            self.stop(run.state_machine.pod)
+
+    def _keep_steady(self, pod: Object) -> bool:
+        """Returns whether the pod is in a steady state, in which it does not change on its own, and reports its effects."""
+        status, spec = pod.get("status") or {}, pod["spec"]
+        if is_deleting(pod) or is_finished(pod):
+            return not is_deleting(pod) and not is_finished_early(pod)
+        if status.get("phase") != "Running" or is_stale(pod) or spec.get("activeDeadlineSeconds") is not None:
+            return False
+        behaviors = self._find_behaviors(pod, self._done.get(pod["metadata"]["uid"], ()))
+        containers = [container_status for field in STATUS_FIELDS[:2] for container_status in status.get(field) or ()]
+        running = []
+        for container_status in containers:
+            behavior = behaviors[container_status["name"]]
+            if "running" in container_status["state"]:
+                will_stop = behavior.end.after_s < inf or behavior.eviction is not None
+                if behavior.assumed is Outcome.NEVER_EXITS:  # Its PodRun records that guess when the time has come.
+                    return False
+                if will_stop or container_status["ready"] != behavior.is_ready:
+                    return False
+                running.append(behavior)
+            elif "terminated" not in container_status["state"] or not container_status["ready"]:
+                return False
+        # A steady pod has no PodRun that could report the rules which keep it as it is.
+        for behavior in running:
+            if not behavior.is_ready:
+                self._context.on_effect(Effect.IS_UNREADY, behavior)
+        return True
+
+
+def _has_started(pod: Object) -> bool:
+    return (pod.get("status") or {}).get("startTime") is not None

@@ -1,0 +1,243 @@
+"""Scheduling profiles: loads plugins, and sorts their methods by extension point.
+
+A third-party plugin is given as an object or a class; or as "package.module:Class" (or "…:Class=weight") on the command line or
+in the configuration, which may have `args` for the class.
+
+Upstream: pkg/scheduler/profile.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from types import MappingProxyType
+from typing import Any, NamedTuple
+
+from apiserver.scheduler.cache.pod_info import PodInfo
+from apiserver.scheduler.extension_points import Plugin
+from apiserver.scheduler.framework import SUCCESS, Status
+from apiserver.scheduler.runtime.plugin_calls import call_for_status, call_plugin, rejection_of
+from apiserver.scheduler.runtime.plugin_checks import METHODS, find_problems
+
+BUILT_IN = "apiserver.scheduler.plugins."
+
+Points = dict[str, list[tuple[str, Callable[..., Any]]]]
+
+
+class PluginError(ValueError):
+    """A plugin cannot be loaded or used. The message names the plugin and the reason."""
+
+
+class PluginNotFoundError(PluginError):
+    """The module of a plugin is not on `sys.path`."""
+
+
+class WeightedPlugin(NamedTuple):
+    """A plugin with the weight of its score.
+
+    Attributes:
+        plugin: A plugin, or its class, which is called without arguments.
+        weight: The multiplier of its scores, from 1 to 100.
+
+    Example:
+
+        from apiserver.scheduler import SchedulerConfig, WeightedPlugin
+
+        class FewestPods:
+            name = "FewestPods"
+            def score(self, state, pod, node): return max(100 - len(node.pods), 0)
+
+        config = SchedulerConfig(plugins=[WeightedPlugin(FewestPods, weight=10)])
+    """
+
+    plugin: Plugin | type[Plugin]
+    weight: int = 1
+
+
+class SchedulingProfile:
+    """A scheduler name and its plugins.
+
+    Args:
+        plugins: The plugins.
+        name: The scheduler name.
+        order: The names of the plugins to use at extension points. All plugins are used at the other points.
+        first: Plugins such as extenders that run before the others, and are not subject to `order`.
+        percentage_of_nodes_to_score: See `ProfileConfig`.
+
+    Attributes:
+        points: For each extension point, (plugin name, method) in plugin order.
+        uncached: The same for the plugins without `sign`, whose results are not cached.
+        order: The names of the plugins at the extension points for which an order is given.
+        is_built_in: Whether there are no third-party plugins.
+        caches_third_party_results: Whether a third-party plugin has `sign`.
+    """
+
+    def __init__(
+        self,
+        plugins: Iterable[WeightedPlugin],
+        *,
+        name: str = "default-scheduler",
+        order: Mapping[str, Sequence[str]] = MappingProxyType({}),
+        first: Sequence[WeightedPlugin] = (),
+        percentage_of_nodes_to_score: int = 0,
+    ) -> None:
+        self.order = {point: [*(plugin.name for plugin, _ in first), *names] for point, names in order.items()}
+        self.name = name
+        self.plugins = [*first, *plugins]
+        self.percentage_of_nodes_to_score = percentage_of_nodes_to_score
+        self.uncached: Points = {point: [] for point in METHODS}
+        self.points: Points = {point: [] for point in METHODS}
+        self.weights: dict[str, int] = {}
+        self.normalizers: dict[str, Callable[..., None]] = {}
+        # For each plugin, the events that it waits for, each with its hint if it has one.
+        self._events: dict[str, dict[str, Callable[..., bool] | None]] = {}
+        self.is_built_in = all(is_built_in(plugin) for plugin, _ in self.plugins)
+        self.caches_third_party_results = any(
+            hasattr(plugin, "sign") and not is_built_in(plugin) for plugin, _ in self.plugins
+        )
+        for plugin, weight in self.plugins:
+            self._add(plugin, weight)
+        for point, names in self.order.items():
+            for methods in (self.points, self.uncached):
+                methods[point] = _in_order(methods[point], names)
+        if (count := len(self.points["sort_key"])) != 1:
+            raise PluginError(
+                f'only one queue sort plugin required for profile with scheduler name "{name}", but got {count}'
+            )
+        if not order.get("bind", self.points["bind"]):
+            raise PluginError(f'at least one bind plugin is needed for profile with scheduler name "{name}"')
+
+    def _add(self, plugin: object, weight: int) -> None:
+        name = name_of(plugin)
+        if name in self.weights:
+            raise PluginError(f"plugin {name} is listed twice in profile {self.name}")
+        problem = None if is_built_in(plugin) else next(find_problems(plugin), None)
+        if problem is not None:
+            raise PluginError(f"plugin {name} {problem}")
+        methods = {point: getattr(plugin, point) for point in METHODS if callable(getattr(plugin, point, None))}
+        self.weights[name] = weight
+        for point, method in methods.items():
+            # The built-in filters that have a pre_filter depend on it.
+            is_needed = point == "pre_filter" and is_built_in(plugin) and self.uses(name, "filter")
+            if not self.uses(name, point) and not is_needed:
+                continue
+            self.points[point].append((name, method))
+            if "sign" not in methods:
+                self.uncached[point].append((name, method))
+        events = getattr(plugin, "events", ("*",))
+        self._events[name] = hints = dict.fromkeys(events)
+        if is_built_in(plugin):  # a subclass may filter by other rules, so the hints that it inherits are not used
+            for event in events:
+                hints[event] = getattr(plugin, "node_hint" if event.startswith("Node/") else "pod_hint", None)
+        if "Node/Add" in events:
+            # A new node has the taint not-ready at first. As upstream, any change of taints therefore counts like a new node.
+            hints.setdefault("Node/UpdateTaint", None)
+        if "normalize_scores" in methods:
+            self.normalizers[name] = methods["normalize_scores"]
+
+    def uses(self, name: str, point: str) -> bool:
+        """Returns whether the profile uses a plugin at this extension point."""
+        names = self.order.get("reserve" if point == "unreserve" else point)
+        return names is None or name in names
+
+    def run_pre_enqueue(self, pod: Any) -> Status:
+        """Calls the pre_enqueue methods. Returns the first rejection, or SUCCESS. Raises PluginFailure."""
+        for name, method in self.points["pre_enqueue"]:
+            status = call_for_status(name, method, pod)
+            if not status.ok:
+                return rejection_of(name, status, "pre_enqueue")
+        return SUCCESS
+
+    @property
+    def watched_resources(self) -> list[str]:
+        """The resources other than nodes and pods that the plugins' `events` name."""
+        events = [event.rpartition("/")[0] for plugin, _ in self.plugins for event in getattr(plugin, "events", ())]
+        return [resource for resource in dict.fromkeys(events) if resource not in ("", "Node", "Pod")]
+
+    def queueing_hint(self, event: str, *objects: Any) -> bool:
+        """Returns whether a change of an object other than a node or pod may make a rejected pod schedulable."""
+        for plugin, _ in self.plugins:
+            if event in getattr(plugin, "events", ()):
+                method = getattr(plugin, "queueing_hint", None)
+                if method is None or call_plugin(plugin.name, method, event, *objects):
+                    return True
+        return False
+
+    def may_help(self, pod: PodInfo, rejected_by: Collection[str], event: str, old: object, new: object) -> bool:
+        """Returns whether a change of a node or of an assigned pod may help a pod that waits for this event.
+
+        A built-in plugin may examine the change with `node_hint(pod, old, new)` or `pod_hint(pod, old, new)`, which get two
+        NodeInfos or PodInfos. `old` is None for a new object, and `new` for a deleted pod. Upstream: QueueingHintFn.
+        """
+        is_examined = False
+        for name in rejected_by:
+            if event in self._events.get(name, ()):
+                is_examined = True
+                hint = self._events[name][event]
+                if hint is None or hint(pod, old, new):
+                    return True
+        return not is_examined  # the event was not among a plugin's `events`, but in the status that it has returned
+
+    def events_of(self, names: Iterable[str]) -> list[str]:
+        """Returns the cluster events that retry a pod rejected by these plugins. A plugin without `events` adds "*"."""
+        return list(dict.fromkeys(event for name in names for event in self._events.get(name, ())))
+
+
+def _in_order(methods: list[tuple[str, Callable[..., Any]]], names: list[str]) -> list[tuple[str, Callable[..., Any]]]:
+    return sorted(methods, key=lambda entry: names.index(entry[0]) if entry[0] in names else len(names))
+
+
+def is_built_in(plugin: object) -> bool:
+    return type(plugin).__module__.startswith(BUILT_IN)
+
+
+def name_of(plugin: object) -> str:
+    """Returns the plugin's name. Raises PluginError for an object that is not a plugin."""
+    name = getattr(plugin, "name", None)
+    if not isinstance(name, str) or not name:
+        raise PluginError(
+            f"{plugin!r} is not a scheduler plugin: expected an object with a `name`, its class, or a string"
+        )
+    return name
+
+
+def create_plugin(given: Any) -> WeightedPlugin:
+    """Instantiates a plugin that is given as an object, a class or a WeightedPlugin. Raises PluginError."""
+    plugin, weight = given if isinstance(given, WeightedPlugin) else (given, 1)
+    if isinstance(plugin, type):
+        try:
+            plugin = plugin()
+        except TypeError as cause:
+            raise PluginError(f"plugin {plugin.__name__}: {cause}") from cause
+    if not 0 < weight <= 100:
+        raise PluginError(f"plugin {name_of(plugin)}: weight {weight} is not between 1 and 100")
+    return WeightedPlugin(plugin, weight)
+
+
+def split_weight(spec: str) -> tuple[str, int | None]:
+    """Splits "NAME=weight"; the weight is None if it is missing. Raises PluginError."""
+    name, _, weight = spec.partition("=")
+    if weight and not weight.isdecimal():
+        raise PluginError(f'plugin "{spec}": weight "{weight}" is not a whole number')
+    return name, int(weight) if weight else None
+
+
+def load_plugin(spec: str, args: dict[str, Any] | None = None) -> WeightedPlugin:
+    """Creates the plugin named by "package.module:Class". Raises PluginError."""
+    module_name, _, class_name = spec.partition(":")
+    if not module_name or not class_name:
+        raise PluginError(f'plugin "{spec}": expected "package.module:Class" or "package.module:Class=weight"')
+    try:
+        factory = getattr(importlib.import_module(module_name), class_name)
+    except ImportError as cause:
+        # The missing module may also be one that the plugin imports.
+        if isinstance(cause, ModuleNotFoundError) and f"{module_name}.".startswith(f"{cause.name}."):
+            raise PluginNotFoundError(f'plugin "{spec}": {cause}') from cause
+        raise PluginError(f'plugin "{spec}": {cause}') from cause
+    except AttributeError:
+        raise PluginError(f'plugin "{spec}": module {module_name} has no {class_name}') from None
+    try:
+        plugin = factory(**args) if args else factory()
+    except TypeError as cause:
+        raise PluginError(f'plugin "{spec}": {cause}') from cause
+    return WeightedPlugin(plugin)

@@ -1,0 +1,1 @@
+"""Scheduling without a cluster, for `simulate` and `apiserver scheduler simulate`."""

@@ -1,0 +1,1 @@
+"""Relays requests and upgraded connections to aggregated API servers, pods, Services and nodes."""

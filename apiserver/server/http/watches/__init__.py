@@ -1,0 +1,4 @@
+"""The response streams of watches: their start, their events, their bookmarks and their timeouts.
+
+Start with watching.py.
+"""

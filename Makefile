@@ -71,15 +71,15 @@ demo: $(RUN_STAMP)  ## Run a shop on real nodes: a new version under load, a los
 	@exec $(BIN)/python examples/shop/demo.py $(or $(RUNTIME),process)
 
 test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (ARGS='tests/kvcluster/raft' for a part)
-	$(PYTEST) -p tests.without_integration -n auto --dist worksteal $(ARGS)
+	$(PYTEST) -p tests.plugins.without_integration -n auto --dist worksteal $(ARGS)
 
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
-	$(PYTEST) -p tests.only_integration -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
+	$(PYTEST) -p tests.plugins.only_integration -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
 
 SITE_PACKAGES := -c 'import sysconfig; print(sysconfig.get_path("purelib"))'
-OLDEST_TESTS := tests/architecture/test_architecture_help.py tests/kvcluster/cli/test_cli_commands.py \
-  tests/apiserver/cli/test_apiserver_cli.py tests/apiserver/cli/test_apiserver_cli_kind.py \
-  tests/kvcluster/rpc/test_rpc_auth.py tests/kvcluster/rpc/test_rpc_passwords.py
+OLDEST_TESTS := tests/architecture/test_help.py tests/kvcluster/cli/test_commands.py \
+  tests/apiserver/cli/test_cli.py tests/apiserver/cli/test_kind.py \
+  tests/kvcluster/rpc/test_auth.py tests/kvcluster/rpc/test_passwords.py
 
 # The environment has only these two packages. It finds the checkout and all other packages through a .pth file.
 test-oldest: $(TEST_STAMP)  ## Test the command lines and authentication with the oldest click and bcrypt that are accepted
@@ -87,7 +87,7 @@ test-oldest: $(TEST_STAMP)  ## Test the command lines and authentication with th
 	$(BIN)/python -m pip --python build/oldest/bin/python install --quiet --disable-pip-version-check bcrypt==4.0.1 click==8.1.8
 	{ pwd; $(BIN)/python $(SITE_PACKAGES); } >"$$(build/oldest/bin/python $(SITE_PACKAGES))/shared.pth"
 	ln -s "$(CURDIR)/$(BIN)/kubectl" "$(CURDIR)/$(BIN)/etcdctl" build/oldest/bin  # `up` looks for them beside Python
-	PATH="$(CURDIR)/$(BIN):$$PATH" build/oldest/bin/python -m pytest $(CI_ARGS) -p tests.oldest_versions -n 2 --dist worksteal \
+	PATH="$(CURDIR)/$(BIN):$$PATH" build/oldest/bin/python -m pytest $(CI_ARGS) -p tests.plugins.oldest_versions -n 2 --dist worksteal \
 	  -m 'oldest or not (integration or slow or third_party)' $(OLDEST_TESTS) $(ARGS)
 
 APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/load apiserver/manifest_check apiserver/real_nodes

@@ -25,8 +25,8 @@ from kvcluster.support.faults import open_streams
 from kvcluster.support.process.listening import raise_open_files_limit
 from kvcluster.support.security import pki
 from kvcluster.version import build_version
-from tests import waiting  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
-from tests.hypothesis_constants import ignore_local_constants
+from tests.helpers import waiting  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
+from tests.helpers.hypothesis_constants import ignore_local_constants
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -64,7 +64,7 @@ def reuse_kubeconfig_keys() -> None:
 
 reuse_kubeconfig_keys()
 
-LONGEST_FILES = ("test_docs_lesson.py", "test_torture.py")
+LONGEST_FILES = ("tests/docs/test_lesson_integration.py", "test_torture.py")
 """The files with tests that take a minute or more."""
 
 
@@ -104,7 +104,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     With only one more, `.ci/run` left two cores idle for a fifth of its time.
     """
     cores = os.cpu_count() or 1
-    if config.pluginmanager.has_plugin("tests.without_integration"):
+    if config.pluginmanager.has_plugin("tests.plugins.without_integration"):
         return cores + 1
     return cores + 2
 

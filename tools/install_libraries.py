@@ -1,7 +1,7 @@
 """Installs the test libraries of an extra into the environment whose Python runs it: `python tools/install_libraries.py test`.
 
 Wheels for a new version of Python can take months. A library without one is left out and listed in MISSING, and
-tests/missing_libraries.py skips the tests that need it. Nothing is compiled, because that can take an hour and then fail.
+tests/plugins/missing_libraries.py skips the tests that need it. Nothing is compiled, because that can take an hour and then fail.
 
 pip fails in the same way without a network. So CI, which sets STRICT_INSTALL=1, tolerates only the gaps that are known.
 """

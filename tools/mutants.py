@@ -5,7 +5,7 @@
 Cosmic Ray finds and applies the mutations. This script draws the sample, and runs the nearest tests that CI runs on each mutant.
 Running all tests would take many hours, so a test that is further away may still catch a survivor. Read each survivor: either the
 change makes no difference, or a test is missing. Give its number as an argument to try it again.
-To run only the tests of `make test`, set PYTEST_ADDOPTS='-p tests.without_integration'.
+To run only the tests of `make test`, set PYTEST_ADDOPTS='-p tests.plugins.without_integration'.
 
 The mutants are made in a copy of the checkout, with an empty home directory. But a mutant may signal the wrong process, or
 delete the wrong file, so prefer a container or a virtual machine.

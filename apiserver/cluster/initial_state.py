@@ -1,7 +1,7 @@
 """Stores the objects that dormant components would have written at their start, without importing the components.
 
 They are built by the functions that the components use, and stored as the server's own initial objects are: in a few
-transactions, without admission. tests/apiserver/cluster/test_cluster_dormancy.py compares them with those of a cluster
+transactions, without admission. tests/apiserver/cluster/test_dormancy.py compares them with those of a cluster
 whose components all ran.
 """
 

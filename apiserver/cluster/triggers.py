@@ -1,7 +1,7 @@
 """What ends the dormancy of each built-in component (dormancy.py). A component that is not listed starts at once.
 
 A component is woken by the resources that can give it work, and not by all that it watches: the StatefulSet controller
-watches pods, but has nothing to do until there is a StatefulSet. tests/apiserver/cluster/test_cluster_triggers.py
+watches pods, but has nothing to do until there is a StatefulSet. tests/apiserver/cluster/test_triggers.py
 compares this table with the informers of each component, and checks that no other change gives it work.
 """
 

@@ -109,7 +109,7 @@ class Claim(NamedTuple):
 class Statement(Enum):
     """The base class of the list of all that a tool can claim. A member is a sentence and its unit.
 
-    The tools make their claims only with `claim`, so that a test can demand a mutant for each (tests/claim_mutants.py).
+    The tools make their claims only with `claim`, so that a test can demand a mutant for each (tests/helpers/claim_mutants.py).
     """
 
     def __init__(self, sentence: str, unit: str) -> None:

@@ -11,7 +11,7 @@ def lazy_getattr(package: str, exports: Mapping[str, Sequence[str]]) -> Callable
     """Returns the `__getattr__` of a package, which imports each exported name when it is first used.
 
     Type checkers and editors cannot follow this, so the package repeats its exports as imports under `if TYPE_CHECKING:`.
-    tests/architecture/test_architecture_lazy.py keeps the two equal.
+    tests/architecture/test_lazy.py keeps the two equal.
 
     Args:
         package: The package's `__name__`.

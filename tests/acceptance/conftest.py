@@ -21,8 +21,8 @@ from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.server import Credentials
 from apiserver.testing.local_backend import LocalBackend
 from tests.conformance import fetch
-from tests.processes import etcd_command, find_binary
-from tests.waiting import WAIT_S
+from tests.helpers.processes import etcd_command, find_binary
+from tests.helpers.waiting import WAIT_S
 
 NO_CREDENTIALS = Credentials()
 CONSTRAINTS = Path(__file__).with_name("operator_constraints.txt")

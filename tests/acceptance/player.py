@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from tests.acceptance.conftest import Kubectl
 from tests.acceptance.script import MANIFESTS, Scenario, Step, matches
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 ONLY = os.environ.get("KUBECTL_SCENARIO", "")
 """For debugging: runs only the scenarios whose name contains this string."""

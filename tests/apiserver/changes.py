@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from apiserver.client import Client, Object
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 
 async def until(

@@ -19,7 +19,7 @@ from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.servers import running
 from tests.apiserver.sharing import assert_unchanged
-from tests.clocks import ManualTimerClock
+from tests.helpers.clocks import ManualTimerClock
 
 Pairs = Iterable[tuple[str, str]]
 

@@ -11,7 +11,7 @@ import h11
 import pytest
 
 from apiserver.server import ApiServer
-from tests.http2_client import READ_BYTES, Http2Client, connect_http2
+from tests.helpers.http2_client import READ_BYTES, Http2Client, connect_http2
 
 HTTP1, HTTP2 = "HTTP/1.1", "HTTP/2"
 

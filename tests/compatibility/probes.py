@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer, InProcessTransport
 from kvcluster import AsyncCluster
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 YES, NO = "yes", "no"
 Object = dict[str, Any]

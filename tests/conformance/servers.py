@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.processes import find_bundled
+from tests.helpers.processes import find_bundled
 
 PORTS = (2379, 22379, 32379)
 """For clients; the port for peers is the next one."""

@@ -14,8 +14,8 @@ from pathlib import Path
 from kvcluster.support.process.listening import raise_open_files_limit
 from tests.connections.plan import draw_lasting_plan, draw_plan
 from tests.connections.run import run_and_report
+from tests.helpers.processes import find_binary
 from tests.histories.processes import CHECKOUT, Binaries
-from tests.processes import find_binary
 
 
 def _absolute(path: str) -> Path:

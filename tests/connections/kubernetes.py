@@ -16,10 +16,10 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from apiserver.client import HttpTransport, Transport, load_kubeconfig
-from tests import builders
 from tests.connections.members import Member
 from tests.connections.plan import Certificates, Component, KubernetesPlan
 from tests.connections.rounds import Limit, Round
+from tests.helpers import builders
 from tests.histories.faults import wait_until
 from tests.histories.history import Verb
 from tests.histories.processes import write_kubeconfig

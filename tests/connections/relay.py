@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
-from tests.ports import free_ports
+from tests.helpers.ports import free_ports
 
 CHUNK_BYTES = 4096
 SLOW_CHUNK_S = 0.4

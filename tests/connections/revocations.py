@@ -13,8 +13,8 @@ from apiserver.errors import ServerUnreachableError
 from tests.connections.kubernetes import POLL_S, REQUEST_TIMEOUT_S, Object
 from tests.connections.members import Member
 from tests.connections.rounds import Limit, Round
+from tests.helpers.ports import free_ports
 from tests.histories.processes import write_kubeconfig
-from tests.ports import free_ports
 from tests.simulation import Violation
 
 BINDINGS = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings"

@@ -17,8 +17,8 @@ from tests.connections.members import CALL_ERRORS, Member, retry
 from tests.connections.plan import Disturb, Move, StorePlan, Vanish
 from tests.connections.relay import Fault
 from tests.connections.rounds import Limit, Round
+from tests.helpers.ports import free_ports
 from tests.histories.faults import wait_until
-from tests.ports import free_ports
 from tests.simulation import Violation
 
 PREFIX = b"written/"

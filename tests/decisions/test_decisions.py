@@ -20,8 +20,8 @@ from tests.decisions.player import Player
 from tests.decisions.questions import RECORDED_VERSION, Question, load
 from tests.decisions.record import RECORDED
 from tests.decisions.scenarios import SCENARIOS, Scenario, job_with_failures, silent_node
-from tests.repetitions import integration_after, integration_if
-from tests.waiting import WAIT_S
+from tests.helpers.repetitions import integration_after, integration_if
+from tests.helpers.waiting import WAIT_S
 
 KUBERNETES = json.loads(RECORDED.read_text())
 CHANGED = {"create Pod": "Create Pod", "delete Pod": "Delete Pod"}

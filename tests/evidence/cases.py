@@ -1,4 +1,4 @@
-"""The decorators that declare a case for test_evidence_faults.py: a scenario with a fault, and how its cluster must end.
+"""The decorators that declare a case for test_faults.py: a scenario with a fault, and how its cluster must end.
 
     @with_effect(Pods.fail, time="manual")                       # the cluster's block ends without an error
     def a_container_exits(kube): ...

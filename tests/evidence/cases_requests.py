@@ -14,7 +14,7 @@ import pytest
 
 from apiserver import LocalCluster
 from tests.evidence.cases import rejected, with_effect, without_effect
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 ALWAYS_ACT: dict[Callable[..., object], str] = {
     LocalCluster.outage: "it takes the server down at once, and the kernel does not report the connections that it refuses",

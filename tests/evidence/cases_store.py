@@ -14,7 +14,7 @@ import pytest
 
 from kvcluster import Cluster
 from tests.evidence.cases import rejected, with_effect, without_effect
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 ALWAYS_ACT: dict[Callable[..., object], str] = {
     Cluster.fill_quota: "it raises the alarm at once",

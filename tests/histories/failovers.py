@@ -16,7 +16,7 @@ from random import Random
 import kvcluster
 from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.client import HttpTransport, Transport, load_kubeconfig
-from tests import builders
+from tests.helpers import builders
 from tests.histories.faults import POLL_S, Fault, find_leader
 from tests.histories.history import Object, Problem, Verb, Violation
 from tests.histories.processes import BEAT_S, Binaries

@@ -16,12 +16,12 @@ from typing import NamedTuple
 
 from apiserver.client import HttpTransport, Transport, load_kubeconfig
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
+from tests.helpers.ports import free_ports
 from tests.histories.faults import POLL_S, ControlPlane, find_leader
 from tests.histories.history import Verb
 from tests.histories.proxy import Proxy
 from tests.histories.run import RECOVERY_S, REPAIR_S
 from tests.histories.workload import send
-from tests.ports import free_ports
 
 CHECKOUT = Path(__file__).parents[2]
 BEAT_S = 0.02

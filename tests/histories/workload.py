@@ -15,7 +15,7 @@ from copy import deepcopy
 from random import Random
 
 from apiserver.client import ServerUnreachableError, Transport
-from tests import builders
+from tests.helpers import builders
 from tests.histories.history import NO_RESPONSE, Key, Object, Request, State, Verb, state_of
 
 NAMESPACE = "default"

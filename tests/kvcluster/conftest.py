@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.processes import run_etcd
+from tests.helpers.processes import run_etcd
 
 
 @pytest.fixture(scope="session")

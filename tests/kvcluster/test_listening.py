@@ -12,7 +12,7 @@ import pytest
 import uvloop
 
 from kvcluster.support.process.listening import Acceptor, close_servers, listen_tcp, serve_tcp
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 CLIENTS = 100
 

@@ -18,7 +18,7 @@ import uvloop
 from kvcluster.support.process import paced_tls
 from kvcluster.support.process.listening import listen_tcp, serve_tcp
 from kvcluster.support.security.pki import make_self_signed, write_pair
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 MIB = 1 << 20
 BODY = bytes(range(251)) * (16 * MIB // 251)

@@ -12,7 +12,7 @@ from kvcluster import AsyncCluster, ProcessCluster
 from kvcluster.client import parse_endpoints
 from kvcluster.client.channel import open_channel
 from kvcluster.support.timing.timeouts import response_timeout
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 Stall = Callable[[], None]
 STALL_S = 10

@@ -14,7 +14,7 @@ from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.process.listening import close_servers, listen_tcp, serve_tcp
 from kvcluster.support.security.pki import make_self_signed, write_pair
 from kvcluster.support.security.tls import build_server_context
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 ALERT_RECORD = 21
 

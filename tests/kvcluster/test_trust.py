@@ -22,7 +22,7 @@ from kvcluster.support.kubeconfig import load_kubeconfig
 from kvcluster.support.security.pki import KeyPair, load_pair
 from kvcluster.support.security.tls import build_grpc_client_context, build_peer_client_context, build_server_context
 from kvcluster.support.security.trust import build_client_context, load_certificate
-from tests.repetitions import integration_after
+from tests.helpers.repetitions import integration_after
 
 HOST = "server.example"
 PEM = serialization.Encoding.PEM

@@ -1,4 +1,4 @@
-"""Imitates a CI pod with a dummy token, and uses the fake cluster in it. test_ci_pod.py runs it in new namespaces."""
+"""Imitates a CI pod with a dummy token, and uses the fake cluster in it. test_ci_pod_integration.py runs it in new namespaces."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.sandbox import kernel, netlink
 from apiserver.sandbox.host_token import ExposedTokenError
-from tests.builders import config_map
-from tests.waiting import WAIT_S
+from tests.helpers.builders import config_map
+from tests.helpers.waiting import WAIT_S
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 REAL_HOST = "192.0.2.1"

@@ -14,7 +14,7 @@ import pytest
 
 from apiserver import LocalCluster
 from kvcluster.support.process.proxies import build_no_proxy, bypassing_proxy
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 PROXY = {"http_proxy": "http://127.0.0.1:9", "https_proxy": "http://127.0.0.1:9"}
 

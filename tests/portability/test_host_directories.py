@@ -14,8 +14,8 @@ from apiserver import LocalCluster
 from kvcluster.support.process.own_dir import TRUST_VARIABLE, UnsafePathError, make_own_dir
 from kvcluster.support.process.private_dir import private_paths
 from kvcluster.support.process.user_dirs import find_user_dir
-from tests import builders
-from tests.waiting import WAIT_S
+from tests.helpers import builders
+from tests.helpers.waiting import WAIT_S
 
 NOBODY = 65534
 

@@ -20,7 +20,7 @@ from apiserver.testing.test_api import serve_test_api
 from kvcluster import Cluster
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing import unpatched
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 from apiserver import LocalCluster
 from apiserver.config import AccessConfig, ApiServerConfig
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 
 def list_secrets(url: str, token: str) -> int:

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from kvcluster.support.shell import format_command, format_export
-from tests.shells import SHELLS, paste
-from tests.waiting import WAIT_S
+from tests.helpers.shells import SHELLS, paste
+from tests.helpers.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 PATH = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])

@@ -1,4 +1,4 @@
-"""A cluster of members whose disks and links can fail (tests/faulty_member.py), and the events that they record."""
+"""A cluster of members whose disks and links can fail (tests/helpers/faulty_member.py), and the events that they record."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any
 from kvcluster.cluster import ProcessCluster
 from kvcluster.cluster.processes.children import Children
 from kvcluster.cluster.processes.state import MemberProcess
-from tests.faulty_member import measure_directory
+from tests.helpers.faulty_member import measure_directory
 
 SERVE_ARGS = ("--heartbeat-interval", "30", "--election-timeout", "300", "--snapshot-count", "500")
 
@@ -25,7 +25,7 @@ class _FaultyChildren(Children):
         self._control_dir = control_dir
 
     def run(self, process: MemberProcess, *arguments: str) -> MemberProcess:
-        return super().run(process, "tests.faulty_member", str(self._control_dir), *arguments[1:])
+        return super().run(process, "tests.helpers.faulty_member", str(self._control_dir), *arguments[1:])
 
 
 class FaultyCluster(ProcessCluster):

@@ -15,7 +15,7 @@ from typing import Any
 
 from kvcluster.client import PutOp, connect
 from kvcluster.errors import KvClusterError
-from tests.faulty_member import CATCH_UP_ENTRIES
+from tests.helpers.faulty_member import CATCH_UP_ENTRIES
 from tests.torture.cluster import FaultyCluster
 from tests.torture.load import FAILURES, RETRY_S, TIMEOUT_S, LoadProgress
 

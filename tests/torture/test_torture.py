@@ -9,13 +9,13 @@ import pytest
 
 from kvcluster import AsyncCluster
 from kvcluster.client import KeyValue
+from tests.helpers.waiting import WAIT_S
 from tests.simulation import ChangeHistory, KeyChange, Violation
 from tests.torture import torture
 from tests.torture.faults import DISK_FAULTS
 from tests.torture.leases import check_lease
 from tests.torture.lists import Listing, check_listing
 from tests.torture.load import Compactor, Observer
-from tests.waiting import WAIT_S
 
 
 @pytest.mark.integration

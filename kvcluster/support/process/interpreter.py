@@ -2,7 +2,7 @@
 
 `python -m` and `python -c` put the working directory first on `sys.path`. A file there with the name of a module of the
 standard library, such as `selectors` or `secrets`, would then run in place of that module, whoever has put it there.
-tests/architecture/test_architecture_processes.py rejects any other way to start Python.
+tests/architecture/test_processes.py rejects any other way to start Python.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-// Tests with the client @kubernetes/client-node. test_clients_node.py runs them; KUBECONFIG names the kubeconfig of the cluster.
+// Tests with the client @kubernetes/client-node. test_node_integration.py runs them; KUBECONFIG names the kubeconfig of the cluster.
 import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';

@@ -18,9 +18,9 @@ from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
-from tests import builders
 from tests.acceptance.script import MANIFESTS
-from tests.ports import free_ports
+from tests.helpers import builders
+from tests.helpers.ports import free_ports
 
 SHIRT = yaml.safe_load((MANIFESTS / "shirt.yaml").read_text())
 """A CRD."""

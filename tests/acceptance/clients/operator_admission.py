@@ -1,4 +1,4 @@
-"""A kopf operator with admission webhooks, for test_clients_kopf_admission.py. Its certificate is in $DIR."""
+"""A kopf operator with admission webhooks, for test_kopf_admission_integration.py. Its certificate is in $DIR."""
 
 from __future__ import annotations
 

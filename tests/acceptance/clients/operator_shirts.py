@@ -1,4 +1,4 @@
-"""A kopf operator for test_clients_kopf.py: it creates a config map for every shirt and sets the shirt's status."""
+"""A kopf operator for test_kopf_integration.py: it creates a config map for every shirt and sets the shirt's status."""
 
 from __future__ import annotations
 

@@ -10,8 +10,8 @@ from typing import NamedTuple
 import pytest
 
 from tests.apiserver.cli.stand_in import Kind
-from tests.processes import find_binary
-from tests.waiting import WAIT_S
+from tests.helpers.processes import find_binary
+from tests.helpers.waiting import WAIT_S
 
 CHART = Path(__file__).with_name("testdata") / "web"
 IMAGE = "busybox:1"

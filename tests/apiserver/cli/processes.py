@@ -16,7 +16,7 @@ from pathlib import Path
 from click.testing import CliRunner, Result
 
 from apiserver.cli.app import app
-from tests.processes import run_process
+from tests.helpers.processes import run_process
 
 ROOT = Path(__file__).resolve().parents[3]
 

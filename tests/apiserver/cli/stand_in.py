@@ -16,8 +16,8 @@ from click.testing import CliRunner, Result
 from apiserver.cli.app import app
 from apiserver.cli.kind.commands import main
 from tests.apiserver.cli.processes import logging_to_stderr
-from tests.processes import kubectl_command
-from tests.waiting import WAIT_S
+from tests.helpers.processes import kubectl_command
+from tests.helpers.waiting import WAIT_S
 
 
 class Kind:

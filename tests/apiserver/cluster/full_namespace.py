@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from apiserver.client import Object
-from tests import builders
 from tests.apiserver.cluster.idle_objects import build
+from tests.helpers import builders
 
 DEVICES = "resource.k8s.io/v1"
 STORAGE = "storage.k8s.io/v1"

@@ -1,6 +1,6 @@
 """Counts the work for the same changes in a small and in a large namespace, and prints it as JSON.
 
-test_cluster_growth.py runs this in a new process, because the counts depend on caches that all clusters of a process share.
+test_growth_integration.py runs this in a new process, because the counts depend on caches that all clusters of a process share.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from apiserver.controllers import ControllerManager
 from apiserver.controllers.catalog import DISABLED_BY_DEFAULT
 from apiserver.controllers.polls import Polls
 from kvcluster.support.timing.virtual_clock import VirtualClock
-from tests import builders
 from tests.apiserver.cluster.full_namespace import build_application, build_mount, build_shared_objects, build_volume
+from tests.helpers import builders
 
 SMALL, LARGE = 1, 7
 """The numbers of unrelated applications."""

@@ -1,4 +1,4 @@
-"""Scripts that observe their own process while clusters start and stop. test_cluster_host_process.py runs them.
+"""Scripts that observe their own process while clusters start and stop. test_host_process_integration.py runs them.
 
 state CLASS [RUNTIME]   prints the settings of the process that a cluster has changed
 server DATA_DIR         the same for an embedded member of the store

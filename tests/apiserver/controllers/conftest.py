@@ -20,7 +20,7 @@ from apiserver.objects.meta import format_time
 from apiserver.server import ApiServer
 from kvcluster.cluster import AsyncCluster
 from tests.apiserver.sharing import assert_unchanged
-from tests.clocks import ManualTimerClock
+from tests.helpers.clocks import ManualTimerClock
 
 T = TypeVar("T", bound=Transport)
 

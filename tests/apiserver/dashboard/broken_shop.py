@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from apiserver import LocalCluster
-from tests.builders import Object, container, deployment, pod_spec, pvc, requesting, service, workload
+from tests.helpers.builders import Object, container, deployment, pod_spec, pvc, requesting, service, workload
 
 HEALTHY = ("web", "api", "catalog", "auth")
 

@@ -14,14 +14,14 @@ from unittest.mock import patch
 from apiserver import Device, Fault, LocalCluster, Node, Pods, Requests, Rule, StatusError
 from apiserver.client import find_kubectl
 from tests.apiserver.testing.installations import installation, mirror
-from tests.builders import config_map, deployment, pod
+from tests.helpers.builders import config_map, deployment, pod
 
 Call = Callable[[LocalCluster], object]
 
 CLASSES = (LocalCluster, Node, Device, Pods, Rule, Fault, Requests)
 NOT_CALLED = {
     "LocalCluster.start": "the fixture has called it",
-    "LocalCluster.stop": "it would end the session's cluster; test_pytest_plugin_runs.py has it for `kube`",
+    "LocalCluster.stop": "it would end the session's cluster; test_runs.py has it for `kube`",
     "LocalCluster.explore": "it changes only copies",
 }
 ANYBODY = {"user_agent": "*", "optional": True}

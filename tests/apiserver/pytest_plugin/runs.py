@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes import PYTEST
+from tests.helpers.processes import PYTEST
 
 SETTINGS = """[pytest]
 asyncio_mode = auto

@@ -22,8 +22,8 @@ import jwt
 from apiserver.real_nodes.runtimes.host import architecture
 from apiserver.real_nodes.runtimes.requirements import find_busybox
 from kvcluster.support.security.pki import issue_serving, make_ca
-from tests.ports import free_ports
-from tests.processes import run_process
+from tests.helpers.ports import free_ports
+from tests.helpers.processes import run_process
 
 HOST = "127.1"
 """The C library resolves this to 127.0.0.1. containerd takes it for a remote host, so it uses its proxy and verifies TLS."""

@@ -10,7 +10,7 @@ import pytest
 
 from apiserver.client import Client, Object, find_condition
 from apiserver.scheduler import Scheduler, SchedulerConfig
-from tests import builders
+from tests.helpers import builders
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ import yaml
 from apiserver import LocalCluster
 from apiserver.sandbox.host_pod import find_host_pod_obstacle
 from kvcluster.support.security.pki import make_self_signed
-from tests.ports import free_ports
-from tests.waiting import WAIT_S
+from tests.helpers.ports import free_ports
+from tests.helpers.waiting import WAIT_S
 
 SCRIPT = Path(__file__).with_name("pod_operator.py")
 PAIR = make_self_signed(["hook.system.svc"])

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from apiserver import User
 from kvcluster.client import Client
-from tests import builders
+from tests.helpers import builders
 from tests.histories.faults import POLL_S
 from tests.histories.history import Object, Problem, Verb, Violation
 from tests.histories.in_process import Server

@@ -14,7 +14,7 @@ from random import Random
 from apiserver.client import ServerUnreachableError, Transport
 from apiserver.errors import StatusError
 from kvcluster.support.errors import KvClusterError
-from tests import builders
+from tests.helpers import builders
 from tests.histories.history import Object, Verb
 from tests.histories.in_process import Server
 from tests.histories.reads.history import COLORS, CONFIG_MAPS, EVENTS, LABEL, LEASES, QUOTAS, THINGS, Resource

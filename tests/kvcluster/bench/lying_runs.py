@@ -13,9 +13,9 @@ from unittest import mock
 import pytest
 
 from kvcluster.bench import LoadError, Plan, Result
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.bench.lies import HARMLESS_CHANGES, Dialect, Liar, ListLiar
 from tests.kvcluster.bench.stub import run_workers
-from tests.waiting import WAIT_S
 
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))]
 WRITES = 16

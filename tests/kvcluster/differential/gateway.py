@@ -26,11 +26,11 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from benchmarks.servers import etcd_binary, etcd_name
-from tests.http2_client import Http2Client, connect_http2
+from tests.helpers.http2_client import Http2Client, connect_http2
+from tests.helpers.ports import free_ports
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.differential.gateway_requests import Request, generate
 from tests.kvcluster.differential.sides import connect, serving
-from tests.ports import free_ports
-from tests.waiting import WAIT_S
 
 RECORDED = Path(__file__).with_suffix(".json")
 PROTOCOLS = ("HTTP/1.1", "HTTP/2")

@@ -17,9 +17,9 @@ import asyncio
 from typing import Any
 
 from kvcluster import pb
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.differential.operations import STREAMS, Key, Operation, Revision
 from tests.kvcluster.differential.sides import Connection
-from tests.waiting import WAIT_S
 
 _SERVICES = {
     "Range": "KV", "Put": "KV", "DeleteRange": "KV", "Txn": "KV", "Compact": "KV", "LeaseGrant": "Lease",

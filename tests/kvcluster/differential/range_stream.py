@@ -24,8 +24,8 @@ from typing import Any
 from benchmarks.servers import Opener, etcd_name, etcd_server, kvcluster_server
 from kvcluster import pb
 from kvcluster.wire import Outcome
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.differential.sides import Connection, connect
-from tests.waiting import WAIT_S
 
 RECORDED = Path(__file__).with_suffix(".jsonl")
 RECORDED_SEED = 1

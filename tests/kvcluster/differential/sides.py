@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.wire import ClientConnection, Outcome
-from tests.processes import etcd_command
-from tests.waiting import WAIT_S
+from tests.helpers.processes import etcd_command
+from tests.helpers.waiting import WAIT_S
 
 
 class Connection(asyncio.Protocol):

@@ -25,8 +25,8 @@ from google.protobuf.json_format import MessageToJson, ParseDict
 
 from benchmarks.servers import etcd_binary
 from kvcluster import pb
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.differential.sides import Connection, connect, serving
-from tests.waiting import WAIT_S
 
 RECORDED = Path(__file__).with_suffix(".jsonl")
 FLAGS = ("--watch-progress-notify-interval", "100ms")

@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from kvcluster import ProcessCluster
+from tests.helpers.processes import find_bundled, run_process
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.etcdctl.sides import environment
-from tests.processes import find_bundled, run_process
-from tests.waiting import WAIT_S
 
 _numbers = itertools.count()
 

@@ -17,10 +17,10 @@ from typing import NamedTuple
 
 from kvcluster import connect
 from kvcluster.member import member_id
+from tests.helpers.ports import free_ports
+from tests.helpers.processes import find_bundled, run_process
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.etcdctl.script import Normalizer, Script, Step, fill, first_id, readable
-from tests.ports import free_ports
-from tests.processes import find_bundled, run_process
-from tests.waiting import WAIT_S
 
 KINDS = ("etcd", "ours")
 

@@ -10,9 +10,9 @@ from random import Random
 from typing import Any, Protocol
 
 from kvcluster import pb
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.failover import table
 from tests.kvcluster.failover.table import Call, Moment, Result, Role, Row, Scenario
-from tests.waiting import WAIT_S
 
 MAX_DELAY_S = 0.3
 """The longest stall of the host in a valid run. It is below TOLERANCE_S, and an early call still precedes any election."""

@@ -20,12 +20,12 @@ from typing import Any
 import grpc
 
 from kvcluster import pb
+from tests.helpers.ports import free_ports
+from tests.helpers.processes import pause_and_wait
 from tests.kvcluster.failover import table
 from tests.kvcluster.failover.network import Network
 from tests.kvcluster.failover.player import DisturbedError, StatusError, ask, wait_until_serving
 from tests.kvcluster.failover.table import Fault, Role, Scenario
-from tests.ports import free_ports
-from tests.processes import pause_and_wait
 
 OUR_COMMAND = (sys.executable, "-m", "kvcluster", "serve")
 

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 
+from tests.helpers.processes import find_binary
 from tests.kvcluster.failover.player import DisturbedError, play
 from tests.kvcluster.failover.processes import OUR_COMMAND, run_cluster
 from tests.kvcluster.failover.table import (
@@ -28,7 +29,6 @@ from tests.kvcluster.failover.table import (
     rows_of,
     summarize,
 )
-from tests.processes import find_binary
 
 RUNS = {"compare": 3, "mark": 5, "record": 24}
 """How often each scenario is played. The recording needs many runs, because it must show the rarer results too."""

@@ -1,4 +1,4 @@
-"""The functions that the workers of test_process_pool.py run."""
+"""The functions that the workers of test_pool.py run."""
 
 import os
 

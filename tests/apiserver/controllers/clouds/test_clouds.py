@@ -17,9 +17,9 @@ from apiserver.controllers.clouds import (
     simulated_cloud,
 )
 from apiserver.protocols.forwarding import open_port
-from tests import builders
 from tests.apiserver.controllers.conftest import World, world
-from tests.ports import free_ports
+from tests.helpers import builders
+from tests.helpers.ports import free_ports
 
 __all__ = ["world"]
 

@@ -23,7 +23,7 @@ from tests.apiserver.differential.choices import draw_palettes
 from tests.apiserver.differential.crds.comparison import Comparison, Finding
 from tests.apiserver.differential.crds.minimize import minimize, size_of
 from tests.apiserver.differential.crds.scenarios import Scenario
-from tests.hypothesis_constants import ignore_local_constants
+from tests.helpers.hypothesis_constants import ignore_local_constants
 
 CONCURRENT_SCENARIOS = 4
 PALETTES_PER_DRAW = 50

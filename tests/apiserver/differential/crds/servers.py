@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 from apiserver.client import Object, Transport
 from tests.apiserver.differential.crds.scenarios import GROUP, Request
 from tests.apiserver.server.parity.api import CRDS
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 JSON, MERGE_PATCH, APPLY = "application/json", "application/merge-patch+json", "application/apply-patch+yaml"
 VERBS = {

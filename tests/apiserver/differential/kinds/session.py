@@ -19,7 +19,7 @@ import yaml
 
 from apiserver.client import Object, Transport
 from tests.apiserver.differential.kinds.layout import Layout, read_layout
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 JSON = "application/json"
 MERGE_PATCH = "application/merge-patch+json"

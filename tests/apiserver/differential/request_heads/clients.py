@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import h11
 
 from tests.apiserver.differential.request_heads.cases import Case
-from tests.http2_client import StreamResetError, connect_http2
+from tests.helpers.http2_client import StreamResetError, connect_http2
 
 TOKEN = "token-of-admin"
 Send = Callable[[Case], Awaitable[tuple[int, bytes]]]

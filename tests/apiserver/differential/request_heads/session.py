@@ -14,7 +14,7 @@ from apiserver.client import Object
 from kvcluster import Client
 from tests.apiserver.differential.request_heads.cases import CUSTOM_KINDS, JSON, KINDS, NAMESPACES, TENANT, Case, Kind
 from tests.apiserver.differential.request_heads.clients import Send
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 _ALL_KEYS = (b"/registry/", b"/registry0")
 _WRITTEN_BY_SERVER = (

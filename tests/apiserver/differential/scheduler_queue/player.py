@@ -20,7 +20,7 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.differential.fields import differing_fields
 from tests.apiserver.differential.scheduler_queue.scenarios import BACKOFF_S, CONFIGURATION, Pods, PodState, Step
 from tests.apiserver.servers import running
-from tests.clocks import ManualTimerClock
+from tests.helpers.clocks import ManualTimerClock
 
 VERSION = "1.34"
 NAMESPACE = "default"

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.client import Client
-from tests import builders
 from tests.apiserver.differential.scheduler.kube_scheduler import LINE_TIMEOUT_S, Log, kube_scheduler
 from tests.apiserver.differential.scheduler_queue.player import NAMESPACE, read_pods, read_preemptions, send
 from tests.apiserver.differential.scheduler_queue.scenarios import (
@@ -23,6 +22,7 @@ from tests.apiserver.differential.scheduler_queue.scenarios import (
     Pods,
     Step,
 )
+from tests.helpers import builders
 
 _FLAGS = ["--vmodule=schedule_one=3,default_binder=3,preemption=2,eventhandlers=4"]
 _ATTEMPT = "Attempting to schedule pod"

@@ -12,8 +12,8 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
-from tests import builders
 from tests.apiserver.differential.choices import Choices
+from tests.helpers import builders
 
 STEPS = 32
 """The number of steps of a scenario after its first nodes and pods. Most of them take more than a second to record."""

@@ -17,7 +17,7 @@ from tests.apiserver.differential.webhooks.endpoint import Endpoint
 from tests.apiserver.differential.webhooks.scenarios import USER
 from tests.apiserver.differential.webhooks.subjects import CA_BUNDLE, GROUP, UNSTORED, WEBHOOK_URL, crds
 from tests.apiserver.server.parity.api import CRDS
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 _JSON, _MERGE_PATCH, _APPLY = "application/json", "application/merge-patch+json", "application/apply-patch+yaml"
 _AS_USER = [("Impersonate-User", USER), ("Impersonate-Group", "system:masters")]

@@ -33,7 +33,7 @@ IS_RECORDING = bool(os.environ.get("RECORD_EXPLORATIONS"))
 
 
 def name_recording(test_file: Path, test_name: str) -> str:
-    """Returns for example "engine/a_bug_is_found-kill" for `test_a_bug_is_found[kill]` in test_explore_engine.py."""
+    """Returns for example "engine/a_bug_is_found-kill" for `test_a_bug_is_found[kill]` in tests/apiserver/explore/test_engine_integration.py."""
     name = re.sub(r"[^\w-]+", "-", test_name.removeprefix("test_")).strip("-")
     return f"{test_file.stem.removeprefix('test_explore_')}/{name}"
 

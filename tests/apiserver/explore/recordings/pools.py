@@ -37,7 +37,7 @@ from apiserver.explore.running.messages import (
 )
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from tests.apiserver.explore.recordings.encoding import RecordedExploration, RecordedRun
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 
 def reject_recording(problem: str) -> NoReturn:

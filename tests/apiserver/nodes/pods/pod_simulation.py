@@ -12,7 +12,7 @@ from apiserver.nodes.pods.container_tracker import RESOURCES
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
 from apiserver.nodes.pods.state_machine import PodStateMachine
 from apiserver.nodes.runtime import Container, Sandbox
-from tests import builders
+from tests.helpers import builders
 
 START_S = 1_700_000_000.0
 

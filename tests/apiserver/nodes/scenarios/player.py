@@ -21,7 +21,7 @@ from urllib.parse import urlencode
 import websocket
 
 from tests.apiserver.nodes.sequences.kinds import describe_event
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 POLL_S = 1.0
 MAX_POLLS = 120

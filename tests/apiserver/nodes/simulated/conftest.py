@@ -9,7 +9,7 @@ import pytest
 
 from apiserver.controllers import ControllerManager
 from apiserver.nodes.simulated import Fleet
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 
 @pytest.fixture

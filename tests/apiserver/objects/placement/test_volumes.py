@@ -8,7 +8,7 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.objects.placement.volumes import smallest_volume, volume_fits_node, volume_matches_claim
-from tests import builders
+from tests.helpers import builders
 
 
 def available_pv(name: str, size: str, labels: dict[str, str] | None = None, **spec: Any) -> Object:

@@ -12,9 +12,9 @@ import pytest
 from apiserver.client import Object
 from apiserver.nodes.pods.hosts import ClusterDns
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
-from tests import builders
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
-from tests.waiting import WAIT_S
+from tests.helpers import builders
+from tests.helpers.waiting import WAIT_S
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from apiserver.errors import ignoring
 from apiserver.real_nodes.devices.sockets import DriverSocket, serve
 from kvcluster import pb
 from kvcluster.wire import SERVER_STREAM, UNARY, RpcMethod, ServiceCall, codes
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 DRIVER = "gpu.example.com"
 HEALTH = "v1beta1.DRAResourceHealth"

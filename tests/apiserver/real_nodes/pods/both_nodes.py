@@ -26,7 +26,7 @@ from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.servers import running
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 NODES = {"simulated": "node-0", "process": "n1"}
 """The nodes, by the namespaces of their pods."""

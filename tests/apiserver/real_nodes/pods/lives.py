@@ -7,8 +7,8 @@ from itertools import product
 from typing import Any
 
 from apiserver.client import Client, Object
-from tests import builders
 from tests.apiserver.real_nodes.pods.both_nodes import ENDLESS, IGNORES_TERM, Act, Life
+from tests.helpers import builders
 
 ENDS = ["true"]
 FAILS = ["sh", "-c", "exit 3"]

@@ -15,7 +15,7 @@ from apiserver.real_nodes.proxy.rules import NO_RULES, RuleSet
 from apiserver.real_nodes.proxy.service_proxy import BRIDGE_FILTER
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace
 from tests.apiserver.real_nodes.runtimes.conftest import node, user
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 __all__ = ["node", "user"]
 

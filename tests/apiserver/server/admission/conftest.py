@@ -9,8 +9,8 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.server.admission import CREATE, PLUGINS, Attributes, Chain, Plugin
 from apiserver.server.admission.options import WriteOptions
-from tests import builders
 from tests.apiserver.objects.kinds.cases import find
+from tests.helpers import builders
 
 Object = dict[str, Any]
 BY_NAME = {plugin.name: plugin for plugin in PLUGINS}

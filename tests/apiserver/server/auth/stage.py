@@ -44,7 +44,7 @@ from kvcluster.support.errors import ConfigError
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca
 from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.servers import running
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 AUTHENTICATION = "authentication.k8s.io/v1"
 KEY_TYPES = {

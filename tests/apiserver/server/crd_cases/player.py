@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl
 from apiserver.client import Object, Transport
 from tests.apiserver.server.crd_cases.cases import ERROR_PARTS, WARNINGS, Case, Step, part_of
 from tests.apiserver.server.parity.api import CRDS, Result
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 SETTLE_S = 8.0
 """How long the recorder waits before a step with `wait`."""

@@ -19,8 +19,8 @@ from kvcluster import AsyncCluster
 from tests.apiserver.server.crd_cases import cases
 from tests.apiserver.server.crd_cases.player import Player
 from tests.apiserver.servers import running
-from tests.repetitions import integration_after
-from tests.waiting import WAIT_S
+from tests.helpers.repetitions import integration_after
+from tests.helpers.waiting import WAIT_S
 
 FILES = sorted(cases.TESTDATA.glob("*.jsonl"))
 NEWER = {line for line in (cases.TESTDATA / "newer.txt").read_text().splitlines() if line and not line.startswith("#")}

@@ -13,7 +13,7 @@ import pytest
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 WIDGETS = "/apis/ex.io/v1/namespaces/default/widgets"

@@ -14,7 +14,7 @@ from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, Reques
 from kvcluster import AsyncCluster
 from tests.apiserver.http2_clients import each_protocol, reach
 from tests.apiserver.servers import running
-from tests.clocks import ManualTimerClock
+from tests.helpers.clocks import ManualTimerClock
 
 protocol = each_protocol()
 

@@ -11,8 +11,8 @@ from apiserver.client import Client
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection import ApiFaults, RequestLog
-from tests.builders import config_map
-from tests.clocks import ManualClock, ManualTimerClock
+from tests.helpers.builders import config_map
+from tests.helpers.clocks import ManualClock, ManualTimerClock
 
 
 async def test_requests_can_be_counted_by_verb_resource_name_and_client(

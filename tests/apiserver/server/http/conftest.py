@@ -20,7 +20,7 @@ from kvcluster.support.timing.timers import TimerClock
 from tests.apiserver.http2_clients import HTTP1, reach
 from tests.apiserver.servers import running
 from tests.apiserver.sharing import assert_unchanged
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 CONFIGMAPS = "/api/v1/namespaces/default/configmaps"
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"

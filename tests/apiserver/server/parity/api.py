@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import yaml
 
 from apiserver.client import Object, Transport
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 TESTDATA = Path(__file__).parent / "testdata"
 NAMESPACE = "parity"

@@ -13,7 +13,7 @@ from apiserver.server.storage import EncodedLines, ObjectStore, StoreWatch, Subs
 from kvcluster import AsyncCluster
 from kvcluster.client import Watcher
 from kvcluster.errors import CompactedError
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 
 class LosableWatcher:

@@ -29,7 +29,7 @@ from apiserver.client import HttpTransport, Object, Transport, load_kubeconfig
 from apiserver.objects.meta.field_set import paths
 from tests.apiserver.server.parity.api import CRDS
 from tests.apiserver.server.versions.webhook import Webhook, running_webhook
-from tests.waiting import WAIT_S
+from tests.helpers.waiting import WAIT_S
 
 JSON, MERGE, APPLY = "application/json", "application/merge-patch+json", "application/apply-patch+yaml"
 VERBS = {

@@ -14,7 +14,7 @@ from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.server.versions.player import Player
 from tests.apiserver.server.versions.webhook import running_webhook
 from tests.apiserver.servers import running
-from tests.repetitions import integration_after
+from tests.helpers.repetitions import integration_after
 
 TRANSCRIPTS = {file.stem: file.read_text() for file in sorted((Path(__file__).parent / "testdata").glob("*.txt"))}
 

@@ -1,0 +1,205 @@
+"""An `advance` skips idle periodic work, unless a client can observe it (decision 0061)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from apiserver import ApiServerConfig, AuditConfig, LocalCluster
+from apiserver.client import Object
+from apiserver.controllers import Controller, ControllerContext
+from apiserver.objects.meta import parse_time
+from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.apiserver.cluster.idle_objects import build, build_template
+
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+LEASE = "lease/node-0"
+FEW = 4
+"""The runs of skipped work: the first and the last of an `advance`, and two to spare."""
+
+
+@pytest.fixture
+def clock() -> VirtualClock:
+    return VirtualClock("manual")
+
+
+@pytest.fixture
+def kube(clock: VirtualClock) -> Iterator[LocalCluster]:
+    with LocalCluster(nodes=1, time=clock, seed=1) as cluster:
+        cluster.advance(20)
+        yield cluster
+
+
+def count_heartbeats(kube: LocalCluster, advance: Callable[[], object] | None = None) -> tuple[int, int]:
+    """Returns the renewals and the status reports of half an hour. Without skipping, they are 180 and 5 or 6."""
+    since_s = kube.now_s()
+    reports_before = len(kube.requests.filter(user_agent="kubelet", resource="nodes/status"))
+    if advance is None:
+        kube.advance(minutes=30)
+    else:
+        advance()
+    renewals = kube.history(LEASE, namespace="kube-node-lease", since=since_s)
+    return len(renewals), len(kube.requests.filter(user_agent="kubelet", resource="nodes/status")) - reports_before
+
+
+def advance_with(kube: LocalCluster, clock: VirtualClock, after_s: float, act: Callable[..., object]) -> None:
+    """Advances by half an hour. After `after_s`, it calls `act` with the task of the `advance`, in the cluster's loop."""
+
+    async def advance() -> None:
+        advancing = asyncio.create_task(clock.advance(minutes=30))
+        await clock.routine.sleep(after_s)
+        if asyncio.iscoroutine(result := act(advancing)):
+            await result
+        with suppress(asyncio.CancelledError):
+            await advancing
+
+    asyncio.run_coroutine_threadsafe(advance(), clock.loop).result()
+
+
+def assert_heartbeats_are_fresh(kube: LocalCluster) -> None:
+    lease, node = kube.get(LEASE, namespace="kube-node-lease"), kube.get("node/node-0")
+    assert 0 <= kube.now_s() - parse_time(lease["spec"]["renewTime"]) <= 10
+    ready = next(condition for condition in node["status"]["conditions"] if condition["type"] == "Ready")
+    assert ready["status"] == "True"
+    assert 0 <= kube.now_s() - parse_time(ready["lastHeartbeatTime"]) <= 310
+
+
+def create_autoscaled(kube: LocalCluster, cpu: str) -> None:
+    template = build_template("web", "sleep infinity", cpu)
+    target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
+    kube.create(build("v1", "ResourceQuota", "quota", hard={"pods": "10", "count/widgets.example.com": "1"}))
+    kube.create(build("apps/v1", "Deployment", "web", selector={"matchLabels": {"app": "web"}}, template=template))
+    kube.create(build("autoscaling/v2", "HorizontalPodAutoscaler", "web", maxReplicas=2, scaleTargetRef=target))
+    kube.advance(minutes=7)
+
+
+def count_requests(kube: LocalCluster, **duration: float) -> int:
+    before = len(kube.requests.filter(user_agent="*"))
+    kube.advance(**duration)
+    return len(kube.requests.filter(user_agent="*")) - before
+
+
+def test_an_idle_year_needs_no_more_requests_than_a_day(kube: LocalCluster):
+    create_autoscaled(kube, "100m")
+    day = count_requests(kube, days=1)
+    assert 0 < day < 100
+    assert count_requests(kube, days=365) < 2 * day
+    assert_heartbeats_are_fresh(kube)
+
+
+def test_an_autoscaler_without_metrics_syncs_only_for_the_events_that_are_not_dropped(kube: LocalCluster):
+    create_autoscaled(kube, "")
+    before = len(kube.requests.filter(user_agent="*", subresource="scale"))
+    kube.advance(hours=1)
+    assert 12 <= len(kube.requests.filter(user_agent="*", subresource="scale")) - before < 60  # instead of 240
+
+
+def test_a_fault_brings_back_the_polls_that_it_matches(kube: LocalCluster):
+    create_autoscaled(kube, "100m")
+    fault = kube.delay(0.001, user_agent="*horizontal-pod-autoscaler*", subresource="scale")
+    assert max(count_heartbeats(kube)) <= FEW
+    assert fault.hits == 120
+
+
+def test_heartbeats_are_skipped_beside_unrelated_watches_and_faults(kube: LocalCluster):
+    other_leases = LEASES.replace("kube-node-lease", "default")
+    with urlopen(f"{kube.url}/api/v1/pods?watch=true"), urlopen(f"{kube.url}{other_leases}?watch=true"):
+        kube.fail(resource="leases", optional=True)  # it spares the cluster's own components
+        kube.fail(resource="pods", user_agent="kubelet", optional=True)
+        assert max(count_heartbeats(kube)) <= FEW
+    assert_heartbeats_are_fresh(kube)
+
+
+def test_a_watch_of_leases_brings_back_only_the_renewals(kube: LocalCluster):
+    with urlopen(f"{kube.url}{LEASES}?watch=true"):
+        renewals, reports = count_heartbeats(kube)
+    assert renewals == 180
+    assert reports <= 2
+
+
+def test_a_watch_of_nodes_brings_back_only_the_reports(kube: LocalCluster):
+    with urlopen(f"{kube.url}/api/v1/nodes?watch=true"):
+        renewals, reports = count_heartbeats(kube)
+    assert renewals <= FEW
+    assert reports >= 5
+
+
+def test_a_watch_that_begins_during_an_advance_gets_the_later_renewals(kube: LocalCluster, clock: VirtualClock):
+    connections: list[asyncio.StreamWriter] = []
+
+    async def watch(_: object) -> None:
+        host, port = kube.url.removeprefix("http://").split(":")
+        _, writer = await asyncio.open_connection(host, int(port))
+        writer.write(f"GET {LEASES}?watch=true HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
+        connections.append(writer)
+
+    renewals, _ = count_heartbeats(kube, lambda: advance_with(kube, clock, 1500, watch))
+    clock.loop.call_soon_threadsafe(connections[0].close)
+    assert 30 <= renewals <= 30 + FEW
+
+
+def test_a_fault_brings_back_the_heartbeats_that_it_matches(kube: LocalCluster):
+    kube.delay(0.001, user_agent="kubelet", resource="leases")
+    assert count_heartbeats(kube)[0] == 180
+
+
+def test_a_policy_brings_back_the_heartbeats_that_it_matches(kube: LocalCluster):
+    version = "admissionregistration.k8s.io/v1"
+    rule = {"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["UPDATE"], "resources": ["nodes/status"]}
+    constraints, validations = {"resourceRules": [rule]}, [{"expression": "true"}]
+    kube.create(build(version, "ValidatingAdmissionPolicy", "p", matchConstraints=constraints, validations=validations))
+    kube.create(build(version, "ValidatingAdmissionPolicyBinding", "p", policyName="p", validationActions=["Deny"]))
+    renewals, reports = count_heartbeats(kube)
+    assert renewals <= FEW
+    assert reports >= 5
+
+
+@pytest.mark.parametrize(("audited", "is_skipped"), [("leases", False), ("secrets", True)])
+def test_an_audit_rule_brings_back_the_heartbeats_that_it_matches(tmp_path: Path, audited: str, is_skipped: bool):
+    rule = {"level": "Metadata", "resources": [{"group": "*", "resources": [audited]}]}
+    policy: Object = {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [rule]}
+    (tmp_path / "policy.json").write_text(json.dumps(policy))
+    audit = AuditConfig(log_path=str(tmp_path / "audit.log"), policy_file=str(tmp_path / "policy.json"))
+    with LocalCluster(nodes=1, time="manual", server=ApiServerConfig(audit=audit)) as kube:
+        assert (count_heartbeats(kube)[0] <= FEW) == is_skipped
+
+
+def test_a_users_controller_sees_the_heartbeats_of_its_informers():
+    class LeaseWatcher(Controller):
+        def __init__(self, context: ControllerContext) -> None:
+            super().__init__(context)
+            context.informers.informer("coordination.k8s.io/v1/leases").add_handler(on_change=self.enqueue)
+
+        async def reconcile(self, key: str) -> None:
+            pass
+
+    with LocalCluster(nodes=1, time="manual", controllers=["*", LeaseWatcher]) as kube:
+        assert count_heartbeats(kube)[0] >= 180
+
+
+def test_a_users_controller_sees_the_heartbeats_of_its_own_watch():
+    class LeaseWatcher(Controller):
+        def __init__(self, context: ControllerContext) -> None:
+            super().__init__(context)
+            self.queue.add_after("watch", 1500, is_routine=True)
+
+        async def reconcile(self, key: str) -> None:
+            async with await self._client.watch("coordination.k8s.io/v1/leases") as events:
+                async for _ in events:
+                    pass
+
+    with LocalCluster(nodes=1, time="manual", controllers=["*", LeaseWatcher]) as kube:
+        assert 30 <= count_heartbeats(kube)[0] <= 30 + FEW
+
+
+def test_a_cancelled_advance_leaves_fresh_heartbeats(kube: LocalCluster, clock: VirtualClock):
+    began_s = kube.now_s()
+    advance_with(kube, clock, 1234, asyncio.Task.cancel)
+    assert kube.now_s() - began_s == pytest.approx(1234)
+    assert_heartbeats_are_fresh(kube)

@@ -1,0 +1,60 @@
+"""The resource usage of simulated nodes and pods, which `kubectl top` shows (metrics.k8s.io)."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from apiserver import LocalCluster
+from tests.helpers.processes import kubectl_command
+from tests.helpers.waiting import WAIT_S
+
+PODS = """
+apiVersion: v1
+kind: Pod
+metadata: {name: web, labels: {app: web}, annotations: {nodes.kvcluster/cpu-usage: 250m}}
+spec: {containers: [{name: web, image: i, resources: {requests: {cpu: 10m, memory: 64Mi}}}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: db}
+spec: {containers: [{name: db, image: i, resources: {requests: {cpu: 50m}}}]}
+"""
+
+
+@pytest.fixture(scope="module")
+def kubectl():
+    """Runs kubectl and returns the rows of the table that it prints, without the header."""
+    with LocalCluster(nodes=1) as kube:
+        kube.apply(PODS)
+        kube.wait("pod/web", "Ready")
+        kube.wait("pod/db", "Ready")
+
+        def run(*arguments: str) -> list[list[str]]:
+            command = [*kubectl_command(kube.kubeconfig_path), *arguments]
+            ran = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S)
+            assert ran.returncode == 0, ran.stderr
+            return [line.split() for line in ran.stdout.splitlines()[1:]]
+
+        yield run
+
+
+@pytest.mark.integration
+def test_the_usage_of_a_pod_comes_from_an_annotation_or_its_requests(kubectl):
+    assert kubectl("top", "pods") == [["db", "50m", "0Mi"], ["web", "250m", "64Mi"]]
+    assert kubectl("top", "pods", "-l", "app=web", "--containers") == [["web", "web", "250m", "64Mi"]]
+    assert kubectl("top", "pod", "db") == [["db", "50m", "0Mi"]]
+    assert kubectl("top", "pods", "-A", "-l", "app=web") == [["default", "web", "250m", "64Mi"]]
+
+
+def test_the_usage_of_a_node_is_the_sum_of_its_pods(kubectl):
+    (row,) = kubectl("top", "nodes")
+    assert (row[0], row[1], row[3]) == ("node-0", "300m", "64Mi")
+
+
+@pytest.mark.integration
+def test_both_versions_of_the_api_have_the_same_metrics(kubectl):
+    names = "jsonpath={'\\n'}{range .items[*]}{.metadata.name} {.usage.memory}{'\\n'}{end}"
+    new, old = (kubectl("get", f"nodes.{version}.metrics.k8s.io", "-o", names) for version in ("v1", "v1beta1"))
+    assert new == old == [["node-0", "65536Ki"]]

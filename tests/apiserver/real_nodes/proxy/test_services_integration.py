@@ -1,0 +1,181 @@
+"""Services in the network of a node: load balancing, affinity, DNS and node ports; as root and as an unprivileged user."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import socket
+from typing import Any
+
+import dns.message
+import pytest
+
+from apiserver.client import Client
+from apiserver.real_nodes.proxy import ServiceProxy
+from apiserver.real_nodes.proxy.service_proxy import BRIDGE_FILTER
+from apiserver.real_nodes.runtimes.node_network import NodeNamespace
+from tests.apiserver.changes import until
+from tests.apiserver.real_nodes.markers import needs_nftables
+from tests.helpers.ports import reserve
+from tests.helpers.waiting import WAIT_S
+
+
+@pytest.mark.parametrize("world", [True, False], indirect=True)
+async def test_connections_are_distributed_to_the_pods(world):
+    await world.add_pods("a", "b")
+    address = await world.add_service("web", "a", "b")
+    for pod in ("a", ""):  # from a pod, which can also reach itself, and from the node
+        assert {await world.ask(address, pod=pod) for _ in range(30)} == {"a", "b"}
+
+
+async def test_pods_see_the_address_of_their_client(world):
+    if await world.node.run("sh", "-c", f"cat {BRIDGE_FILTER} || true") != b"1\n":
+        pytest.skip("the module br_netfilter is not loaded")
+    await world.add_pods("a", "b")
+    reader, writer = await world.node.connect(await world.add_service("web", "a"), 80, "b")
+    assert await reader.readline() + await reader.readline() == b"a\n10.244.0.3\n"
+    writer.close()
+
+
+async def test_with_affinity_a_client_always_reaches_the_same_pod(world):
+    await world.add_pods("a", "b", "c")
+    address = await world.add_service("web", "a", "b", sessionAffinity="ClientIP")
+    for pod in ("a", "b", "c"):
+        assert len({await world.ask(address, pod=pod) for _ in range(10)}) == 1
+
+
+async def test_a_service_without_endpoints_refuses_connections(world):
+    await world.add_pods("a")
+    await world.add_service("other", "a")
+    address = await world.add_service("web")
+    for pod in ("a", ""):
+        with pytest.raises(ConnectionRefusedError):
+            await world.ask(address, pod=pod)
+
+
+async def test_endpoints_can_move_to_another_service(world):
+    await world.add_pods("a")
+    await world.add_service("other")
+    address = await world.add_service("web", "a")
+    labels = {"kubernetes.io/service-name": "other"}
+    patch = {"metadata": {"labels": labels}}
+    await world.client.patch("discovery.k8s.io/v1/endpointslices", "web", patch, "default", patch_type="merge")
+    await world.until(lambda rules: "to_default/other/80/tcp" in rules.chains)
+    with pytest.raises(ConnectionRefusedError):
+        await world.ask(address)
+
+
+async def test_open_connections_survive_the_removal_of_their_endpoint(world):
+    await world.add_pods("a", "b")
+    address = await world.add_service("web", "a")
+    reader, writer = await world.node.connect(address, 80, "b")
+    assert await reader.readline() == b"a\n"
+    assert await reader.readline()
+    await world.set_pods("web", "b")
+    assert await world.ask(address) == "b"
+    writer.write(b"still there\n")
+    assert await reader.readline() == b"still there\n"
+    writer.close()
+
+
+async def test_pods_reach_the_api_server_by_its_dns_name(api, world):
+    """The API server is outside of the node's network, so the proxy forwards the data."""
+    await world.add_pods("a")
+    await world.until(lambda rules: "to_default/kubernetes/" in str(rules.chains))
+    kubernetes = await world.client.get("services", "kubernetes", "default")
+    with world.node.new_socket(socket.SOCK_DGRAM, "a") as client:
+        client.connect(("10.96.0.10", 53))
+        client.send(dns.message.make_query("kubernetes.default.svc.cluster.local", "A").to_wire())
+        response = dns.message.from_wire(await asyncio.get_running_loop().sock_recv(client, 4096))
+    address = str(response.answer[0][0])
+    assert address == kubernetes["spec"]["clusterIP"]
+    await world.until(lambda rules: "to_kube-system/kube-dns/dns/udp" in rules.chains)
+    assert (await world.client.get("services", "kube-dns", "kube-system"))["spec"]["clusterIP"] == "10.96.0.10"
+    reader, writer = await world.node.connect(address, kubernetes["spec"]["ports"][0]["port"], "a")
+    writer.write(b"GET /version HTTP/1.0\r\n\r\n")
+    assert b" 200 " in await reader.readline()
+    writer.close()
+
+
+# Ports of the host ------------------------------------------------------------------------------------------------
+
+
+async def ask_here(address: str, port: int) -> str:
+    reader, writer = await asyncio.open_connection(address, port)
+    try:
+        return (await reader.readline()).decode().strip()
+    finally:
+        writer.close()
+
+
+def node_port() -> list[dict]:
+    """Returns the ports of a Service, with a NodePort that is free on the host."""
+    return [{"port": 80, "nodePort": next(filter(reserve, random.sample(range(30000, 32768), 100)))}]
+
+
+async def test_node_ports_are_open_on_the_node_and_on_the_host(world):
+    await world.add_pods("a")
+    ports = node_port()
+    await world.add_service("web", "a", type="NodePort", ports=ports)
+    assert await world.ask(world.node.address, ports[0]["nodePort"], pod="a") == "a"
+    assert await ask_here("127.0.0.1", ports[0]["nodePort"]) == "a"
+
+
+async def test_node_ports_forward_datagrams(world):
+    await world.add_pods("a")
+    ports = [{**node_port()[0], "protocol": "UDP"}]
+    with world.node.new_socket(socket.SOCK_DGRAM, "a") as server, socket.socket(type=socket.SOCK_DGRAM) as client:
+        server.bind(("0.0.0.0", 80))
+        await world.add_service("dns", "a", type="NodePort", ports=ports)
+        client.setblocking(False)
+        client.connect(("127.0.0.1", ports[0]["nodePort"]))
+        loop = asyncio.get_running_loop()
+        for text in (b"one", b"two"):
+            await loop.sock_sendall(client, text)
+            data, sender = await loop.sock_recvfrom(server, 99)
+            await loop.sock_sendto(server, data.upper(), sender)
+            assert await loop.sock_recv(client, 99) == text.upper()
+
+
+async def test_an_event_reports_a_node_port_that_is_in_use(world):
+    ports = node_port()
+    with socket.create_server(("127.0.0.1", ports[0]["nodePort"])):
+        await world.add_service("web", type="NodePort", ports=ports)
+        (event,) = await until(world.client, "events", list, "default")
+    assert event["message"] == f"Port {ports[0]['nodePort']} of 127.0.0.1 cannot be opened: Address already in use"
+
+
+class NodeWithoutBinaries:
+    """A node that finds no binary until `is_complete` is set."""
+
+    def __init__(self, node: NodeNamespace) -> None:
+        self._node = node
+        self.is_complete = False
+        self.was_called = asyncio.Event()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._node, name)
+
+    async def run(self, *command: str, stdin: bytes = b"") -> bytes:
+        self.was_called.set()
+        if not self.is_complete:
+            raise FileNotFoundError(2, "No such file or directory", command[0])
+        return await self._node.run(*command, stdin=stdin)
+
+
+@needs_nftables
+async def test_services_work_as_soon_as_nftables_is_installed(api, clock, node, caplog, eventually):
+    """Until then, the missing package is logged."""
+    incomplete, written = NodeWithoutBinaries(node), asyncio.Queue()
+    proxy = ServiceProxy(Client(api, clock=clock), incomplete, clock)  # type: ignore[arg-type]
+    proxy.on_written = written.put_nowait
+    task = asyncio.create_task(proxy.run())
+    async with asyncio.timeout(WAIT_S):
+        await incomplete.was_called.wait()
+    await eventually(lambda: "the binary `nft` is missing (package nftables)" in caplog.text)
+    incomplete.is_complete = True
+    clock.advance(10)
+    async with asyncio.timeout(WAIT_S):
+        await written.get()
+    task.cancel()
+    await asyncio.gather(task, return_exceptions=True)

@@ -1,0 +1,82 @@
+"""A containerd that is started by the cluster."""
+
+from __future__ import annotations
+
+import contextlib
+
+import grpc
+import pytest
+
+from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.real_nodes.runtimes.cri import CriRuntime
+from tests.apiserver.real_nodes.runtimes.conftest import find_user
+
+
+@pytest.fixture
+def variant(user):
+    return "cri", user
+
+
+@pytest.fixture
+def user():
+    return find_user("ordinary user")
+
+
+async def test_containers_survive_a_crash_of_containerd(user, containerds, pods_of_variant):
+    pods = pods_of_variant
+    await pods.open()
+    container = await pods.start("sh", "-c", "echo ready; exec sleep 1000")
+    await pods.ready(container)
+    await containerds(user).kill()
+    while await pods.runtime.problems():
+        pass  # the restarted containerd still reads its state
+    assert [(each.id, each.state) for each in await pods.runtime.list_containers()] == [(container, "running")]
+    attached = await pods.runtime.exec(container, ["cat", "/proc/1/comm"])
+    assert await attached.stdout.read() == b"sleep\n"
+    await pods.runtime.stop_container(container, grace_s=0)
+    assert (await pods.end(container)).exit_code == 137  # so the runtime receives events again
+
+
+async def test_without_cgroups_a_container_leaves_no_process_in_a_shared_pid_namespace(pods_of_variant):
+    pods = pods_of_variant
+    await pods.open(shares_pid_namespace=True)
+    neighbor = await pods.start("sleep", "1000", name="neighbor")
+    container = await pods.start("sh", "-c", "setsid sleep 1000 & echo $! ready; wait")
+    await pods.ready(container)
+    child = pods.log()[0].split()[-2]
+
+    await pods.runtime.stop_container(container, grace_s=0)
+
+    waiting = await pods.runtime.exec(neighbor, ["sh", "-c", f"while [ -e /proc/{child}/root ]; do sleep 0.05; done"])
+    assert await waiting.wait() == 0
+
+
+@pytest.mark.parametrize(
+    ("message", "is_repeated"), [("failed to kill container: ttrpc: closed", True), ("permission denied", False)]
+)
+async def test_a_stop_is_repeated_if_the_shim_ends_during_the_call(tmp_path_factory, message, is_repeated):
+    errors = [message]
+
+    async def respond(request, context):
+        return b""
+
+    async def fail_once(request, context):
+        if errors:
+            await context.abort(grpc.StatusCode.UNKNOWN, errors.pop())
+        return b""
+
+    methods = {"Version": respond, "StopPodSandbox": fail_once}
+    handlers = {name: grpc.unary_unary_rpc_method_handler(method) for name, method in methods.items()}
+    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("runtime.v1.RuntimeService", handlers)])
+    path = tmp_path_factory.mktemp("cri") / "socket"
+    server.add_insecure_port(f"unix://{path}")
+    await server.start()
+    runtime = CriRuntime(str(path), "node-1")
+    await runtime.open()
+    try:
+        with contextlib.nullcontext() if is_repeated else pytest.raises(RuntimeFailure, match=message):
+            await runtime.stop_sandbox("sandbox-1")
+        assert not errors
+    finally:
+        await runtime.close()
+        await server.stop(grace=None)

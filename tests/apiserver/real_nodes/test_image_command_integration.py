@@ -1,0 +1,126 @@
+"""`apiserver image` builds, loads, runs and lists container images, which pods can then use."""
+
+from __future__ import annotations
+
+import io
+import json
+import lzma
+import random
+import tarfile
+
+import pytest
+from click.testing import CliRunner
+
+from apiserver.cli.app import app
+from apiserver.nodes.runtime import full_name
+from apiserver.real_nodes.runtimes.cri import ImageArchives
+from apiserver.real_nodes.runtimes.cri.archives import ENGINES, find_engine, save_image, write_archive
+from apiserver.real_nodes.runtimes.requirements import find_busybox, missing_packages
+from tests.apiserver.cli.processes import start
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    """Runs `apiserver image …` and returns its exit code and output lines."""
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
+
+    def call(*arguments: str) -> tuple[int, list[str]]:
+        result = CliRunner().invoke(app, ["image", *arguments])
+        return result.exit_code, result.output.splitlines()
+
+    return call
+
+
+@pytest.mark.parametrize(
+    ("name", "full"),
+    [
+        ("web", "docker.io/library/web:latest"),
+        ("shop/web:1", "docker.io/shop/web:1"),
+        ("localhost/web:1", "localhost/web:1"),
+        ("registry.test:5000/web", "registry.test:5000/web:latest"),
+        ("web@sha256:ab", "docker.io/library/web@sha256:ab"),
+    ],
+)
+def test_short_names_are_completed_as_docker_does(name: str, full: str):
+    assert full_name(name) == full
+
+
+@pytest.mark.parametrize(("content", "message"), [(b"", "it is empty"), (b"\x28\xb5\x2f\xfd", "zstd -dc")])
+def test_an_unreadable_archive_is_explained_in_one_line(run, tmp_path, content: bytes, message: str):
+    (tmp_path / "web.tar").write_bytes(content)
+    code, (line,) = run("load", str(tmp_path / "web.tar"))
+    assert code != 0
+    assert message in line
+
+
+def test_a_damaged_xz_archive_is_rejected(run, tmp_path):
+    file = tmp_path / "web.tar"
+    write_archive(file, "web:1", random.Random(0).randbytes(200_000).hex().encode(), [])
+    compressed = lzma.compress(file.read_bytes(), preset=0)
+    file.write_bytes(compressed[:150_000] + b"\xff" * 100_000)  # The first header is still readable.
+    code, (line,) = run("load", str(file))
+    assert code != 0
+    assert "is not an image archive" in line
+
+
+def test_a_loaded_image_is_listed(run, tmp_path):
+    write_archive(tmp_path / "web.tar", "web:1", b"", [])
+    assert run("load", str(tmp_path / "web.tar")) == (0, ["docker.io/library/web:1"])
+    code, (line,) = run("list")
+    assert line.endswith(" MB  docker.io/library/web:1")
+
+
+@pytest.mark.skipif(missing_packages("cri") != [], reason="packages for the runtime cri are missing")
+async def test_a_container_runs_without_a_cluster(tmp_path):
+    layer = io.BytesIO()
+    with tarfile.open(fileobj=layer, mode="w") as files:
+        files.add(find_busybox(), "busybox")
+    write_archive(tmp_path / "web.tar", "web:1", layer.getvalue(), ["/busybox", "sh", "-c"])
+    assert await (await start(tmp_path, "image", "load", "web.tar")).wait() == 0
+    running = await start(tmp_path, "image", "run", "web:1", "echo hello; exit 3")
+    output, errors = await running.communicate()
+    if b"namespaces" in errors:
+        pytest.skip(errors.decode())
+    assert (output, errors, running.returncode) == (b"hello\n", b"", 3)
+
+
+def test_a_port_has_two_numbers(run, monkeypatch):
+    monkeypatch.setenv("PATH", "/nowhere")  # usage errors are reported before missing binaries
+    code, lines = run("run", "-p", "80", "web:1")
+    assert (code, lines[-1]) == (2, 'Error: Invalid value: "80"; expected for example 8080:80')
+
+
+def test_files_that_are_not_images_are_rejected(run, tmp_path):
+    (tmp_path / "text").write_text("text")
+    assert run("load", str(tmp_path / "text"))[0] == 1
+    assert run("load", "missing.tar") == (1, ["apiserver: no such file: missing.tar"])
+    assert run("list") == (0, [])
+
+
+def test_an_image_is_built_from_a_dockerfile(run, tmp_path):
+    if find_engine() is None:  # not in a marker: every worker would start the engine while it collects the tests
+        pytest.skip("needs buildah, podman or docker")
+    (tmp_path / "page").write_text("hello")
+    (tmp_path / "Dockerfile").write_text('FROM scratch\nADD page /page\nENTRYPOINT ["/page"]\n')
+    code, lines = run("build", "-t", "web:1", str(tmp_path))
+    assert (code, lines[-1]) == (0, "docker.io/library/web:1"), lines
+    with tarfile.open(ImageArchives().path("web:1")) as archive:
+        (image,) = json.load(archive.extractfile("manifest.json"))
+        assert json.load(archive.extractfile(image["Config"]))["config"]["Entrypoint"] == ["/page"]
+
+
+@pytest.mark.parametrize(("name", "saved"), [("web:1", "web:1"), ("localhost:5001/web", "localhost:5001/web:latest")])
+def test_docker_is_asked_to_save_a_single_tag(tmp_path, monkeypatch, name: str, saved: str):
+    docker = tmp_path / "docker"
+    docker.write_text('#!/bin/sh\necho "$5" > "$3"\n')  # docker save --output FILE -- NAME
+    docker.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    save_image(name, tmp_path / "image.tar")
+    assert (tmp_path / "image.tar").read_text() == f"{saved}\n"
+
+
+def test_without_a_build_engine_the_error_names_a_package(run, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert list(ENGINES) == ["buildah", "podman", "docker"]
+    code, lines = run("build", "-t", "web:1", str(tmp_path))
+    assert code == 1 and "apt-get install buildah" in lines[-1]

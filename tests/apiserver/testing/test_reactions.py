@@ -1,0 +1,151 @@
+"""The clock waits for a client whose watch was sent a change, and for nothing else."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import math
+import socket
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+
+from apiserver import LocalCluster
+from kvcluster.support.timing import virtual_clock
+from kvcluster.support.timing.reactions import MAX_LEAD_S, Reactions
+from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.helpers.waiting import WAIT_S
+
+FOREVER_S = 86_400
+"""A reaction time that does not pass during a test."""
+PODS = "/api/v1/pods"
+NODES = "/api/v1/nodes"
+LEASES = "/apis/coordination.k8s.io/v1/leases"
+SLEEPER = """
+apiVersion: v1
+kind: Pod
+metadata: {name: sleeper}
+spec: {restartPolicy: Never, containers: [{name: main, image: busybox, command: [sleep, "600"]}]}
+"""
+
+
+@pytest.fixture
+def has_waited(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
+    """An event that is set when the clock first waits for clients."""
+    event = threading.Event()
+    on_jump = Reactions.on_jump
+
+    def record(reactions: Reactions, clock_s: float, real_s: float) -> float:
+        wait_s = on_jump(reactions, clock_s, real_s)
+        if wait_s:
+            event.set()
+        return wait_s
+
+    monkeypatch.setattr(Reactions, "on_jump", record)
+    return event
+
+
+@contextmanager
+def watching(kube: LocalCluster, path: str) -> Iterator[Iterator[dict[str, Any]]]:
+    """Opens a watch of the changes from now on, which lasts ten minutes."""
+    with urlopen(kube.url + path, timeout=WAIT_S) as response:
+        revision = json.load(response)["metadata"]["resourceVersion"]
+    query = f"watch=true&allowWatchBookmarks=true&timeoutSeconds=600&resourceVersion={revision}"
+    with urlopen(f"{kube.url}{path}?{query}", timeout=WAIT_S) as response:
+        yield map(json.loads, response)
+
+
+async def advance_until_it_waits(kube: LocalCluster, has_waited: threading.Event) -> float:
+    """Returns the seconds by which the clock has moved."""
+    before_s = kube.now_s()
+    advancing = asyncio.create_task(kube.aio.advance(hours=1))
+    assert await asyncio.to_thread(has_waited.wait, WAIT_S)
+    moved_s = kube.now_s() - before_s
+    advancing.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await advancing
+    return moved_s
+
+
+async def test_an_advance_waits_after_a_change_on_its_way(has_waited: threading.Event):
+    with LocalCluster(time="manual", reaction_time_s=FOREVER_S) as kube:
+        kube.apply(SLEEPER)
+        kube.settle()
+        with watching(kube, PODS):
+            assert await advance_until_it_waits(kube, has_waited) == pytest.approx(600, abs=MAX_LEAD_S + 1)
+            assert kube.get("pod/sleeper")["status"]["phase"] == "Succeeded"
+
+
+async def test_a_change_of_a_node_is_no_heartbeat(has_waited: threading.Event):
+    with LocalCluster(time="manual", reaction_time_s=FOREVER_S) as kube, watching(kube, NODES):
+        kube.patch("node/node-0", {"spec": {"unschedulable": True}})
+        assert await advance_until_it_waits(kube, has_waited) <= MAX_LEAD_S
+
+
+async def test_a_new_holder_of_a_lease_is_no_heartbeat(has_waited: threading.Event):
+    with LocalCluster(time="manual", nodes=0, reaction_time_s=FOREVER_S) as kube:
+        kube.create({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "lock"}})
+        with watching(kube, LEASES):
+            kube.patch("lease/lock", {"spec": {"holderIdentity": "other"}})
+            assert await advance_until_it_waits(kube, has_waited) <= MAX_LEAD_S
+
+
+async def test_a_client_has_time_to_resume_its_watch_before_the_next_advance(has_waited: threading.Event):
+    with LocalCluster(time="manual", reaction_time_s=FOREVER_S) as kube, watching(kube, PODS):
+        kube.advance(minutes=11)
+        assert await advance_until_it_waits(kube, has_waited) <= MAX_LEAD_S
+
+
+def test_auto_waits_too(has_waited: threading.Event):
+    with LocalCluster(time="auto", reaction_time_s=FOREVER_S) as kube, watching(kube, PODS):
+        kube.apply(SLEEPER)
+        assert has_waited.wait(WAIT_S)
+        assert kube.get("pod/sleeper")["status"]["phase"] == "Running"
+
+
+@pytest.mark.parametrize("path", [NODES, LEASES])
+def test_heartbeats_and_bookmarks_cause_no_wait(has_waited: threading.Event, path: str):
+    with LocalCluster(time="manual") as kube:
+        kube.advance(minutes=1)
+        with watching(kube, path) as events:
+            kube.advance(minutes=2)
+            kube.advance(minutes=9)
+            assert {event["type"] for event in events} == {"MODIFIED", "BOOKMARK"}
+    assert not has_waited.is_set()
+
+
+@pytest.mark.parametrize("reaction_time_s", [0, 0.02])
+def test_a_client_that_never_reacts_does_not_stop_the_clock(has_waited: threading.Event, reaction_time_s: float):
+    with LocalCluster(time="manual", reaction_time_s=reaction_time_s) as kube, watching(kube, PODS):
+        kube.apply(SLEEPER)
+        kube.advance(hours=1)
+        assert kube.get("pod/sleeper")["status"]["phase"] == "Succeeded"
+    if not reaction_time_s:
+        assert not has_waited.is_set()
+
+
+def test_constant_traffic_does_not_stop_auto(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(virtual_clock, "MAX_QUIET_CHECKS", 2)
+    clock = VirtualClock("auto")
+
+    async def poll_for_a_day() -> None:
+        has_passed = asyncio.Event()
+        clock.call_later(86_400, has_passed.set)
+        asyncio.get_running_loop().add_reader(server, server.recv, 1024)
+        while not has_passed.is_set():
+            client.send(b"poll")
+            await asyncio.sleep(virtual_clock.QUIET_S / 4)
+
+    client, server = socket.socketpair()
+    with client, server, asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(asyncio.wait_for(poll_for_a_day(), WAIT_S))
+
+
+@pytest.mark.parametrize("seconds", [-1, math.inf, math.nan])
+def test_an_invalid_reaction_time_is_rejected(seconds: float):
+    with pytest.raises(ValueError, match="reaction_time_s must be"):
+        LocalCluster(reaction_time_s=seconds)

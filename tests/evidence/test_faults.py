@@ -1,0 +1,112 @@
+"""Each public fault and rule passes if it has had an effect, and fails or is rejected if it has not (docs/faults.md).
+
+The methods are read from their classes, so a new one fails here until it has its cases, or is declared to be no fault.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from apiserver import Device, LocalCluster, Node, Pods
+from kvcluster import Cluster
+from kvcluster.errors import UnusedFaultError
+from tests.evidence import cases_pods, cases_requests, cases_store
+from tests.evidence.cases import CASES, Case, Outcome
+from tests.helpers.repetitions import integration_after
+
+CLASSES = {cls.__name__: cls for cls in (LocalCluster, Pods, Node, Device, Cluster)}
+METHODS = [
+    method
+    for cls in CLASSES.values()
+    for name, method in inspect.getmembers(cls, inspect.isfunction)
+    if not name.startswith("_")
+]
+ALWAYS_ACT = cases_pods.ALWAYS_ACT | cases_requests.ALWAYS_ACT | cases_store.ALWAYS_ACT
+NOT_FAULTS = cases_pods.NOT_FAULTS | cases_requests.NOT_FAULTS | cases_store.NOT_FAULTS
+
+
+class Spy:
+    """Stands in for a method, and records its calls and the errors that they raise."""
+
+    def __init__(self, method: Callable[..., object], monkeypatch: pytest.MonkeyPatch) -> None:
+        self.calls = 0
+        self.errors: list[Exception] = []
+
+        def call(*arguments: Any, **options: Any) -> object:
+            self.calls += 1
+            try:
+                return method(*arguments, **options)
+            except Exception as error:
+                self.errors.append(error)
+                raise
+
+        class_name, _, name = method.__qualname__.partition(".")
+        monkeypatch.setattr(CLASSES[class_name], name, call)
+
+
+def run(case: Case) -> None:
+    (fixture,) = inspect.signature(case.scenario).parameters
+    cluster_class = {"kube": LocalCluster, "etcd": Cluster}[fixture]
+    with cluster_class(seed=1, **case.arguments) as cluster:
+        case.scenario(cluster)
+
+
+@pytest.mark.parametrize("case", integration_after(12, CASES), ids=lambda case: case.name)
+@pytest.mark.usefixtures("no_stream_wait")
+def test_a_fault_passes_only_with_an_effect(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+    spy = Spy(case.method, monkeypatch)
+    if case.outcome is Outcome.PASSES:
+        run(case)
+    elif case.outcome is Outcome.IS_UNUSED:
+        with pytest.raises(UnusedFaultError, match=case.pattern) as unused:
+            run(case)
+        assert case.method.__name__ in str(unused.value), "another fault of the scenario was unused"
+    else:
+        with pytest.raises((ValueError, RuntimeError, LookupError), match=case.pattern) as rejection:
+            run(case)
+        assert rejection.value in spy.errors, "another call of the scenario has raised"
+    assert spy.calls, "the scenario does not call its method"
+
+
+def is_passing_kube_case(case: Case) -> bool:
+    return case.outcome is Outcome.PASSES and "kube" in inspect.signature(case.scenario).parameters
+
+
+def run_with_delays(case: Case, delays: str) -> None:
+    arguments = {**case.arguments, "delays": delays}
+    if arguments.get("nodes") == 0:  # "observed" needs a node
+        arguments["nodes"] = 1
+    run(case._replace(arguments=arguments))
+
+
+PASSING = list(filter(is_passing_kube_case, CASES))
+OF_THE_START = [case for case in PASSING if case.method in (Pods.hold, Pods.slow_start)]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("delays", ["realistic", "observed"])
+@pytest.mark.parametrize("case", OF_THE_START, ids=lambda case: case.name)
+def test_a_rule_for_the_start_passes_with_any_delays(case: Case, delays: str) -> None:
+    run_with_delays(case, delays)
+
+
+@pytest.mark.slow(of="test_a_rule_for_the_start_passes_with_any_delays")
+@pytest.mark.parametrize("delays", ["realistic", "observed"])
+@pytest.mark.parametrize("case", [case for case in PASSING if case not in OF_THE_START], ids=lambda case: case.name)
+def test_each_other_case_passes_with_any_delays(case: Case, delays: str) -> None:
+    run_with_delays(case, delays)
+
+
+@pytest.mark.parametrize("method", METHODS, ids=lambda method: method.__qualname__)
+def test_each_public_method_has_its_cases(method: Callable[..., object]) -> None:
+    outcomes = {case.outcome for case in CASES if case.method is method}
+    if method in NOT_FAULTS:
+        assert inspect.signature(method).return_annotation not in ("Fault", "Rule")
+        return
+    assert Outcome.PASSES in outcomes, "add a case with an effect, or add the method to NOT_FAULTS"
+    if method not in ALWAYS_ACT:
+        assert outcomes - {Outcome.PASSES}, "add a case without an effect"

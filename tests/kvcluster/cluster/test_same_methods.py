@@ -1,0 +1,70 @@
+"""A script for `Cluster` carries over to `AsyncCluster` and `ProcessCluster` by adding `await`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kvcluster import AsyncCluster, Cluster, ProcessCluster, connect
+from kvcluster.errors import UnusedFaultError
+from tests.helpers.signatures import find_differences
+from tests.helpers.waiting import WAIT_S
+
+NEED_THE_MEMBERS_IN_THIS_PROCESS = {
+    "fail", "delay", "hang", "lose_response", "drop_watches", "end_faults", "requests", "snapshot", "restore", "reset",
+    "advance", "now_s", "leader", "apply_late", "silence_watches", "stall_storage", "url_for",
+}  # fmt: skip
+
+
+def test_the_classes_have_the_same_methods_and_arguments():
+    assert find_differences(Cluster, AsyncCluster) == {"aio"}
+    # A process can outlive its parent, and its timeout is an argument of the cluster.
+    assert (
+        find_differences(Cluster, ProcessCluster)
+        == {
+            "aio",
+            "start(…)",
+            "wait_leader(…)",
+        }
+        | NEED_THE_MEMBERS_IN_THIS_PROCESS
+    )
+
+
+@pytest.mark.parametrize("has_processes", [False, pytest.param(True, marks=pytest.mark.integration)])
+async def test_a_script_with_faults_of_members(has_processes: bool, tmp_path: Path):
+    etcd = AsyncCluster(members=3, port=0)
+    if has_processes:
+        etcd = ProcessCluster(members=3, base_port=0, state_dir=tmp_path, faults=True, ready_s=WAIT_S)
+    async with etcd:
+        assert etcd.url == f"http://{etcd.host}:{etcd.port}"
+        await etcd.put("greeting", "hello")
+        old_leader = await etcd.wait_leader()
+        new_leader = await etcd.lose_leader()
+        assert new_leader != old_leader
+        await etcd.kill(new_leader)
+        assert not etcd.is_running(new_leader)
+        await etcd.put("during the election", "")
+        assert await etcd.get("greeting") == "hello"
+        assert await etcd.keys() == ["during the election", "greeting"]
+
+
+async def test_a_script_with_faults_of_requests_and_snapshots():
+    async with AsyncCluster(port=0, intercept_requests=True) as etcd:
+        empty = await etcd.snapshot()
+        async with await connect(etcd.url) as client:
+            with await etcd.delay(0.001, method="Put") as fault:
+                await client.put(b"greeting", b"hello")
+                await fault.wait()
+        assert await etcd.requests.count(method="Put") == 1
+        assert len(etcd.requests) == len(list(etcd.requests))
+        await etcd.restore(empty)
+        assert await etcd.keys() == []
+        with pytest.raises(RuntimeError, match="the clock cannot be advanced"):
+            await etcd.advance(seconds=1)
+
+
+async def test_a_fault_without_an_effect_fails_the_block():
+    with pytest.raises(UnusedFaultError):
+        async with AsyncCluster(intercept_requests=True) as etcd:
+            await etcd.fail(method="Put")

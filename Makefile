@@ -74,7 +74,7 @@ test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (
 	$(PYTEST) -p tests.plugins.without_integration -n auto --dist worksteal $(ARGS)
 
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
-	$(PYTEST) -p tests.plugins.only_integration -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
+	$(PYTEST) -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
 
 SITE_PACKAGES := -c 'import sysconfig; print(sysconfig.get_path("purelib"))'
 OLDEST_TESTS := tests/architecture/test_help.py tests/kvcluster/cli/test_commands.py \

@@ -64,7 +64,7 @@ def reuse_kubeconfig_keys() -> None:
 
 reuse_kubeconfig_keys()
 
-LONGEST_FILES = ("tests/docs/test_lesson_integration.py", "test_torture.py")
+LONGEST_FILES = ("test_lesson_integration.py", "test_torture.py")
 """The files with tests that take a minute or more."""
 
 

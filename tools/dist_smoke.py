@@ -36,7 +36,7 @@ TIMEOUT_S = 300
 
 # CI runs the test suite at the same time, so the scripts reserve their ports as its tests do. The module is loaded by its
 # path: with the checkout on sys.path, its packages would replace the installed ones.
-_spec = importlib.util.spec_from_file_location("reserved_ports", ROOT / "tests" / "ports.py")
+_spec = importlib.util.spec_from_file_location("reserved_ports", ROOT / "tests/helpers/ports.py")
 assert _spec is not None and _spec.loader is not None
 reserved_ports = importlib.util.module_from_spec(_spec)
 _spec.loader.exec_module(reserved_ports)

@@ -337,7 +337,7 @@ def test_a_bug_in_a_task_fails_only_the_test_that_owns_the_cluster(tmp_path: Pat
     (tmp_path / "test_examples.py").write_text(TESTS_WITH_FIXTURES)
     plugins = ["--disable-plugin-autoload", "-p", "kvcluster.pytest_plugin"]
     command = [sys.executable, "-m", "pytest", "-vv", *plugins, tmp_path]
-    root = Path(__file__).parents[1]
+    root = Path(__file__).parents[2]
     output = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False, timeout=WAIT_S).stdout
     failures = dict(re.findall(r"^(?:FAILED|ERROR) \S*::test_(\w+) - (.*)", output, re.MULTILINE))
     assert failures.keys() == {"etcd", "kube"}, output

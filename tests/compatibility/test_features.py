@@ -44,7 +44,7 @@ def test_the_named_tests_exist():
     page = (ROOT / "docs" / "compatibility.md").read_text()
     rows = page.partition("| feature | simulated nodes")[2].partition("\n\n")[0].splitlines()[2:]
     named = {name.strip(" `") for row in rows for name in row.split("|")[-2].split(",")}
-    assert len(rows) > 10 and not named - {path.name for path in (ROOT / "tests").rglob("test_*.py")}
+    assert len(rows) > 10 and not [name for name in named if not (ROOT / name).is_file()]
 
 
 async def test_the_api_server_keeps_their_fields():

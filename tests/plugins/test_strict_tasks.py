@@ -49,7 +49,7 @@ def test_last(): pass
 def run_tests(directory: Path, tests: str, *options: str) -> str:
     """Runs a module of tests with the settings of this project, and returns pytest's report."""
     (directory / "test_examples.py").write_text(tests)
-    root = Path(__file__).parents[1]
+    root = Path(__file__).parents[2]
     command = [*PYTEST, "-c", root / "pyproject.toml", "--rootdir", directory, *options, directory]
     return subprocess.run(command, cwd=root, capture_output=True, text=True, check=False).stdout
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.explore.running import waiting
-from tests.apiserver.explore.recordings.files import TESTDATA
+from tests.apiserver.explore.recordings.files import TESTDATA, name_directory
 from tests.apiserver.explore.recordings.subjects import SUBJECTS, check_replay, check_subject
 from tests.helpers.repetitions import integration_after
 
@@ -38,11 +38,12 @@ def test_a_replay_fails_if_the_operator_is_another_one():
 
 
 def test_each_recording_belongs_to_a_subject_or_a_test_or_a_fixture():
+    test_files = {name_directory(file): file for file in Path(__file__).parent.glob("test_*.py")}
     for path in TESTDATA.glob("*/*"):
         name = path.name.partition(".")[0]
         if path.parent.name == "subjects":
             assert name in SUBJECTS, path
         else:
-            source = Path(__file__).with_name(f"test_explore_{path.parent.name}.py").read_text()
+            source = test_files[path.parent.name].read_text()
             function = name.partition("-")[0]
             assert f"def test_{function}(" in source or f"def {function}(" in source, path

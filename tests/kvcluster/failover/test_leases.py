@@ -67,7 +67,8 @@ def test_a_lease_lasts_exactly_its_ttl_even_if_the_event_loop_stalls(stall_s: fl
 def test_a_leader_that_wakes_revokes_no_lease_that_its_successor_has_renewed(unaware_s: float) -> None:
     """By its own clock the lease has expired, and it proposes the revocation if it does not hear of its successor at once.
 
-    etcd sometimes forwards that proposal to the successor (docs/failover.md). tests/kvcluster/member/test_leases.py stages the narrowest race.
+    etcd sometimes forwards that proposal to the successor (docs/failover.md).
+    tests/kvcluster/member/test_leases.py stages the narrowest race.
     """
 
     async def test() -> None:

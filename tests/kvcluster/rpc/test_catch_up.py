@@ -9,7 +9,7 @@ from kvcluster.rpc.authorizer import GATEWAY_METADATA_KEY
 from kvcluster.wire import HIGH_WATER_BYTES
 
 from .conftest import Bench, FakeCall
-from .test_rpc_large_revisions import SlowStream
+from .test_large_revisions import SlowStream
 
 MIB = 1024 * 1024
 

@@ -24,7 +24,7 @@ from tests.helpers.ports import free_ports
 
 from .conftest import StartServer, build_member_config
 from .gateway_cases import HEADERS, RECORDING, REQUESTS, normalize
-from .test_server_tls import Authority, server_files
+from .test_tls import Authority, server_files
 
 TLS: dict[str, Any] = {"listen_client_urls": ("https://127.0.0.1:0",), "client_tls": TlsFiles(is_auto=True)}
 GRPC = [("content-type", "application/grpc")]

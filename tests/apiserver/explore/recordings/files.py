@@ -32,10 +32,15 @@ TESTDATA = Path(__file__).with_name("testdata")
 IS_RECORDING = bool(os.environ.get("RECORD_EXPLORATIONS"))
 
 
+def name_directory(test_file: Path) -> str:
+    """Returns the name of the directory with the recordings of a test file."""
+    return test_file.stem.removeprefix("test_").removesuffix("_integration")
+
+
 def name_recording(test_file: Path, test_name: str) -> str:
-    """Returns for example "engine/a_bug_is_found-kill" for `test_a_bug_is_found[kill]` in tests/apiserver/explore/test_engine_integration.py."""
+    """Returns for example "engine/a_bug_is_found-kill" for `test_a_bug_is_found[kill]` in test_engine_integration.py."""
     name = re.sub(r"[^\w-]+", "-", test_name.removeprefix("test_")).strip("-")
-    return f"{test_file.stem.removeprefix('test_explore_')}/{name}"
+    return f"{name_directory(test_file)}/{name}"
 
 
 def digest_command(operator: Sequence[object]) -> str:

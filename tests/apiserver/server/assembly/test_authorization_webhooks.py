@@ -1,4 +1,4 @@
-"""Authorization webhooks: the recipe, the limits, and the places that the recordings of tests/apiserver/server/auth/test_recorded_integration.py do not reach."""
+"""Authorization webhooks: the recipe, the limits, and the places that the recordings in server/auth/ do not reach."""
 
 import asyncio
 import gc
@@ -17,7 +17,7 @@ from apiserver.server.assembly.access_control import AccessControl
 from apiserver.server.auth import ADMIN_USER, User
 from apiserver.server.configuration import authorization_webhook
 from apiserver.server.http.requests import Request
-from tests.apiserver.server.assembly import test_server_device_claims as claims
+from tests.apiserver.server.assembly import test_device_claims as claims
 from tests.apiserver.server.assembly.conftest import call, call_over_socket
 from tests.apiserver.server.assembly.test_certificates import BODIES
 from tests.apiserver.server.assembly.test_node_access import (

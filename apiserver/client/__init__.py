@@ -28,6 +28,7 @@ from apiserver.client.client import (
     Client,
     Object,
     Objects,
+    ObjectT,
     PatchType,
     PropagationPolicy,
 )
@@ -62,7 +63,7 @@ from apiserver.client.transport import LineStream, Transport, TransportResponse
 from apiserver.client.watching import wait_for, watch_objects
 from apiserver.client.work_queue import QueueClosedError, WorkQueue
 from apiserver.errors import ServerUnreachableError
-from apiserver.objects.meta import find_condition
+from apiserver.objects.meta import AnyObject, find_condition
 from apiserver.objects.placement.references import MIRROR
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError, load_kubeconfig
 from kvcluster.support.lazy import lazy_getattr
@@ -74,6 +75,7 @@ else:  # imports aiohttp, which is slow to load
     __getattr__ = lazy_getattr(__name__, {"apiserver.client.http_transport": ["HttpTransport"]})
 
 __all__ = [
+    "AnyObject",
     "Client",
     "Discovery",
     "EventRecorder",

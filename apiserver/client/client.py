@@ -7,11 +7,15 @@ A request that gets status 429 with Retry-After is retried after that delay, up 
 write is retried, because only the caller knows whether it is idempotent. Upstream: the dynamic client of client-go.
 """
 
+# A constant such as api.PODS is also a string, so it matches both overloads of a method. The first one applies.
+# mypy: disable-error-code="overload-overlap"
+
 from __future__ import annotations
 
+import builtins
 import re
 from collections.abc import AsyncGenerator, Callable, Mapping
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 import orjson
 
@@ -20,9 +24,18 @@ from apiserver.client.resources import ResourceLike, path_of, suggest_remedy
 from apiserver.client.responses import WatchStream, build_status_error, decode_body, read_retry_after_s
 from apiserver.client.transport import LineStream, Pairs, SharingTransport, Transport
 from apiserver.errors import StatusError
-from apiserver.objects.meta import Object, format_time
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object, format_time
 from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.timing.timers import LoopClock, TimerClock
+
+if TYPE_CHECKING:
+    import typing_extensions  # type checkers include it; `typing` has defaults only since Python 3.13
+
+    ObjectT = typing_extensions.TypeVar("ObjectT", bound=AnyObject, default=Object)
+    """The type of a resource's objects: one of `api`, or `Object` if a plain string names the resource."""
+else:
+    ObjectT = TypeVar("ObjectT", bound=AnyObject)
 
 Objects = list[dict[str, Any]]
 Named = ResourceLike | str
@@ -54,7 +67,8 @@ class Client:
     """An asyncio client of one Kubernetes API server. `async with` closes its transport on exit.
 
     Use it to read, write and watch objects as plain dicts. A resource is named "pods" in the core group and
-    "apps/v1/deployments" in any other group, including that of a CRD.
+    "apps/v1/deployments" in any other group, including that of a CRD. If you pass a constant of `apiserver.objects.api`
+    instead, such as `api.PODS`, a type checker knows the fields of the result.
 
     Every method raises `StatusError` if the server rejects the request (see its `reason`), `ServerUnreachableError` if
     there is no response, and `ValueError` for an invalid argument.
@@ -92,10 +106,18 @@ class Client:
 
     # ------------------------------------------------------------------------------------------------ reading
 
+    @overload
+    async def get(
+        self, resource: api.Resource[ObjectT], name: str, namespace: str | None = None, *, resource_version: str = ""
+    ) -> ObjectT: ...
+    @overload
+    async def get(
+        self, resource: Named, name: str, namespace: str | None = None, *, resource_version: str = ""
+    ) -> Object: ...
     @checked
     async def get(
         self, resource: Named, name: str, namespace: str | None = None, *, resource_version: str = ""
-    ) -> Object:
+    ) -> AnyObject:
         """Returns one object.
 
         Args:
@@ -165,6 +187,28 @@ class Client:
         page = await self._call("GET", path_of(resource, namespace), query, headers=accept)
         return page | {"items": []} if metadata_only and page.get("items") is None else page  # servers send null
 
+    @overload
+    async def list_all(
+        self,
+        resource: api.Resource[ObjectT],
+        namespace: str | None = None,
+        *,
+        label_selector: str = "",
+        field_selector: str = "",
+        page_size: int = PAGE_SIZE,
+        metadata_only: bool = False,
+    ) -> tuple[builtins.list[ObjectT], str]: ...
+    @overload
+    async def list_all(
+        self,
+        resource: Named,
+        namespace: str | None = None,
+        *,
+        label_selector: str = "",
+        field_selector: str = "",
+        page_size: int = PAGE_SIZE,
+        metadata_only: bool = False,
+    ) -> tuple[Objects, str]: ...
     @checked
     async def list_all(
         self,
@@ -175,7 +219,7 @@ class Client:
         field_selector: str = "",
         page_size: int = PAGE_SIZE,
         metadata_only: bool = False,
-    ) -> tuple[Objects, str]:
+    ) -> tuple[builtins.list[Any], str]:
         """Lists all objects, in pages of one consistent snapshot.
 
         If the snapshot is compacted between two pages (410), the list is retried without pagination, as in client-go.
@@ -215,7 +259,13 @@ class Client:
             if not token:
                 return items, metadata.get("resourceVersion", "")
 
-    async def list_shared(self, resource: Named, namespace: str | None = None) -> Objects:
+    @overload
+    async def list_shared(
+        self, resource: api.Resource[ObjectT], namespace: str | None = None
+    ) -> builtins.list[ObjectT]: ...
+    @overload
+    async def list_shared(self, resource: Named, namespace: str | None = None) -> Objects: ...
+    async def list_shared(self, resource: Named, namespace: str | None = None) -> builtins.list[Any]:
         """Lists the newest objects, for a controller that only reads them and cannot rely on a stale informer.
 
         In a controller of a fake cluster, nothing is decoded: the objects are those that informers share. They have no
@@ -314,17 +364,39 @@ class Client:
 
     # ------------------------------------------------------------------------------------------------ writing
 
-    @checked
+    @overload
     async def create(
         self,
-        resource: Named,
-        obj: Object | Model,
+        resource: api.Resource[ObjectT],
+        obj: AnyObject | Model,
         namespace: str | None = None,
         *,
         dry_run: bool = False,
         field_manager: str = "",
         strict: bool = False,
-    ) -> Object:
+    ) -> ObjectT: ...
+    @overload
+    async def create(
+        self,
+        resource: Named,
+        obj: AnyObject | Model,
+        namespace: str | None = None,
+        *,
+        dry_run: bool = False,
+        field_manager: str = "",
+        strict: bool = False,
+    ) -> Object: ...
+    @checked
+    async def create(
+        self,
+        resource: Named,
+        obj: AnyObject | Model,
+        namespace: str | None = None,
+        *,
+        dry_run: bool = False,
+        field_manager: str = "",
+        strict: bool = False,
+    ) -> AnyObject:
         """Creates an object, and returns it as stored.
 
         Args:
@@ -343,10 +415,18 @@ class Client:
         query += _nonempty_pairs(fieldValidation="Strict" if strict else "")
         return await self._call("POST", path_of(resource, namespace or _namespace(obj)), query, obj)
 
+    @overload
+    async def update(
+        self, resource: api.Resource[ObjectT], obj: AnyObject | Model, *, dry_run: bool = False, field_manager: str = ""
+    ) -> ObjectT: ...
+    @overload
+    async def update(
+        self, resource: Named, obj: AnyObject | Model, *, dry_run: bool = False, field_manager: str = ""
+    ) -> Object: ...
     @checked
     async def update(
-        self, resource: Named, obj: Object | Model, *, dry_run: bool = False, field_manager: str = ""
-    ) -> Object:
+        self, resource: Named, obj: AnyObject | Model, *, dry_run: bool = False, field_manager: str = ""
+    ) -> AnyObject:
         """Replaces an object (PUT), and returns it as stored.
 
         Args:
@@ -362,7 +442,11 @@ class Client:
         query = _nonempty_pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
         return await self._call("PUT", path_of(resource, _namespace(obj), _name(obj)), query, obj)
 
-    async def update_status(self, resource: Named, obj: Object | Model) -> Object:
+    @overload
+    async def update_status(self, resource: api.Resource[ObjectT], obj: AnyObject | Model) -> ObjectT: ...
+    @overload
+    async def update_status(self, resource: Named, obj: AnyObject | Model) -> Object: ...
+    async def update_status(self, resource: Named, obj: AnyObject | Model) -> AnyObject:
         """Replaces the status of an object (PUT of /status), and returns the object as stored.
 
         Args:
@@ -374,7 +458,7 @@ class Client:
         """
         return await self.update_subresource(resource, obj, "status")
 
-    async def update_subresource(self, resource: Named, obj: Object | Model, subresource: str) -> Object:
+    async def update_subresource(self, resource: Named, obj: AnyObject | Model, subresource: str) -> Object:
         """Replaces a subresource that is itself an object (PUT), and returns it as stored.
 
         Args:
@@ -385,6 +469,36 @@ class Client:
         obj = as_object(obj)
         return await self._call("PUT", path_of(resource, _namespace(obj), _name(obj), subresource), (), obj)
 
+    @overload
+    async def patch(
+        self,
+        resource: api.Resource[ObjectT],
+        name: str,
+        patch: Any,
+        namespace: str | None = None,
+        *,
+        patch_type: PatchType = "merge",
+        subresource: str = "",
+        field_manager: str = "",
+        force: bool = False,
+        dry_run: bool = False,
+        strict: bool = False,
+    ) -> ObjectT: ...
+    @overload
+    async def patch(
+        self,
+        resource: Named,
+        name: str,
+        patch: Any,
+        namespace: str | None = None,
+        *,
+        patch_type: PatchType = "merge",
+        subresource: str = "",
+        field_manager: str = "",
+        force: bool = False,
+        dry_run: bool = False,
+        strict: bool = False,
+    ) -> Object: ...
     @checked
     async def patch(
         self,
@@ -399,7 +513,7 @@ class Client:
         force: bool = False,
         dry_run: bool = False,
         strict: bool = False,
-    ) -> Object:
+    ) -> AnyObject:
         """Patches an object, and returns it as stored.
 
         Args:
@@ -428,7 +542,7 @@ class Client:
     async def apply(
         self,
         resource: Named,
-        obj: Object | Model,
+        obj: AnyObject | Model,
         *,
         field_manager: str,
         force: bool = False,
@@ -462,6 +576,17 @@ class Client:
             dry_run=dry_run,
         )
 
+    @overload
+    async def patch_status(
+        self,
+        resource: api.Resource[ObjectT],
+        name: str,
+        patch: Any,
+        namespace: str | None = None,
+        *,
+        patch_type: PatchType = "strategic",
+    ) -> ObjectT: ...
+    @overload
     async def patch_status(
         self,
         resource: Named,
@@ -470,7 +595,16 @@ class Client:
         namespace: str | None = None,
         *,
         patch_type: PatchType = "strategic",
-    ) -> Object:
+    ) -> Object: ...
+    async def patch_status(
+        self,
+        resource: Named,
+        name: str,
+        patch: Any,
+        namespace: str | None = None,
+        *,
+        patch_type: PatchType = "strategic",
+    ) -> AnyObject:
         """Patches the status subresource, and returns the object as stored.
 
         Args:
@@ -603,7 +737,7 @@ class Client:
             eviction["deleteOptions"] = {"gracePeriodSeconds": grace_period_s}
         return await self._call("POST", path_of("pods", namespace, name, "eviction"), (), eviction)
 
-    async def request_token(self, pod: Object, *, audience: str = "", duration_s: int = 3600) -> Object:
+    async def request_token(self, pod: api.Pod | Object, *, audience: str = "", duration_s: int = 3600) -> Object:
         """Requests a service account token that is bound to a pod, and valid only while the pod exists.
 
         Args:
@@ -622,7 +756,7 @@ class Client:
         status: Object = (await self._call("POST", path, (), body))["status"]
         return status
 
-    async def finalize(self, namespace: Object) -> Object:
+    async def finalize(self, namespace: api.Namespace | Object) -> Object:
         """Writes the `spec.finalizers` of a Namespace (PUT of /finalize), and returns the Namespace.
 
         Args:
@@ -748,11 +882,11 @@ def _items_with_type_meta(page: Object) -> Objects:
     return items
 
 
-def _namespace(obj: Object) -> str | None:
+def _namespace(obj: AnyObject) -> str | None:
     return obj["metadata"].get("namespace") if "metadata" in obj else None
 
 
-def _name(obj: Object) -> str:
+def _name(obj: AnyObject) -> str:
     name = obj.get("metadata", {}).get("name", "")
     if not name:
         raise ValueError("the object has no metadata.name")

@@ -8,16 +8,16 @@ Upstream: kubectl, pkg/cmd/wait/condition.go.
 
 from __future__ import annotations
 
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import AnyObject, Object
 
 
-def status_of(obj: Object) -> Object:
+def status_of(obj: AnyObject) -> Object:
     """Returns the status of an object; {} if it has none."""
     status = obj.get("status")
     return status if isinstance(status, dict) else {}
 
 
-def list_conditions(obj: Object) -> list[Object]:
+def list_conditions(obj: AnyObject) -> list[Object]:
     """Returns the conditions that have a type and a status."""
     conditions = status_of(obj).get("conditions")
     return [
@@ -29,18 +29,18 @@ def list_conditions(obj: Object) -> list[Object]:
     ]
 
 
-def match_condition(obj: Object, name: str) -> Object | None:
+def match_condition(obj: AnyObject, name: str) -> Object | None:
     """Returns the first condition of this type, compared case-insensitively, or None."""
     return next((condition for condition in list_conditions(obj) if condition["type"].lower() == name.lower()), None)
 
 
-def explain_staleness(obj: Object, condition: Object | None = None) -> str:
+def explain_staleness(obj: AnyObject, condition: AnyObject | None = None) -> str:
     """Returns a message if the status or a condition is stale; "" if it is current or has no observedGeneration."""
     detail = compare_generations(obj, condition)
     return detail and f"its status is stale: {detail}"
 
 
-def compare_generations(obj: Object, condition: Object | None = None) -> str:
+def compare_generations(obj: AnyObject, condition: AnyObject | None = None) -> str:
     """Says which older generation the status or a condition describes; "" if it is not stale.
 
     The `observedGeneration` of a condition has priority over that of the status.
@@ -54,12 +54,12 @@ def compare_generations(obj: Object, condition: Object | None = None) -> str:
     return ""
 
 
-def describe_cause(source: Object) -> str:
+def describe_cause(source: AnyObject) -> str:
     """Returns "REASON: MESSAGE" of a condition or an Event, or the one of both that it has; "" if it has neither."""
     return ": ".join(str(source[field]) for field in ("reason", "message") if source.get(field))
 
 
-def describe_state(obj: Object | None) -> str:
+def describe_state(obj: AnyObject | None) -> str:
     """Describes an object's phase and conditions; if it has neither, the scalar fields of its status."""
     if obj is None:
         return "it does not exist"

@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from apiserver.client.client import Client, Object
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
-from apiserver.objects.meta import check_dns1123_subdomain, format_micro_time, format_time
+from apiserver.objects.meta import AnyObject, check_dns1123_subdomain, format_micro_time, format_time
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks, finish_all
 from kvcluster.support.timing.timers import LoopClock, TimerClock
@@ -46,7 +46,7 @@ class _Queued:
     count: int = 1
 
 
-def _identify(obj: Object) -> tuple[str, str, str, str]:
+def _identify(obj: AnyObject) -> tuple[str, str, str, str]:
     metadata = obj["metadata"]
     return obj.get("kind", ""), metadata.get("namespace", ""), metadata["name"], metadata.get("uid", "")
 
@@ -86,7 +86,7 @@ class EventRecorder:
 
     def event(
         self,
-        obj: Object,
+        obj: AnyObject,
         type: str,
         reason: str,
         message: str,
@@ -135,11 +135,11 @@ class EventRecorder:
         if self._writer is None or self._writer.done():
             self._writer = self._tasks.start(self._write(), f"events of {self._component}")
 
-    def find_muted_until_s(self, obj: Object) -> float:
+    def find_muted_until_s(self, obj: AnyObject) -> float:
         """Returns the monotonic time until which Events about an object are dropped as spam. It may be in the past."""
         return self._spam.find_next_token_s(_identify(obj), self._clock.monotonic_s())
 
-    def build_first(self, obj: Object, type: str, reason: str, message: str) -> Object:
+    def build_first(self, obj: AnyObject, type: str, reason: str, message: str) -> Object:
         """Returns the Event that `event` would write for a first occurrence now, without writing it."""
         now_s = self._clock.now_s()
         return self._complete(_Queued(self._build(obj, type, reason, message, "", ""), now_s, now_s))
@@ -174,7 +174,7 @@ class EventRecorder:
             return str(uuid.uuid5(uuid.NAMESPACE_DNS, name))
         return name
 
-    def _build(self, obj: Object, type: str, reason: str, message: str, action: str, field_path: str) -> Object:
+    def _build(self, obj: AnyObject, type: str, reason: str, message: str, action: str, field_path: str) -> Object:
         metadata = obj["metadata"]
         return {
             "apiVersion": "v1",
@@ -255,7 +255,7 @@ class EventRecorder:
         lru_put(self._cache, key, (event["metadata"]["name"], queued.count))
 
 
-def reference_to(obj: Object) -> Object:
+def reference_to(obj: AnyObject) -> Object:
     """Returns the ObjectReference of an object."""
     metadata = obj["metadata"]
     reference = {

@@ -10,21 +10,27 @@ Cached objects are shared: copy them before changing them.
 watches. Upstream: client-go tools/cache/shared_informer.go.
 """
 
+# A constant such as api.PODS is also a string, so it matches both overloads of a method. The first one applies.
+# mypy: disable-error-code="overload-overlap"
+
 from __future__ import annotations
 
 import asyncio
+import builtins
 import logging
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from random import Random
-from typing import Any, NoReturn, Unpack
+from typing import Any, Generic, NoReturn, Unpack, overload
 
-from apiserver.client.client import Client, Named, Object, Objects
+from apiserver.client.client import Client, Named, Object, ObjectT
 from apiserver.client.objects import key_of
 from apiserver.client.reflector import LaggingReceiver, ListOptions, Reflector
 from apiserver.client.resources import resource_name
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import report_bug, report_failed_check, sync_callback_errors
 from kvcluster.support.process.tasks import FirstFailure, Tasks
@@ -33,33 +39,33 @@ from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
 
-IndexFunction = Callable[[Object], Iterable[str]]
+IndexFunction = Callable[[ObjectT], Iterable[str]]
 Handlers = list[Callable[..., object]]
 
 NAMESPACE_INDEX = "namespace"
 OWNER_INDEX = "owner"
 
 
-def index_by_namespace(obj: Object) -> Iterable[str]:
+def index_by_namespace(obj: AnyObject) -> Iterable[str]:
     return (obj["metadata"].get("namespace") or "",)
 
 
-def index_by_owner(obj: Object) -> Iterable[str]:
+def index_by_owner(obj: AnyObject) -> Iterable[str]:
     """Returns the UIDs of all owners."""
     return [reference["uid"] for reference in obj["metadata"].get("ownerReferences") or ()]
 
 
-def _call_user_index(function: IndexFunction, obj: Object) -> Iterable[str]:
+def _call_user_index(function: IndexFunction[ObjectT], obj: ObjectT) -> Iterable[str]:
     with running_user_code():
         return dict.fromkeys(function(obj))  # an unhashable value is the user's mistake, too
 
 
-def _call_user_handler(handler: Callable[..., object], *objects: Object) -> None:
+def _call_user_handler(handler: Callable[..., object], *objects: AnyObject) -> None:
     with running_user_code():
         handler(*objects)
 
 
-class Indexer:
+class Indexer(Generic[ObjectT]):
     """An informer's cache: objects by key, with indexes. Use `Informer.store` to add and query custom indexes.
 
     Example:
@@ -71,8 +77,11 @@ class Indexer:
     """
 
     def __init__(self) -> None:
-        self._objects: dict[str, Object] = {}
-        self._functions: dict[str, IndexFunction] = {NAMESPACE_INDEX: index_by_namespace, OWNER_INDEX: index_by_owner}
+        self._objects: dict[str, ObjectT] = {}
+        self._functions: dict[str, IndexFunction[ObjectT]] = {
+            NAMESPACE_INDEX: index_by_namespace,
+            OWNER_INDEX: index_by_owner,
+        }
         # Maps index name -> value -> keys. The inner dict serves as an ordered set.
         self._indices: dict[str, dict[str, dict[str, None]]] = {name: {} for name in self._functions}
 
@@ -82,15 +91,15 @@ class Indexer:
     def __contains__(self, key: str) -> bool:
         return key in self._objects
 
-    def find(self, key: str) -> Object | None:
+    def find(self, key: str) -> ObjectT | None:
         """Returns the object with this key, or None."""
         return self._objects.get(key)
 
-    def objects(self) -> Objects:
+    def objects(self) -> list[ObjectT]:
         """Returns all cached objects, as a new list."""
         return list(self._objects.values())
 
-    def by_index(self, index: str, value: str) -> Objects:
+    def by_index(self, index: str, value: str) -> list[ObjectT]:
         """Returns the objects that have this value in an index. Raises KeyError for an unknown index."""
         keys = self._indices[index].get(value)
         return [self._objects[key] for key in keys] if keys else []
@@ -99,7 +108,7 @@ class Indexer:
         """Returns the number of objects that have this value in an index. Raises KeyError for an unknown index."""
         return len(self._indices[index].get(value, ()))
 
-    def add_index(self, name: str, function: IndexFunction) -> None:
+    def add_index(self, name: str, function: IndexFunction[ObjectT]) -> None:
         """Adds an index over existing and future objects. Adding a name again changes nothing.
 
         Args:
@@ -119,7 +128,7 @@ class Indexer:
         for key, obj in self._objects.items():
             self._index(name, key, function(obj))
 
-    def set(self, key: str, obj: Object) -> Object | None:
+    def set(self, key: str, obj: ObjectT) -> ObjectT | None:
         """Stores the object and returns the one it replaces."""
         old = self._objects.get(key)
         self._objects[key] = obj
@@ -133,7 +142,7 @@ class Indexer:
             self._index(name, key, values)
         return old
 
-    def remove(self, key: str) -> Object | None:
+    def remove(self, key: str) -> ObjectT | None:
         """Removes an object from the cache and its indexes. Returns it, or None if it was not cached."""
         old = self._objects.pop(key, None)
         if old is not None:
@@ -155,7 +164,7 @@ class Indexer:
                     del index[value]
 
 
-class Informer:
+class Informer(Generic[ObjectT]):
     """A cache of one resource that a watch keeps up to date, with any number of event handlers.
 
     Use it to read objects without requests, and to react to changes. It is active while `run` runs; usually an
@@ -163,7 +172,7 @@ class Informer:
 
     Args:
         client: Sends the list and watch requests.
-        resource: Such as "pods" or "apps/v1/deployments".
+        resource: Such as "pods" or "apps/v1/deployments". With a constant such as `api.PODS`, the objects are typed.
         clock: Times the backoff after errors. Defaults to the system clock.
         random: Returns a number in [0, 1), for jitter.
         lag_s: The seconds of `clock` by which the cache and the handlers lag behind the server.
@@ -179,6 +188,28 @@ class Informer:
         task.cancel()
     """
 
+    @overload
+    def __init__(
+        self,
+        client: Client,
+        resource: api.Resource[ObjectT],
+        clock: TimerClock | None = ...,
+        random: Callable[[], float] = ...,
+        *,
+        lag_s: float = ...,
+        **selection: Unpack[ListOptions],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: Informer[Object],
+        client: Client,
+        resource: Named,
+        clock: TimerClock | None = ...,
+        random: Callable[[], float] = ...,
+        *,
+        lag_s: float = ...,
+        **selection: Unpack[ListOptions],
+    ) -> None: ...
     def __init__(
         self,
         client: Client,
@@ -191,7 +222,7 @@ class Informer:
     ) -> None:
         check_callback("random", random, [])
         self.resource = resource_name(resource)
-        self.store = Indexer()
+        self.store: Indexer[ObjectT] = Indexer()
         self._on_add: Handlers = []
         self._on_update: Handlers = []
         self._on_delete: Handlers = []
@@ -205,17 +236,17 @@ class Informer:
 
     # ------------------------------------------------------------------------------------------------ reading
 
-    def get(self, name: str, namespace: str = "") -> Object | None:
+    def get(self, name: str, namespace: str = "") -> ObjectT | None:
         """Returns the cached object, or None. Omit the namespace for a cluster-scoped resource."""
         self._check()
         return self.store.find(f"{namespace}/{name}" if namespace else name)
 
-    def list(self, namespace: str = "") -> Objects:
+    def list(self, namespace: str = "") -> builtins.list[ObjectT]:
         """Returns all cached objects, or those of one namespace, in the order in which they appeared."""
         self._check()
         return self.store.by_index(NAMESPACE_INDEX, namespace) if namespace else self.store.objects()
 
-    def owned_by(self, uid: str) -> Objects:
+    def owned_by(self, uid: str) -> builtins.list[ObjectT]:
         """Returns the cached objects that have an owner reference with this UID."""
         self._check()
         return self.store.by_index(OWNER_INDEX, uid)
@@ -243,10 +274,10 @@ class Informer:
     def add_handler(
         self,
         *,
-        on_add: Callable[[Object], object] | None = None,
-        on_update: Callable[[Object, Object], object] | None = None,
-        on_delete: Callable[[Object], object] | None = None,
-        on_change: Callable[[Object], object] | None = None,
+        on_add: Callable[[ObjectT], object] | None = None,
+        on_update: Callable[[ObjectT, ObjectT], object] | None = None,
+        on_delete: Callable[[ObjectT], object] | None = None,
+        on_change: Callable[[ObjectT], object] | None = None,
     ) -> None:
         """Registers event handlers. They run on the event loop and must not block. Their exceptions are logged.
 
@@ -283,7 +314,7 @@ class Informer:
             else:
                 self._postponed.append(partial(self._replay, on_add))
 
-    def _replay(self, on_add: Callable[[Object], object]) -> None:
+    def _replay(self, on_add: Callable[[ObjectT], object]) -> None:
         for obj in self.store.objects():
             self._notify([on_add], obj)
 
@@ -297,7 +328,7 @@ class Informer:
             if self._lagging is not None:
                 self._lagging.drop_pending()
 
-    def replace(self, items: Objects, resource_version: str) -> None:
+    def replace(self, items: builtins.list[ObjectT], resource_version: str) -> None:
         """Replaces the cache with a full list from the reflector, and notifies the handlers of the differences."""
         fresh = {key_of(obj): obj for obj in items}
         for obj in self.store.objects():
@@ -308,7 +339,7 @@ class Informer:
             self._handle_change(key, obj)
         self._synced.set()
 
-    def apply(self, event_type: str, obj: Object) -> None:
+    def apply(self, event_type: str, obj: ObjectT) -> None:
         """Applies one watch event from the reflector to the cache, and notifies the handlers."""
         key = key_of(obj)
         if event_type == "DELETED":
@@ -316,7 +347,7 @@ class Informer:
         else:
             self._handle_change(key, obj)
 
-    def _handle_change(self, key: str, obj: Object) -> None:
+    def _handle_change(self, key: str, obj: ObjectT) -> None:
         old = self.store.find(key)
         if old is not None and old["metadata"].get("uid") != obj["metadata"].get("uid"):
             # The object was deleted and recreated while no watch was open, so report a delete and an add.
@@ -329,12 +360,12 @@ class Informer:
             self.store.set(key, obj)
             self._notify(self._on_update, old, obj)
 
-    def _handle_delete(self, key: str, last: Object | None) -> None:
+    def _handle_delete(self, key: str, last: ObjectT | None) -> None:
         old = self.store.remove(key)
         if old is not None:
             self._notify(self._on_delete, last or old)
 
-    def _notify(self, handlers: Handlers, *objects: Object) -> None:
+    def _notify(self, handlers: Handlers, *objects: ObjectT) -> None:
         for handler in handlers:
             try:
                 handler(*objects)
@@ -378,11 +409,15 @@ class InformerFactory:
         self._ref_count = 0
         self._on_request: Callable[[Informer], None] | None = None
 
-    def informer(self, resource: Named, **selection: Unpack[ListOptions]) -> Informer:
+    @overload
+    def informer(self, resource: api.Resource[ObjectT], **selection: Unpack[ListOptions]) -> Informer[ObjectT]: ...
+    @overload
+    def informer(self, resource: Named, **selection: Unpack[ListOptions]) -> Informer: ...
+    def informer(self, resource: Named, **selection: Unpack[ListOptions]) -> Informer[Any]:
         """Returns the shared informer for a resource and selection, and creates it if necessary.
 
         Args:
-            resource: Such as "pods" or "apps/v1/deployments".
+            resource: Such as "pods" or "apps/v1/deployments". With a constant such as `api.PODS`, the objects are typed.
             **selection: `namespace`, `label_selector`, `field_selector` and `metadata_only`, as for `Client.watch`.
                 With `metadata_only`, an existing informer of whole objects is reused.
         """
@@ -432,7 +467,7 @@ class InformerFactory:
         """Iterates over the informers requested so far."""
         return iter(list(self._informers.values()))
 
-    def drop(self, informer: Informer) -> None:
+    def drop(self, informer: Informer[Any]) -> None:
         """Stops an informer whose resource is no longer served. Its cache is left unchanged."""
         for key, shared in list(self._informers.items()):
             if shared is informer:

@@ -15,7 +15,7 @@ from datetime import datetime
 from typing import Any, Protocol
 
 import apiserver.objects.kinds as kinds  # lazy package: the kinds are slow to load and rarely needed
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import AnyObject, Object
 
 _GENERATED_CLIENTS = ("kubernetes", "kubernetes_asyncio")
 _CLASS_NAME = re.compile(r"(?P<group>[A-Z][a-z]+)?(?P<version>V\d+(?:(?:alpha|beta)\d+)?)(?P<kind>\w+)")
@@ -39,7 +39,7 @@ def is_model(value: object) -> bool:
     return hasattr(type(value), "to_dict") or isinstance(getattr(value, "obj", None), Mapping)
 
 
-def as_object(value: Object | Model) -> Object:
+def as_object(value: AnyObject | Model) -> Object:
     """Returns a model as a plain object, with its apiVersion and kind if they can be inferred. Returns a dict as it is."""
     if type(value) is dict:
         return value

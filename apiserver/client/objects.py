@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from apiserver.objects.meta import Object, is_condition_true
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object, is_condition_true
 from apiserver.objects.placement.references import MIRROR
 
 
-def is_mirror(pod: Object) -> bool:
+def is_mirror(pod: api.Pod | Object) -> bool:
     """Whether this is the mirror pod of a static pod. Mirror pods are never started, evicted or drained."""
     return MIRROR in (pod["metadata"].get("annotations") or {})
 
 
-def key_of(obj: Object) -> str:
+def key_of(obj: AnyObject) -> str:
     """Returns the object's key: "namespace/name", or "name" without a namespace."""
     metadata = obj["metadata"]
     namespace = metadata.get("namespace")
@@ -24,7 +25,7 @@ def split_key(key: str) -> tuple[str, str]:
     return (namespace, name) if slash else ("", namespace)
 
 
-def controller_of(obj: Object) -> Object | None:
+def controller_of(obj: AnyObject) -> api.OwnerReference | None:
     """Returns the owner reference with `controller: true` (not a copy), or None."""
     for reference in obj["metadata"].get("ownerReferences") or ():
         if reference.get("controller"):
@@ -32,16 +33,16 @@ def controller_of(obj: Object) -> Object | None:
     return None
 
 
-def is_deleting(obj: Object) -> bool:
+def is_deleting(obj: AnyObject) -> bool:
     """Whether deletion was requested. Finalizers, or the grace period of a pod, may keep the object for a while."""
     return bool(obj["metadata"].get("deletionTimestamp"))
 
 
-def is_finished(pod: Object) -> bool:
+def is_finished(pod: api.Pod | Object) -> bool:
     """Whether the pod has succeeded or failed, so that its containers will not run again."""
     return (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
 
 
-def is_ready(obj: Object) -> bool:
+def is_ready(obj: AnyObject) -> bool:
     """Whether the condition Ready of a pod or node is "True"."""
     return is_condition_true(obj, "Ready")

@@ -15,15 +15,16 @@ import itertools
 from collections.abc import Callable
 from typing import NamedTuple
 
-from apiserver.client.client import Object, Objects
+from apiserver.client.client import ObjectT
 from apiserver.client.informer import Informer
 from apiserver.client.objects import key_of, split_key
+from apiserver.objects.meta import AnyObject
 from apiserver.objects.meta.selectors import EXISTS, IN, LabelSelector
 
 LABEL_INDEX = "label terms"
 
 
-def list_terms(obj: Object) -> list[str]:
+def list_terms(obj: AnyObject) -> list[str]:
     """Returns the terms of an object."""
     metadata = obj["metadata"]
     namespace = metadata.get("namespace") or ""
@@ -51,12 +52,14 @@ def _choose_terms(namespace: str, selector: LabelSelector, count: Callable[[str]
     return min(choices, key=lambda terms: sum(map(count, terms)), default=[namespace])
 
 
-def index_labels(informer: Informer) -> None:
+def index_labels(informer: Informer[ObjectT]) -> None:
     """Adds the index that `find_selected` needs. All users of the informer share it."""
     informer.store.add_index(LABEL_INDEX, list_terms)
 
 
-def find_selected(informer: Informer, namespace: str, selector: LabelSelector, index: str = LABEL_INDEX) -> Objects:
+def find_selected(
+    informer: Informer[ObjectT], namespace: str, selector: LabelSelector, index: str = LABEL_INDEX
+) -> list[ObjectT]:
     """Returns the cached objects of a namespace that match a selector.
 
     To search only some objects, name an `index` that has the result of `list_terms` for them, and nothing for the others.
@@ -86,7 +89,7 @@ class SelectorIndex:
         self._by_term: dict[str, dict[str, LabelSelector]] = {}
         self._positions = itertools.count()
 
-    def follow(self, informer: Informer, read_selector: Callable[[Object], LabelSelector]) -> None:
+    def follow(self, informer: Informer[ObjectT], read_selector: Callable[[ObjectT], LabelSelector]) -> None:
         """Keeps the selectors of an informer's objects up to date. Call it before adding handlers that use this index."""
         informer.add_handler(
             on_change=lambda obj: self.set(key_of(obj), read_selector(obj)),
@@ -121,7 +124,7 @@ class SelectorIndex:
             if not self._by_term[term]:
                 del self._by_term[term]
 
-    def find_selecting(self, obj: Object) -> list[str]:
+    def find_selecting(self, obj: AnyObject) -> list[str]:
         """Returns the keys whose selectors match an object, in the order in which the keys were added."""
         if not self._by_term:
             return []

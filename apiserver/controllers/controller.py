@@ -7,18 +7,24 @@ Informer objects are shared: copy them before changing them.
 Upstream: the `Reconciler` of controller-runtime.
 """
 
+# A constant such as api.PODS is also a string, so it matches both overloads of `find_object`. The first one applies.
+# mypy: disable-error-code="overload-overlap"
+
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Never, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Never, TypeVar, overload
 
 from apiserver.client import (
+    AnyObject,
     Client,
     EventRecorder,
+    Informer,
     InformerFactory,
     Object,
+    ObjectT,
     PropagationPolicy,
     ResourceLike,
     TimerClock,
@@ -27,6 +33,7 @@ from apiserver.client import (
 )
 from apiserver.errors import ignoring
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
+from apiserver.objects import api
 from apiserver.objects.meta import build_conditions_patch, format_time
 from kvcluster.support.predicates import check_callback
 
@@ -133,7 +140,7 @@ class Controller(ABC, Generic[OtherKey]):
             key: A key from `queue`, usually "namespace/name". The object may no longer exist.
         """
 
-    def enqueue(self, obj: Object) -> None:
+    def enqueue(self, obj: AnyObject) -> None:
         """Adds the key of an object to the queue. It can be registered as an informer handler."""
         self.queue.add(key_of(obj))
 
@@ -155,20 +162,21 @@ class Controller(ABC, Generic[OtherKey]):
         else:
             self.queue.add(key)
 
-    def _is_held(self, kind: str, obj: Object) -> bool:
+    def _is_held(self, kind: str, obj: AnyObject) -> bool:
         """Returns whether a workload waits for the client under test. If so, it is enqueued when the wait ends."""
         return self._gate is not None and self._gate(kind.lower(), obj, partial(self.queue.add, key_of(obj)))
 
-    async def _update_status(self, resource: ResourceLike | str, obj: Object, status: Object) -> None:
+    async def _update_status(self, resource: ResourceLike | str, obj: AnyObject, status: AnyObject) -> None:
         """Writes the object's status, unless the object is gone."""
         with ignoring("NotFound"):
             await self._client.update_status(resource, {**obj, "status": status})
 
 
-class ObjectController(Controller):
+class ObjectController(Controller, Generic[ObjectT]):
     """A controller that reconciles each object of one resource whenever it changes.
 
     Subclasses set `resource` and implement `reconcile_object`. Deleted objects are not reconciled.
+    For typed objects, name their type, as in `ObjectController[api.ConfigMap]`.
 
     Example:
 
@@ -185,10 +193,11 @@ class ObjectController(Controller):
         super().__init__(context, **delays_s)
         name = f"{type(self).__name__}.reconcile_object"
         check_callback(name, self.reconcile_object, ["key", "obj"], is_awaited=True)
-        self._objects = context.informers.informer(self.resource)
+        informer: Informer[Any] = context.informers.informer(self.resource)
+        self._objects: Informer[ObjectT] = informer  # the subclass declares the type of its resource
         self._objects.add_handler(on_change=self._changed)
 
-    def _changed(self, obj: Object) -> None:
+    def _changed(self, obj: ObjectT) -> None:
         """Enqueues the object. Subclasses may filter out changes that need no reconcile."""
         self.enqueue(obj)
 
@@ -198,7 +207,7 @@ class ObjectController(Controller):
             await self.reconcile_object(key, obj)
 
     @abstractmethod
-    async def reconcile_object(self, key: str, obj: Object) -> None:
+    async def reconcile_object(self, key: str, obj: ObjectT) -> None:
         """Reconciles an object that exists. If it raises, the key is retried with backoff.
 
         Args:
@@ -208,20 +217,28 @@ class ObjectController(Controller):
 
 
 def if_changed(
-    extract: Callable[[Object], object], handler: Callable[[Object], object]
-) -> Callable[[Object, Object], None]:
+    extract: Callable[[ObjectT], object], handler: Callable[[ObjectT], object]
+) -> Callable[[ObjectT, ObjectT], None]:
     """Returns an `on_update` handler that calls `handler` with the new object if the result of `extract` changed."""
 
-    def updated(old: Object, new: Object) -> None:
+    def updated(old: ObjectT, new: ObjectT) -> None:
         if extract(old) != extract(new):
             handler(new)
 
     return updated
 
 
+@overload
+async def find_object(
+    client: Client, resource: api.Resource[ObjectT], name: str, namespace: str | None = None
+) -> ObjectT | None: ...
+@overload
 async def find_object(
     client: Client, resource: ResourceLike | str, name: str, namespace: str | None = None
-) -> Object | None:
+) -> Object | None: ...
+async def find_object(
+    client: Client, resource: ResourceLike | str, name: str, namespace: str | None = None
+) -> AnyObject | None:
     """Reads an object from the server, because an informer may be stale. Returns None if it does not exist."""
     with ignoring("NotFound"):
         return await client.get(resource, name, namespace)
@@ -231,7 +248,7 @@ async def find_object(
 async def delete_object(
     client: Client,
     resource: ResourceLike | str,
-    obj: Object,
+    obj: AnyObject,
     *,
     resource_version: str = "",
     grace_period_s: int | None = None,
@@ -264,7 +281,7 @@ async def delete_object(
 
 
 async def patch_metadata(
-    client: Client, resource: ResourceLike | str, obj: Object, changes: dict[str, Any]
+    client: Client, resource: ResourceLike | str, obj: AnyObject, changes: dict[str, Any]
 ) -> Object | None:
     """Patches metadata fields with optimistic concurrency. Returns the new object, or None if it is gone.
 
@@ -278,7 +295,7 @@ async def patch_metadata(
 
 
 async def set_finalizer(
-    client: Client, resource: ResourceLike | str, obj: Object, finalizer: str, *, present: bool
+    client: Client, resource: ResourceLike | str, obj: AnyObject, finalizer: str, *, present: bool
 ) -> None:
     """Adds or removes a finalizer. Does nothing if no change is needed, or if the object is gone.
 
@@ -298,7 +315,7 @@ async def set_finalizer(
         await patch_metadata(client, resource, obj, {"finalizers": [*kept, finalizer] if present else kept})
 
 
-async def patch_status(client: Client, resource: ResourceLike | str, obj: Object, status: Object) -> None:
+async def patch_status(client: Client, resource: ResourceLike | str, obj: AnyObject, status: AnyObject) -> None:
     """Patches the object's status with a UID precondition. Does nothing if the object is gone or was replaced."""
     metadata = obj["metadata"]
     with ignoring("NotFound", "Conflict"):
@@ -306,12 +323,14 @@ async def patch_status(client: Client, resource: ResourceLike | str, obj: Object
         await client.patch_status(resource, metadata["name"], patch, metadata.get("namespace"))
 
 
-async def mark_disrupted(client: Client, pod: Object, reason: str, message: str, now_s: float, **status: str) -> None:
+async def mark_disrupted(
+    client: Client, pod: api.Pod | Object, reason: str, message: str, now_s: float, **status: str
+) -> None:
     """Sets the condition DisruptionTarget, and any other status fields, on a pod that is about to be deleted.
 
     Does nothing if the pod is gone.
     """
-    condition = {
+    condition: api.PodCondition = {
         "type": "DisruptionTarget",
         "status": "True",
         "reason": reason,

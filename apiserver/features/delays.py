@@ -8,7 +8,7 @@ busy machine. Where they vary, we take the slow end, so that a missing wait fail
 name the exceptions.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Literal, NamedTuple
 
 Delays = Literal["fast", "realistic", "observed"]
@@ -25,7 +25,7 @@ OBSERVER_TIMEOUT_S = 2.0
 It suits a client that polls once a second. A Job that nobody reads still completes within the 30 s of `kube.wait`.
 """
 
-StateGate = Callable[[str, dict[str, Any], Callable[[], object]], bool]
+StateGate = Callable[[str, Mapping[str, Any], Callable[[], object]], bool]
 """What a component asks before it moves an object to its next state. A cluster with `delays="observed"` has one.
 
 `gate(kind, obj, resume)` returns whether a pod or a workload must keep its state. If so, it calls `resume` when it is time

@@ -98,7 +98,7 @@ async def use_the_kubernetes_client(client: Client) -> None:
         async for event in stream:
             print(event.type == "Deleted")  # type: ignore[comparison-overlap]
 
-    await client.patch("pods", "web", {}, patch_type="strategic-merge")  # type: ignore[arg-type]
+    await client.patch("pods", "web", {}, patch_type="strategic-merge")  # type: ignore[call-overload]
     await client.delete("pods", "web", propagation_policy="foreground")  # type: ignore[arg-type]
     await client.list("pods", resource_version_match="exact")  # type: ignore[arg-type]
 

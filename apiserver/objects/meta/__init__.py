@@ -128,6 +128,7 @@ from apiserver.objects.meta.names import (
     generate_name,
 )
 from apiserver.objects.meta.objects import (
+    AnyObject,
     Object,
     build_conditions_patch,
     find_condition,

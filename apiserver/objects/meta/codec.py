@@ -17,7 +17,7 @@ import json
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 from types import MappingProxyType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
@@ -213,7 +213,10 @@ def go_type(value: Any) -> str:
     return _GO_TYPES[type(value)]
 
 
-def deep_copy(obj: Any) -> Any:
+JsonT = TypeVar("JsonT")
+
+
+def deep_copy(obj: JsonT) -> JsonT:
     """Copies decoded JSON, ten times as fast as copy.deepcopy."""
     return orjson.loads(orjson.dumps(obj))
 

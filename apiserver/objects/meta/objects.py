@@ -7,14 +7,18 @@ Upstream: apimachinery/pkg/apis/meta/v1/unstructured.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Any
+from typing import Any, overload
 
 from apiserver.errors import bad_request
+from apiserver.objects import api
 
 Object = dict[str, Any]
-"""An API object, or an object nested in one, as decoded JSON."""
+"""An API object, or an object nested in one, as decoded JSON. Its fields are not checked: see `api` for built-in kinds."""
+
+AnyObject = Mapping[str, Any]
+"""An argument that is only read. It accepts an `Object`, and also any type of `api`, which is no `dict` for a type checker."""
 
 Path = tuple[str, ...]
 
@@ -50,7 +54,11 @@ def find_field(obj: Any, path: str | Path, default: Any = None) -> Any:
     return obj
 
 
-def find_condition(obj: Object, type: str) -> Object | None:
+@overload
+def find_condition(obj: Object, type: str) -> Object | None: ...  # type: ignore[overload-overlap]
+@overload
+def find_condition(obj: AnyObject, type: str) -> api.AnyCondition | None: ...
+def find_condition(obj: AnyObject, type: str) -> Object | api.AnyCondition | None:
     """Returns the condition of this type in the object's status (not a copy), or None."""
     for condition in (obj.get("status") or {}).get("conditions") or ():
         if condition.get("type") == type:
@@ -58,7 +66,7 @@ def find_condition(obj: Object, type: str) -> Object | None:
     return None
 
 
-def is_condition_true(obj: Object, type: str) -> bool:
+def is_condition_true(obj: AnyObject, type: str) -> bool:
     """Whether the object has the condition with the status "True"."""
     return (find_condition(obj, type) or {}).get("status") == "True"
 
@@ -82,7 +90,7 @@ def set_condition(status: Object, condition: Object, now: str, *stamps: str) -> 
     return True
 
 
-def build_conditions_patch(obj: Object, conditions: list[Object]) -> Object:
+def build_conditions_patch(obj: AnyObject, conditions: Sequence[AnyObject]) -> Object:
     """Returns a strategic merge patch for the status of a pod or a node that sets these conditions.
 
     Existing conditions keep their positions, and new ones come last. A patch with only the conditions would put them first.

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
+from apiserver.objects import api
 from apiserver.objects.meta import Object
 from apiserver.objects.meta.cel import (
     ANY,
@@ -119,7 +120,7 @@ class CompiledSelector:
         self._max_cost = max_cost
         self.cost = cost
 
-    def matches(self, driver: str, device: Object) -> bool:
+    def matches(self, driver: str, device: api.Device | Object) -> bool:
         values = {
             "driver": driver,
             "attributes": _by_domain(driver, device.get("attributes") or {}, _attribute),

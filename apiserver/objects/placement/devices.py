@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Protocol
 
 from apiserver.features import FeatureSet, current_features, is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import Object
 
 MAX_SELECTOR_COST = 1_000_000
@@ -28,7 +29,7 @@ class DeviceSelector(Protocol):
 
     cost: float
 
-    def matches(self, driver: str, device: Object) -> bool:
+    def matches(self, driver: str, device: api.Device | Object) -> bool:
         """Whether the selector matches a device, an entry of `spec.devices` in a ResourceSlice of this driver.
 
         Raises ValueError if the selector cannot be evaluated, for example because an attribute is missing. An
@@ -51,7 +52,11 @@ def _device_selector(expression: str, _features: FeatureSet) -> DeviceSelector:
 # Taints ----------------------------------------------------------------------------------------------------------------
 
 
-def device_taints(resource_slice: Object, device: Object, rules: Iterable[Object]) -> list[Object]:
+def device_taints(
+    resource_slice: api.ResourceSlice | Object,
+    device: api.Device | Object,
+    rules: Iterable[api.DeviceTaintRule | Object],
+) -> list[api.DeviceTaint]:
     """Returns all taints of a device, from its driver and from the DeviceTaintRules in `rules`.
 
     `device` is an entry of `spec.devices` of the ResourceSlice. A taint has key, value, effect and timeAdded.
@@ -75,7 +80,7 @@ def taint_rule_resource() -> str:
     return f"{taint_rule_version()}/devicetaintrules"
 
 
-def rule_selects(rule: Object, driver: str, pool: str, device_name: str) -> bool:
+def rule_selects(rule: api.DeviceTaintRule | Object, driver: str, pool: str, device_name: str) -> bool:
     """Whether a DeviceTaintRule applies to a device. An empty selector selects all devices, a missing one none."""
     selector = rule["spec"].get("deviceSelector")
     if selector is None:

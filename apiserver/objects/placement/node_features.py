@@ -8,20 +8,21 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from apiserver.features import is_enabled
-from apiserver.objects.meta import Object
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object
 
 RESIZE_POD_LEVEL = "InPlacePodLevelResourcesVerticalScaling"
 RESIZE_INIT_CONTAINERS = "InPlacePodVerticalScalingInitContainers"
 RESTART_ALL_CONTAINERS = "RestartAllContainersOnContainerExits"
 
 
-def declared_features_status() -> Object:
+def declared_features_status() -> api.NodeStatus:
     """Returns the node status field with the features of this project's nodes, or {} if they declare none."""
     declared = [name for name in (RESIZE_POD_LEVEL, RESIZE_INIT_CONTAINERS, RESTART_ALL_CONTAINERS) if is_enabled(name)]
     return {"declaredFeatures": declared} if declared and is_enabled("NodeDeclaredFeatures") else {}
 
 
-def required_features(spec: Object) -> list[str]:
+def required_features(spec: api.PodSpec | Object) -> list[str]:
     """Returns the features that a node needs to run a pod with this spec."""
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
         rules = container.get("restartPolicyRules")
@@ -44,10 +45,10 @@ def features_to_resize(old: Object, new: Object) -> list[str]:
     return needed
 
 
-def missing_features(node: Object, needed: Iterable[str]) -> list[str]:
+def missing_features(node: api.Node | Object, needed: Iterable[str]) -> list[str]:
     declared = (node.get("status") or {}).get("declaredFeatures") or ()
     return [feature for feature in needed if feature not in declared]
 
 
-def _resources(holder: Object) -> Object:
+def _resources(holder: AnyObject) -> Object:
     return holder.get("resources") or {}

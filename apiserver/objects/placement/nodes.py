@@ -10,14 +10,16 @@ Upstream: component-helpers/scheduling/corev1.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
 
-from apiserver.objects.meta import Object, find_integer
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object, find_integer
 
 HARD_EFFECTS = ("NoSchedule", "NoExecute")
 """The taint effects that prevent scheduling on a node."""
 
-REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
+REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 """The field names of required and preferred terms, in node affinity and in pod affinity."""
 
 OWN_PREFIX = "nodes.kvcluster/"
@@ -26,7 +28,7 @@ TOPOLOGY_LABELS = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region
 """The labels of a node that are copied to the pods that are bound to it."""
 
 
-def is_external_node(node: Object) -> bool:
+def is_external_node(node: api.Node | Object) -> bool:
     """Whether the node has joined with its own kubelet, and is not one of this project's nodes."""
     return not any(key.startswith(OWN_PREFIX) for key in node["metadata"].get("annotations") or ())
 
@@ -43,7 +45,7 @@ def _compare(actual: str, wanted: str, greater: bool) -> bool:
     return number > bound if greater else number < bound
 
 
-def _requirement_matches(requirement: Object, labels: dict[str, str]) -> bool:
+def _requirement_matches(requirement: api.NodeSelectorRequirement | Object, labels: dict[str, str]) -> bool:
     key = requirement.get("key", "")
     operator = requirement["operator"]
     values = requirement.get("values") or []
@@ -62,7 +64,7 @@ def _requirement_matches(requirement: Object, labels: dict[str, str]) -> bool:
     return False
 
 
-def term_matches(term: Object, name: str, labels: dict[str, str]) -> bool:
+def term_matches(term: api.NodeSelectorTerm | Object, name: str, labels: dict[str, str]) -> bool:
     """Whether a NodeSelectorTerm matches the node. An empty term matches nothing, as in Kubernetes."""
     expressions, fields = term.get("matchExpressions") or [], term.get("matchFields") or []
     for expression in expressions:
@@ -74,12 +76,12 @@ def term_matches(term: Object, name: str, labels: dict[str, str]) -> bool:
     return bool(expressions or fields)
 
 
-def selector_matches(selector: Object | None, name: str, labels: dict[str, str]) -> bool:
+def selector_matches(selector: api.NodeSelector | Object | None, name: str, labels: dict[str, str]) -> bool:
     """Whether a NodeSelector selects the node. None selects every node."""
     return not selector or any(term_matches(term, name, labels) for term in selector.get("nodeSelectorTerms") or ())
 
 
-def node_matches(spec: Object, name: str, labels: dict[str, str]) -> bool:
+def node_matches(spec: api.PodSpec | Object, name: str, labels: dict[str, str]) -> bool:
     """Whether the nodeSelector and the required node affinity of a pod match the node."""
     if not (spec.get("nodeSelector") or {}).items() <= labels.items():
         return False
@@ -87,7 +89,7 @@ def node_matches(spec: Object, name: str, labels: dict[str, str]) -> bool:
     return selector_matches(affinity.get(REQUIRED), name, labels)
 
 
-def affinity_node_names(spec: Object) -> list[str] | None:
+def affinity_node_names(spec: api.PodSpec | Object) -> list[str] | None:
     """Returns the node names that the required node affinity allows, as in a DaemonSet's pod. None means any node."""
     affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
     needed = affinity.get(REQUIRED)
@@ -104,7 +106,9 @@ def affinity_node_names(spec: Object) -> list[str] | None:
     return list(names)
 
 
-def toleration_matches(toleration: Object, taint: Object) -> bool:
+def toleration_matches(
+    toleration: api.Toleration | api.DeviceToleration | Object, taint: api.Taint | api.DeviceTaint | Object
+) -> bool:
     if toleration.get("effect") and toleration["effect"] != taint.get("effect"):
         return False
     key = toleration.get("key") or ""
@@ -116,11 +120,13 @@ def toleration_matches(toleration: Object, taint: Object) -> bool:
     return exists or (toleration.get("value") or "") == (taint.get("value") or "")
 
 
-def tolerates(tolerations: Iterable[Object], taint: Object) -> bool:
+def tolerates(
+    tolerations: Iterable[api.Toleration | api.DeviceToleration | Object], taint: api.Taint | api.DeviceTaint | Object
+) -> bool:
     return any(toleration_matches(toleration, taint) for toleration in tolerations)
 
 
-def pod_affinity_terms(affinity: Object) -> Iterator[Object]:
+def pod_affinity_terms(affinity: AnyObject) -> Iterator[Object]:
     """Yields the required and preferred terms of podAffinity and podAntiAffinity."""
     for kind in ("podAffinity", "podAntiAffinity"):
         rules = affinity.get(kind) or {}

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from apiserver.objects import api
 from apiserver.objects.meta import Object
 
 HostPort = tuple[str, str, int]
@@ -14,7 +15,7 @@ HostPort = tuple[str, str, int]
 ANY_ADDRESS = "0.0.0.0"
 
 
-def host_ports(spec: Object) -> tuple[HostPort, ...]:
+def host_ports(spec: api.PodSpec | Object) -> tuple[HostPort, ...]:
     """Returns the host ports of a pod's containers and sidecars."""
     sidecars = (
         container for container in spec.get("initContainers") or () if container.get("restartPolicy") == "Always"

@@ -20,7 +20,9 @@ from math import inf
 from typing import NamedTuple
 
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import (
+    AnyObject,
     Object,
     find_field,
     format_quantity,
@@ -99,7 +101,7 @@ def usage_of(resource_name: str, obj: Object, now_s: float, devices: DeviceObjec
     return used | ({resource_name: "1"} if resource_name in _LEGACY_COUNTS else {})
 
 
-def counted_until_s(obj: Object) -> float:
+def counted_until_s(obj: AnyObject) -> float:
     """Returns when the grace period of a terminating pod expires, in seconds since the epoch; otherwise infinity."""
     metadata = obj["metadata"]
     deleted_at, grace_s = metadata.get("deletionTimestamp"), metadata.get("deletionGracePeriodSeconds")
@@ -201,7 +203,7 @@ def _is_for_extended_resources(claim: Object) -> bool:
     return (claim["metadata"].get("annotations") or {}).get(EXTENDED_RESOURCE_CLAIM) == "true"
 
 
-def _by_age(obj: Object) -> tuple[str, str]:
+def _by_age(obj: AnyObject) -> tuple[str, str]:
     return obj["metadata"].get("creationTimestamp") or "", obj["metadata"]["name"]
 
 
@@ -224,15 +226,17 @@ def missing_quantities(pod: Object, names: Iterable[str]) -> dict[str, list[str]
 # Scopes ---------------------------------------------------------------------------------------------------------------
 
 
-def is_in_scope(quota: Object, resource_name: str, obj: Object) -> bool:
+def is_in_scope(quota: api.ResourceQuota | Object, resource_name: str, obj: AnyObject) -> bool:
     """Whether the quota counts the object. Only pods and PVCs can be in a scope."""
     spec = quota.get("spec") or {}
-    terms = [{"scopeName": scope, "operator": "Exists"} for scope in spec.get("scopes") or ()]
+    terms: list[api.ScopedResourceSelectorRequirement] = [
+        {"scopeName": scope, "operator": "Exists"} for scope in spec.get("scopes") or ()
+    ]
     terms += (spec.get("scopeSelector") or {}).get("matchExpressions") or ()
     return all(_matches(term, resource_name, obj) for term in terms)
 
 
-def _matches(term: Object, resource_name: str, obj: Object) -> bool:
+def _matches(term: AnyObject, resource_name: str, obj: AnyObject) -> bool:
     scope, spec = term["scopeName"], obj.get("spec") or {}
     if resource_name == "persistentvolumeclaims":
         status = obj.get("status") or {}
@@ -253,7 +257,7 @@ def _matches(term: Object, resource_name: str, obj: Object) -> bool:
     )
 
 
-def _selects(term: Object, names: list[str]) -> bool:
+def _selects(term: AnyObject, names: list[str]) -> bool:
     """Whether a term of the scope selector matches `names`, the object's class names."""
     operator, values = term.get("operator"), term.get("values") or ()
     if operator in ("Exists", "DoesNotExist"):

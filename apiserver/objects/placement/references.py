@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
-from apiserver.objects.meta import Object
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object
 from apiserver.objects.placement.volumes import pvc_name_of
 
 DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
@@ -180,7 +181,7 @@ _KUBELET_RESOURCES = {
 }  # fmt: skip
 
 
-def find_references(kind: str, obj: Object) -> Iterator[Reference]:
+def find_references(kind: str, obj: AnyObject) -> Iterator[Reference]:
     """Yields the references of an object of a built-in kind. Empty names are skipped."""
     namespace = obj["metadata"].get("namespace", "")
     for field in REFERENCE_FIELDS.get(kind, ()):
@@ -226,7 +227,7 @@ def _build_reference(field: _Field, label: str, name: str, parent: Object, names
     )
 
 
-def objects_of_pod(pod: Object) -> set[ObjectKey]:
+def objects_of_pod(pod: api.Pod | Object) -> set[ObjectKey]:
     """Returns the Secrets, ConfigMaps, PVCs, ResourceClaims and ServiceAccount that a pod references."""
     metadata = pod["metadata"]
     status = pod.get("status") or {}

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from apiserver.objects.meta import Object
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object
 from apiserver.objects.placement.resources import Resources, pod_requests
 
 INFEASIBLE, DEFERRED = "Infeasible", "Deferred"
@@ -20,7 +21,7 @@ RESIZE_PENDING = "PodResizePending"
 _STATUSES = (("containers", "containerStatuses"), ("initContainers", "initContainerStatuses"))
 
 
-def reserved_requests(pod: Object, defaults: Resources | None = None) -> Resources:
+def reserved_requests(pod: api.Pod | Object, defaults: Resources | None = None) -> Resources:
     """Returns the effective requests of the pod on its node. `defaults` apply to containers without a request."""
     spec = pod.get("spec") or {}
     wanted = pod_requests(spec, defaults)
@@ -38,24 +39,24 @@ def reserved_requests(pod: Object, defaults: Resources | None = None) -> Resourc
     return total
 
 
-def _is_infeasible(pod: Object) -> bool:
+def _is_infeasible(pod: api.Pod | Object) -> bool:
     conditions = (pod.get("status") or {}).get("conditions") or ()
     return any(
         condition["type"] == RESIZE_PENDING and condition.get("reason") == INFEASIBLE for condition in conditions
     )
 
 
-def allocated_spec(pod: Object) -> Object:
+def allocated_spec(pod: api.Pod | Object) -> api.PodSpec:
     """Returns the spec with the allocated requests, or the spec itself if the status has none."""
     return _with_requests(pod, lambda status: status.get("allocatedResources"))
 
 
-def _actual_spec(pod: Object) -> Object:
+def _actual_spec(pod: api.Pod | Object) -> api.PodSpec:
     """Returns the spec with the actual requests of the containers."""
     return _with_requests(pod, lambda status: (status.get("resources") or {}).get("requests"))
 
 
-def _with_requests(pod: Object, requests_of: Callable[[Object], Object | None]) -> Object:
+def _with_requests(pod: AnyObject, requests_of: Callable[[Object], Object | None]) -> api.PodSpec:
     spec, status = pod["spec"], pod.get("status") or {}
     changed: Object = {}
     for field, statuses in _STATUSES:
@@ -68,7 +69,7 @@ def _with_requests(pod: Object, requests_of: Callable[[Object], Object | None]) 
     if (spec.get("resources") or {}).get("requests") and requests is not None:
         changed["resources"] = _resized(spec, requests)["resources"]
         changed["overhead"] = None  # the status already includes the overhead
-    return {**spec, **changed} if changed else spec
+    return spec | changed if changed else spec
 
 
 def _resized(holder: Object, requests: Object | None) -> Object:

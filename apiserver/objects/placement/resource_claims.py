@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from apiserver.objects import api
 from apiserver.objects.meta import Object
 
 POD_CLAIM_NAME = "resource.kubernetes.io/pod-claim-name"
@@ -32,12 +33,12 @@ class PodClaim(NamedTuple):
     """The ResourceClaimTemplate; "" for claims that users create. A claim from a template must pass `is_owned_by_pod`."""
 
 
-def uses_claims(pod: Object) -> bool:
+def uses_claims(pod: api.Pod | Object) -> bool:
     """Whether the pod needs ResourceClaims, or the scheduler has created one for it. Fast, because most pods have none."""
     return "resourceClaims" in pod["spec"] or "extendedResourceClaimStatus" in (pod.get("status") or ())
 
 
-def pod_claims(pod: Object) -> list[PodClaim]:
+def pod_claims(pod: api.Pod | Object) -> list[PodClaim]:
     """Returns the pod's ResourceClaims in the order of its spec, without the one for extended resources."""
     entries = pod["spec"].get("resourceClaims")
     if not entries:
@@ -55,35 +56,35 @@ def pod_claims(pod: Object) -> list[PodClaim]:
     return claims
 
 
-def extended_resource_claim(pod: Object) -> str:
+def extended_resource_claim(pod: api.Pod | Object) -> str:
     """Returns the name of the ResourceClaim that the scheduler created for the pod's extended resources, or ""."""
     status = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
     return str(status.get("resourceClaimName") or "")
 
 
-def claim_names(pod: Object) -> list[str]:
+def claim_names(pod: api.Pod | Object) -> list[str]:
     """Returns the names of all ResourceClaims of the pod that have been created."""
     names = [*(claim.claim_name for claim in pod_claims(pod)), extended_resource_claim(pod)]
     return [name for name in names if name]
 
 
-def claim_devices(claim: Object) -> list[Object]:
+def claim_devices(claim: api.ResourceClaim | Object) -> list[api.DeviceRequestAllocationResult]:
     """Returns the allocated devices, as in `status.allocation.devices.results`."""
     allocation = (claim.get("status") or {}).get("allocation") or {}
     return (allocation.get("devices") or {}).get("results") or []
 
 
-def is_owned_by_pod(claim: Object, pod: Object) -> bool:
+def is_owned_by_pod(claim: api.ResourceClaim | Object, pod: api.Pod | Object) -> bool:
     """Whether the pod is the controller owner of the ResourceClaim."""
     references = claim["metadata"].get("ownerReferences") or ()
     return any(reference.get("controller") and reference["uid"] == pod["metadata"]["uid"] for reference in references)
 
 
-def reservation(pod: Object) -> Object:
+def reservation(pod: api.Pod | Object) -> api.ResourceClaimConsumerReference:
     """Returns the pod's entry for the `status.reservedFor` of a ResourceClaim."""
     return {"resource": "pods", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]}
 
 
-def is_reserved_for(claim: Object, pod: Object) -> bool:
+def is_reserved_for(claim: api.ResourceClaim | Object, pod: api.Pod | Object) -> bool:
     reserved = (claim.get("status") or {}).get("reservedFor") or ()
     return any(user["uid"] == pod["metadata"]["uid"] for user in reserved)

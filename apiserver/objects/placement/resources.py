@@ -11,7 +11,16 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any
 
-from apiserver.objects.meta import Object, format_quantity, int_value, milli_value, parse_quantity, quantity_format
+from apiserver.objects import api
+from apiserver.objects.meta import (
+    AnyObject,
+    Object,
+    format_quantity,
+    int_value,
+    milli_value,
+    parse_quantity,
+    quantity_format,
+)
 
 Resources = dict[str, int]
 """Amounts by resource name: CPU in millicores, everything else in whole units, such as bytes."""
@@ -42,7 +51,7 @@ def parse_resource_list(quantities: Object | None) -> Resources:
     }
 
 
-def pod_requests(spec: Object, defaults: Resources | None = None) -> Resources:
+def pod_requests(spec: api.PodSpec | Object, defaults: Resources | None = None) -> Resources:
     """Returns the pod-level requests, or else the sum of the containers' requests, plus the overhead.
 
     `defaults` apply to containers without a request.
@@ -54,7 +63,9 @@ def pod_requests(spec: Object, defaults: Resources | None = None) -> Resources:
     return total
 
 
-def sum_containers(spec: Object, resource_list_of: Callable[[Object], Mapping[str, Any]]) -> dict[str, Any]:
+def sum_containers(
+    spec: api.PodSpec | Object, resource_list_of: Callable[[api.Container], Mapping[str, Any]]
+) -> dict[str, Any]:
     """Sums each resource over the containers of a pod. `resource_list_of` returns the resources of one container.
 
     Init containers run sequentially before the app containers, except for sidecars (restartPolicy Always), which keep running.
@@ -83,24 +94,24 @@ def _add(total: dict[str, Any], more: Mapping[str, Any]) -> None:
         total[name] = total.get(name, 0) + amount
 
 
-def default_requests(container: Object) -> None:
+def default_requests(container: api.Container | Object) -> None:
     """Defaults the missing requests of a container to its limits."""
     resources = container.setdefault("resources", {})
     for name, amount in (resources.get("limits") or {}).items():
         resources.setdefault("requests", {}).setdefault(name, amount)
 
 
-def _requests_of(container: Object, defaults: Resources | None) -> Resources:
+def _requests_of(container: api.Container | Object, defaults: Resources | None) -> Resources:
     requests = parse_resource_list((container.get("resources") or {}).get("requests"))
     return {**defaults, **requests} if defaults else requests
 
 
-def resource_list_of(container: Object, field: str) -> Object:
+def resource_list_of(container: AnyObject, field: str) -> Object:
     """Returns the "requests" or "limits" (`field`) of a container, or the pod-level ones of a spec."""
     return (container.get("resources") or {}).get(field) or {}
 
 
-def sum_container_quantities(spec: Object, field: str) -> dict[str, Decimal]:
+def sum_container_quantities(spec: api.PodSpec | Object, field: str) -> dict[str, Decimal]:
     """Returns the sum of the containers' "requests" or "limits" (`field`)."""
     return sum_containers(
         spec,
@@ -110,7 +121,7 @@ def sum_container_quantities(spec: Object, field: str) -> dict[str, Decimal]:
     )
 
 
-def pod_quantities(spec: Object, field: str) -> Object:
+def pod_quantities(spec: api.PodSpec | Object, field: str) -> Object:
     """Returns the "requests" or "limits" (`field`) of a pod as quantities, without its overhead."""
     families: dict[str, str] = {}
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
@@ -124,7 +135,7 @@ def pod_quantities(spec: Object, field: str) -> Object:
     return total | {name: quantity for name, quantity in resource_list_of(spec, field).items() if name in POD_RESOURCES}
 
 
-def qos_class(spec: Object) -> str:
+def qos_class(spec: api.PodSpec | Object) -> str:
     """Returns the QoS class, which follows from the requests and limits for cpu and memory."""
     requested: dict[str, Any] = {}
     limited: dict[str, Any] = {}

@@ -8,6 +8,7 @@ Upstream: pkg/api/v1/pod/util.go.
 
 from __future__ import annotations
 
+from apiserver.objects import api
 from apiserver.objects.meta import Object
 
 RESTART_ALL = "RestartAllContainers"
@@ -20,7 +21,7 @@ Kubernetes has no such reason. Another attempt would end in the same way, so nei
 """
 
 
-def find_rule(container: Object, exit_code: int) -> str:
+def find_rule(container: api.Container | Object, exit_code: int) -> str:
     """Returns the action of the matching restart rule: "Restart", RESTART_ALL, or "" if no rule matches."""
     for rule in container.get("restartPolicyRules") or ():
         codes = rule.get("exitCodes") or {}
@@ -29,7 +30,7 @@ def find_rule(container: Object, exit_code: int) -> str:
     return ""
 
 
-def should_restart(container: Object, exit_code: int, pod_policy: str) -> bool:
+def should_restart(container: api.Container | Object, exit_code: int, pod_policy: str) -> bool:
     """Whether a container that has exited is restarted. `pod_policy` is the pod's restartPolicy."""
     if find_rule(container, exit_code):
         return True
@@ -37,7 +38,7 @@ def should_restart(container: Object, exit_code: int, pod_policy: str) -> bool:
     return policy == "Always" or (policy == "OnFailure" and exit_code != 0)
 
 
-def can_restart_all(spec: Object) -> bool:
+def can_restart_all(spec: api.PodSpec | Object) -> bool:
     """Whether a container of the pod has a rule with the action RESTART_ALL."""
     containers = (*spec["containers"], *(spec.get("initContainers") or ()))
     return any(

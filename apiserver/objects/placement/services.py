@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
 
+from apiserver.objects import api
 from apiserver.objects.meta import Object
 
 Network = IPv4Network | IPv6Network
@@ -21,23 +22,23 @@ HEADLESS = "None"
 """The clusterIP of a headless Service."""
 
 
-def is_headless(spec: Object) -> bool:
+def is_headless(spec: api.ServiceSpec | Object) -> bool:
     """Whether the Service has no cluster IP, so that DNS returns the IPs of its pods."""
     return (spec.get("clusterIPs") or [spec.get("clusterIP")])[0] == HEADLESS
 
 
-def is_endpoint_ready(endpoint: Object) -> bool:
+def is_endpoint_ready(endpoint: api.Endpoint | Object) -> bool:
     """Whether an endpoint of an EndpointSlice receives traffic. An unknown state counts as ready."""
     return (endpoint.get("conditions") or {}).get("ready") is not False
 
 
-def service_key_of(endpoint_slice: Object) -> str:
+def service_key_of(endpoint_slice: api.EndpointSlice | Object) -> str:
     """Returns "namespace/name" of the Service that owns an EndpointSlice; "namespace/" if there is none."""
     metadata = endpoint_slice["metadata"]
     return f"{metadata['namespace']}/{(metadata.get('labels') or {}).get(SERVICE_NAME, '')}"
 
 
-def networks_of(service_cidr: Object) -> list[Network]:
+def networks_of(service_cidr: api.ServiceCIDR | Object) -> list[Network]:
     return [ip_network(cidr, strict=False) for cidr in (service_cidr.get("spec") or {}).get("cidrs") or ()]
 
 

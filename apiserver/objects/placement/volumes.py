@@ -13,7 +13,8 @@ from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from math import ceil
 
-from apiserver.objects.meta import Object, find_field, label_selector_of, parse_quantity
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object, find_field, label_selector_of, parse_quantity
 from apiserver.objects.placement.nodes import selector_matches
 
 BIND_COMPLETED = "pv.kubernetes.io/bind-completed"
@@ -29,32 +30,32 @@ BETA_CLASS = "volume.beta.kubernetes.io/storage-class"
 """Deprecated annotation of a PVC or PV. It takes precedence over `spec.storageClassName`."""
 
 
-def storage_class_of(obj: Object) -> str:
+def storage_class_of(obj: AnyObject) -> str:
     """Returns the name of the StorageClass of a PVC or PV, or "" if it has none."""
     annotations = obj["metadata"].get("annotations") or {}
     return str(annotations.get(BETA_CLASS, (obj.get("spec") or {}).get("storageClassName")) or "")
 
 
-def pvc_name_of(volume: Object, pod_name: str) -> str:
+def pvc_name_of(volume: api.Volume | Object, pod_name: str) -> str:
     """Returns the name of the PVC behind a pod's volume, or "". An ephemeral volume's PVC may not exist yet."""
     if volume.get("ephemeral"):
         return f"{pod_name}-{volume['name']}"
     return str((volume.get("persistentVolumeClaim") or {}).get("claimName") or "")
 
 
-def claims_of(pod: Object, *, ephemeral: bool = True) -> list[str]:
+def claims_of(pod: api.Pod | Object, *, ephemeral: bool = True) -> list[str]:
     """Returns the keys of a pod's PVCs. With `ephemeral`, those of its ephemeral volumes are included."""
     metadata, volumes = pod["metadata"], (pod.get("spec") or {}).get("volumes") or ()
     names = [pvc_name_of(volume, metadata["name"]) for volume in volumes if ephemeral or "ephemeral" not in volume]
     return [f"{metadata.get('namespace', '')}/{name}" for name in names if name]
 
 
-def is_for_one_node(volume: Object) -> bool:
+def is_for_one_node(volume: api.PersistentVolume | Object) -> bool:
     """Whether the access modes of a PV allow only one node at a time to attach it."""
     return {"ReadWriteMany", "ReadOnlyMany"}.isdisjoint(volume["spec"].get("accessModes") or ())
 
 
-def describe_multi_attach(volume_name: str, users: Iterable[Object]) -> str:
+def describe_multi_attach(volume_name: str, users: Iterable[api.Pod | Object]) -> str:
     """Returns the message of the Event for a pod whose PV is attached to another node, where `users` mount it."""
     detail = "Volume is already exclusively attached to one node and can't be attached to another"
     if names := ", ".join(pod["metadata"]["name"] for pod in users):
@@ -62,53 +63,53 @@ def describe_multi_attach(volume_name: str, users: Iterable[Object]) -> str:
     return f'Multi-Attach error for volume "{volume_name}" {detail}'
 
 
-def is_bound_claim(claim: Object) -> bool:
+def is_bound_claim(claim: api.PersistentVolumeClaim | Object) -> bool:
     return bool(claim["spec"].get("volumeName")) and BIND_COMPLETED in (claim["metadata"].get("annotations") or {})
 
 
-def waits_for_first_consumer(storage_class: Object | None) -> bool:
+def waits_for_first_consumer(storage_class: api.StorageClass | Object | None) -> bool:
     """Whether PVCs of this class are bound only after a pod that uses them is scheduled (WaitForFirstConsumer)."""
     return storage_class is not None and storage_class.get("volumeBindingMode") == "WaitForFirstConsumer"
 
 
-def is_prebound_to(volume: Object, claim: Object) -> bool:
+def is_prebound_to(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
     """Whether the PV's claimRef names this PVC. Without a UID it matches every PVC of that name."""
     reference, metadata = volume["spec"].get("claimRef") or {}, claim["metadata"]
     names = reference.get("namespace"), reference.get("name")
     return names == (metadata["namespace"], metadata["name"]) and reference.get("uid") in (None, "", metadata["uid"])
 
 
-def is_free_volume(volume: Object) -> bool:
+def is_free_volume(volume: api.PersistentVolume | Object) -> bool:
     phase = (volume.get("status") or {}).get("phase")
     return (
         phase == "Available" and not volume["spec"].get("claimRef") and not volume["metadata"].get("deletionTimestamp")
     )
 
 
-def size_of_volume(volume: Object) -> Decimal:
+def size_of_volume(volume: api.PersistentVolume | Object) -> Decimal:
     """Returns the capacity of a PV in bytes."""
     return parse_quantity(find_field(volume, "spec.capacity.storage", "0"))
 
 
-def requested_size(claim: Object) -> Decimal:
+def requested_size(claim: api.PersistentVolumeClaim | Object) -> Decimal:
     """Returns the request of a PVC in bytes."""
     return parse_quantity(find_field(claim, "spec.resources.requests.storage", "0"))
 
 
-def has_volume_mode(volume: Object, claim: Object) -> bool:
+def has_volume_mode(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
     return (volume["spec"].get("volumeMode") or "Filesystem") == (claim["spec"].get("volumeMode") or "Filesystem")
 
 
-def has_access_modes(volume: Object, claim: Object) -> bool:
+def has_access_modes(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
     return all(mode in (volume["spec"].get("accessModes") or ()) for mode in claim["spec"].get("accessModes") or ())
 
 
-def _has_attributes_class(volume: Object, claim: Object) -> bool:
+def _has_attributes_class(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
     offered, wanted = (obj["spec"].get("volumeAttributesClassName") or "" for obj in (volume, claim))
     return offered == wanted
 
 
-def find_mismatch(volume: Object, claim: Object) -> str:
+def find_mismatch(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> str:
     """Returns why a PVC cannot bind to the free PV that it names, or "" if it can. Upstream: checkVolumeSatisfyClaim."""
     if volume["metadata"].get("deletionTimestamp"):
         return f'the volume is marked for deletion "{volume["metadata"]["name"]}"'
@@ -123,7 +124,7 @@ def find_mismatch(volume: Object, claim: Object) -> str:
     return "" if has_access_modes(volume, claim) else "incompatible accessMode"
 
 
-def volume_matches_claim(volume: Object, claim: Object) -> bool:
+def volume_matches_claim(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
     """Whether a PV is a candidate for a PVC without a volumeName. Upstream: FindMatchingVolume.
 
     A PV that is pre-bound to the PVC need not match its class, selector or access modes. Any other PV must be
@@ -143,12 +144,12 @@ def volume_matches_claim(volume: Object, claim: Object) -> bool:
     )
 
 
-def smallest_volume(volumes: Iterable[Object]) -> Object | None:
+def smallest_volume(volumes: Iterable[api.PersistentVolume]) -> api.PersistentVolume | None:
     """Returns the PV with the smallest capacity, or None if there is none."""
     return min(volumes, key=lambda volume: (size_of_volume(volume), volume["metadata"]["name"]), default=None)
 
 
-def volume_fits_node(volume: Object, node_name: str, node_labels: Mapping[str, str]) -> bool:
+def volume_fits_node(volume: api.PersistentVolume | Object, node_name: str, node_labels: Mapping[str, str]) -> bool:
     """Whether the node affinity of the PV allows the node."""
     required = (volume["spec"].get("nodeAffinity") or {}).get("required")
     return selector_matches(required, node_name, dict(node_labels))

@@ -13,8 +13,10 @@ Upstream: pkg/registry/resource.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from apiserver.errors import Cause, StatusError, invalid
-from apiserver.objects.meta import Object, forbidden
+from apiserver.objects.meta import AnyObject, Object, forbidden
 from apiserver.objects.placement.resource_claims import claim_devices
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep
 from apiserver.server.auth import AuthorizationRequest, Decide, find_service_account, is_superuser, rejection
@@ -136,7 +138,7 @@ async def _check_results(attributes: Attributes) -> None:
         await _check_admin_access(attributes, claim_devices(attributes.obj), "status.allocation.devices.results")
 
 
-async def _check_admin_access(attributes: Attributes, items: list[Object], path: str) -> None:
+async def _check_admin_access(attributes: Attributes, items: Sequence[AnyObject], path: str) -> None:
     index = next((index for index, item in enumerate(items) if item.get("adminAccess")), None)
     if index is None:
         return

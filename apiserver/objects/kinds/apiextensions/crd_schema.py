@@ -117,7 +117,7 @@ def _validate_default(schema: Schema, path: str) -> Causes:
 
 def _validate_metadata_default(schema: Schema, path: str, keys: tuple[str | None, ...]) -> list[Cause]:
     """Validates a default as a part of an otherwise empty resource."""
-    value = deep_copy(schema.default)
+    value: Any = deep_copy(schema.default)
     for key in reversed(keys):
         value = [value] if key is None else {key: value}
     resource = {"apiVersion": "validation/v1", "kind": "Validation", **value}

@@ -43,7 +43,7 @@ from apiserver.objects.kinds.resource import RawField
 from apiserver.objects.kinds.selectors import node_selector
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_cidr, too_long
+from apiserver.objects.meta import AnyObject, Object, forbidden, invalid, missing, parse_cidr, too_long
 from apiserver.objects.placement.resource_claims import claim_devices
 
 MAX_RESERVATIONS = 256
@@ -64,7 +64,7 @@ def _default(claim: Object) -> None:
         default_tolerations(result)
 
 
-def device_id(device: Object) -> str:
+def device_id(device: AnyObject) -> str:
     """Returns the ID of an allocated device or device share: "DRIVER/POOL/DEVICE[/SHARE]"."""
     segments = [device.get(field, "") for field in ("driver", "pool", "device")]
     return "/".join([*segments, device["shareID"]] if device.get("shareID") else segments)

@@ -11,6 +11,7 @@ from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import (
     check_each,
     choice,
@@ -191,7 +192,7 @@ def toleration(item: Object, path: str) -> list[Cause]:
     return causes + choice(item.get("effect"), f"{path}.effect", _effects(), optional=True)
 
 
-def default_tolerations(holder: Object) -> None:
+def default_tolerations(holder: api.DeviceRequestAllocationResult | Object) -> None:
     for item in holder.get("tolerations") or ():
         item.setdefault("operator", "Equal")
 

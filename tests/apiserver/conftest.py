@@ -33,13 +33,17 @@ class Rejection(NamedTuple):
 
 
 class Stream:
-    """A watch response: the server's lines and those that a test puts into `lines`. None ends it."""
+    """A watch response: the server's lines and those that a test puts into `lines`. None ends it.
+
+    While `is_silent` is set, the server's lines are dropped.
+    """
 
     def __init__(self, source: LineStream | None, error: StatusError | None = None) -> None:
         self.status = error.code if error is not None else source.status if source is not None else 200
         self.lines: asyncio.Queue[bytes | None] = asyncio.Queue()
         self.closed = False
         self.path = ""
+        self.is_silent = False
         self._source = source
         self._copying = asyncio.create_task(self._copy()) if source is not None else None
         if error is not None:
@@ -50,7 +54,8 @@ class Stream:
         assert self._source is not None
         async with aclosing(self._source.__aiter__()) as lines:  # type: ignore[type-var]
             async for line in lines:
-                self.lines.put_nowait(line)
+                if not self.is_silent:
+                    self.lines.put_nowait(line)
         self.lines.put_nowait(None)
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
@@ -114,6 +119,12 @@ class FaultyApi:
         for stream in self.streams:
             stream.lines.put_nowait(None)
         self.streams.clear()
+
+    def silence(self, what: str) -> None:
+        """Lets every open watch whose path contains `what` receive only the events of `inject`."""
+        for stream in self.streams:
+            if what in stream.path:
+                stream.is_silent = True
 
     def inject(self, what: str, event: Object) -> None:
         """Sends an event to every open watch whose path contains `what`."""

@@ -10,7 +10,7 @@ import pytest
 
 from apiserver.client import Client, Object, key_of
 from apiserver.errors import StatusError
-from tests.apiserver.scheduler.conftest import node_of
+from tests.apiserver.scheduler.conftest import node_of, unscheduled_because
 from tests.apiserver.scheduler.test_devices import CLAIMS, add_claim, add_class, add_gpus, devices_of, user
 from tests.helpers.repetitions import divide_seeds
 
@@ -104,3 +104,22 @@ async def test_a_pod_does_not_run_with_a_claim_that_is_being_released(api, clien
     await settle()
     await eventually(lambda: node_of(api, "p"), step_s=0.1)
     assert devices_of(api, "one") == [f"{node_of(api, 'p')}/gpu-0"]
+
+
+async def test_an_event_from_before_an_allocation_does_not_free_its_device(api, client, run, settle, eventually):
+    await add_class(client)
+    await add_gpus(client, "a", "gpu-0")
+    for claim in ("one", "two"):
+        await add_claim(client, claim)
+    run()
+    await eventually(lambda: any("resourceclaims" in stream.path for stream in api.streams))
+    api.silence("resourceclaims")
+    unallocated = await client.patch(CLAIMS, "one", {"metadata": {"labels": {"a": "b"}}}, "default")
+    await client.create("pods", user("p", "one"))
+    await eventually(lambda: node_of(api, "p"))
+
+    api.inject("resourceclaims", {"type": "MODIFIED", "object": unallocated})
+    await settle()
+    await client.create("pods", user("q", "two"))
+    await eventually(lambda: node_of(api, "q") or unscheduled_because(api, "q"))
+    assert used_devices(api) == {"a/gpu-0": 1}

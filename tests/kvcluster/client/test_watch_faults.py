@@ -272,3 +272,26 @@ def test_a_watch_that_is_closed_while_it_resumes_leaves_nothing_on_the_server(is
             assert not server.stream.watches
 
     in_virtual_time(main())
+
+
+def test_events_that_a_server_sends_again_are_dropped(monkeypatch):
+    server = ModelServer(Random(0))
+    server.is_faulty = False
+    monkeypatch.setattr("kvcluster.client.pool.open_channel", server.open_channel)
+
+    async def serve() -> None:
+        await asyncio.sleep(1)
+        server.stream.handle_request()
+        server.stream.deliver()
+        for revisions in ([2, 3], [3], [2, 3, 4]):
+            events = [pb.Event(kv=pb.KeyValue(key=b"a", mod_revision=revision)) for revision in revisions]
+            server.stream.respond(watch_id=0, events=events)
+            server.stream.deliver()
+
+    async def main() -> None:
+        async with RemoteClient(ChannelPool(parse_endpoints("a:1"))) as client:
+            watcher, _ = await asyncio.gather(client.watch(b"a"), serve())
+            first, second = await anext(watcher), await anext(watcher)
+            assert [event.kv.mod_revision for event in first.events + second.events] == [2, 3, 4]
+
+    in_virtual_time(main())

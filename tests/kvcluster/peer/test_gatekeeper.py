@@ -134,6 +134,21 @@ def test_a_removed_peer_is_not_dialed_at_its_announced_url():
     assert gatekeeper.find_urls(3) == ()
 
 
+def test_a_member_that_replays_its_log_keeps_the_newest_membership():
+    before_restart = build_first_of_three()
+    replayed = Membership()
+    replayed.version = before_restart.identity.membership.version
+    replayed.members = dict(before_restart.identity.membership.members)
+    before_restart.on_membership(build_without_third())
+
+    saved: list[Identity] = []
+    gatekeeper = Gatekeeper(before_restart.identity, save=saved.append, stop=lambda _: None, last_index=lambda: 1)
+    gatekeeper.on_membership(replayed)
+    assert not gatekeeper.on_hello(Hello(CLUSTER, 3, 1, HISTORY, log_id=300)), "a removed member was accepted"
+    assert gatekeeper.find_urls(3) == ()
+    assert saved == []
+
+
 def test_an_identity_that_cannot_be_saved_is_saved_at_the_next_handshake():
     save = mock.Mock()
     identity = build_first_of_three().identity._replace(peer_log_ids={})

@@ -258,3 +258,31 @@ async def test_the_repair_keeps_a_port_that_is_allocated_after_it_read_the_servi
         await write_ports(etcd)
         await NodePortAllocator(etcd.client(), range(30000, 32768), find_used).repair(0)
         assert PORT + 1 in await read_ports(etcd)
+
+
+async def test_the_repair_does_not_allocate_a_port_that_is_released_after_it_read_the_services():
+    async with AsyncCluster(members=1) as etcd:
+
+        async def find_used() -> list[int]:
+            await write_ports(etcd)
+            return [PORT]
+
+        await write_ports(etcd, PORT)
+        await NodePortAllocator(etcd.client(), range(30000, 32768), find_used).repair(0)
+        assert await read_ports(etcd) == []
+
+
+@virtual_time
+async def test_the_repair_writes_nothing_for_a_service_that_is_created_after_it_read_the_addresses():
+    """Such a write would leak the address if the Service were deleted just before it."""
+    async with run_servers() as setup:
+        await asyncio.sleep(100)  # the repair loops are idle
+        async with await setup.etcd.hang(method="Range", prefix="/registry/services/specs/", times=1) as held:
+            # Any write of an IPAddress starts a repair.
+            patch = {"metadata": {"annotations": {"a": "b"}}}
+            await setup.client.patch("networking.k8s.io/v1/ipaddresses", "10.96.0.1", patch)
+            await held.wait()
+            await setup.other_client.create("services", explicit("web"))
+            await setup.etcd.requests.clear()
+        await asyncio.sleep(1)
+        assert await setup.etcd.requests.count(method="Txn", prefix="/registry/ipaddresses/") == 0

@@ -12,6 +12,7 @@ from apiserver.errors import StatusError
 from apiserver.server.storage import EncodedLines, ObjectStore, StoreWatch, Subscriber, WatchCache, encode_value
 from kvcluster import AsyncCluster
 from kvcluster.client import Watcher
+from kvcluster.client.interface import WatchBatch
 from kvcluster.errors import CompactedError
 from tests.helpers.waiting import WAIT_S
 
@@ -19,18 +20,22 @@ from tests.helpers.waiting import WAIT_S
 class LosableWatcher:
     """A watch of the store that fails when the test calls `lose`, as if the store had compacted missing events.
 
-    `delay` is awaited before each batch of events is returned.
+    `delay` is awaited before each batch of events is returned. The batches in `injected` follow the one that is
+    being awaited.
     """
 
     def __init__(self, watcher: Watcher, delay: Callable[[], Awaitable[None]] | None = None) -> None:
         self._watcher = watcher
         self.delay = delay
+        self.injected: list[WatchBatch] = []
         self._lost = asyncio.get_running_loop().create_future()
 
     def __aiter__(self) -> LosableWatcher:
         return self
 
     async def __anext__(self) -> Any:
+        if self.injected:
+            return self.injected.pop(0)
         event = asyncio.ensure_future(self._watcher.__anext__())
         try:
             await asyncio.wait({event, self._lost}, return_when=asyncio.FIRST_COMPLETED)

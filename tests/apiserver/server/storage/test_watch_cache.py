@@ -13,6 +13,7 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.server.storage import Indexer, JsonRender, Stored, Term, WatchCache, indexes
 from apiserver.server.storage.watches import WatchCacheLimits
+from kvcluster.client.interface import WatchBatch
 from tests.apiserver.server.storage.conftest import Recorder, lose_watch, value
 from tests.helpers.repetitions import integration_after
 from tests.helpers.waiting import WAIT_S
@@ -300,6 +301,15 @@ async def test_changes_during_the_first_list_are_delivered_once(kv, store, store
     changed = await store.replace(created, value("a", x=1))
     assert await next_events(watcher, 1) == [("MODIFIED", "a", changed.revision)]
     await cache.stop()
+
+
+async def test_the_progress_of_a_lagging_member_does_not_lower_the_revision(kv, store, cache, store_watch):
+    watcher = await watch_all(cache, cache.revision)
+    kv.watchers[-1].injected.append(WatchBatch([], cache.revision))
+    created = await store.create("ns", "a", value("a"))
+    await watcher.next(1)
+    assert not kv.watchers[-1].injected
+    assert store_watch.revision == cache.page().revision == created.revision
 
 
 async def test_values_that_are_not_objects_are_skipped(kv, store, store_watch):

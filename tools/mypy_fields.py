@@ -7,8 +7,10 @@ mypy of constraints.txt loads the plugin: setup.py compiles without it.
 """
 
 from collections.abc import Callable
+from difflib import get_close_matches
 
 from mypy.errorcodes import TYPEDDICT_ITEM
+from mypy.nodes import StrExpr
 from mypy.plugin import MethodContext, Plugin
 from mypy.plugins.common import try_getting_str_literals
 from mypy.plugins.default import typed_dict_get_callback
@@ -16,12 +18,20 @@ from mypy.types import Type, TypedDictType
 
 
 def check_get(context: MethodContext) -> Type:
-    if isinstance(context.type, TypedDictType) and context.args[0]:
-        key, key_type = context.args[0][0], context.arg_types[0][0]
-        for field in try_getting_str_literals(key, key_type) or ():
-            if field not in context.type.items:
-                type_name = context.type.fallback.type.name
-                context.api.fail(f'TypedDict "{type_name}" has no key "{field}"', key, code=TYPEDDICT_ITEM)
+    if not isinstance(context.type, TypedDictType) or not context.args[0]:
+        return typed_dict_get_callback(context)
+
+    fields, type_name = context.type.items, context.type.fallback.type.name
+    key, key_type = context.args[0][0], context.arg_types[0][0]
+    for field in try_getting_str_literals(key, key_type) or ():
+        if field in fields:
+            continue
+        message = f'TypedDict "{type_name}" has no key "{field}"'
+        if similar := get_close_matches(field, fields, n=1):
+            message += f'; did you mean "{similar[0]}"?'
+            # Continue with the intended field. Otherwise each use of the result would be one more error, or unchecked.
+            context = context._replace(args=[[StrExpr(similar[0])], *context.args[1:]])
+        context.api.fail(message, key, code=TYPEDDICT_ITEM)
     return typed_dict_get_callback(context)
 
 

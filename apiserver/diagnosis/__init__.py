@@ -17,6 +17,7 @@ crashes         how a container crashed: its exit code, or the binary that could
 crash_logs      adds the last log line of a crashed container to its problem
 assumptions     fetches and formats the record of what nodes have assumed
 dependents      objects whose target is missing, such as a Service without pods
+kinds           gives an object its type by the name of its kind
 known_objects   an index over a set of listed objects
 unserved_kinds  explains a removed API version, or a kind whose CRD is missing
 health          whether the API server responds, and which members of the store are down

@@ -11,16 +11,22 @@ manager of each field, but bindings, deletions and removed fields have no author
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 from apiserver.client import Object, controller_of, is_finished, is_ready
 from apiserver.client.conditions import describe_cause
 from apiserver.diagnosis.authors import author_name, find_author
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.differences import differences
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
 from apiserver.diagnosis.verdicts import name_of
+from apiserver.objects import api
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import find_field
+from apiserver.objects.placement.resource_claims import claim_devices
 from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
 
 NODE_CONTROLLER = "Node controller"
@@ -71,16 +77,15 @@ def _describe_nothing(old: Object, new: Object) -> Activity | None:
     return None
 
 
-def _describe_pod(old: Object, new: Object) -> Activity | None:
+def _describe_pod(old: api.Pod, new: api.Pod) -> Activity | None:
     if new["spec"].get("nodeName") and not old["spec"].get("nodeName"):
         return Activity("kube-scheduler", "binds", "", f"to {new['spec']['nodeName']}")
     status = pod_status(new)
     if "deletionTimestamp" in new["metadata"] and is_finished(new) and not is_finished(old):
         return Activity(_author_of("Pod", new, "status.phase"), "stops", "")
     if pod_status(old) != status:
-        return Activity(
-            _author_of("Pod", new, "status.phase"), "reports", "", status + _exit_code(new) * (status == "Error")
-        )
+        detail = status + _exit_code(new) if status == "Error" else status
+        return Activity(_author_of("Pod", new, "status.phase"), "reports", "", detail)
     if is_ready(old) != is_ready(new):
         author = _author_of("Pod", new, "status.conditions")
         if author and not author.startswith("kubelet"):
@@ -89,7 +94,7 @@ def _describe_pod(old: Object, new: Object) -> Activity | None:
     return None
 
 
-def _exit_code(pod: Object) -> str:
+def _exit_code(pod: api.Pod) -> str:
     containers = pod["status"].get("containerStatuses") or ()
     terminations = ((container.get("state") or {}).get("terminated") or {} for container in containers)
     return next(
@@ -97,7 +102,7 @@ def _exit_code(pod: Object) -> str:
     )
 
 
-def _describe_endpoints(old: Object, new: Object) -> Activity | None:
+def _describe_endpoints(old: api.EndpointSlice, new: api.EndpointSlice) -> Activity | None:
     """Describes a change in the number of a Service's ready endpoints."""
     counts = [sum(map(is_endpoint_ready, slice.get("endpoints") or ())) for slice in (old, new)]
     service = (new["metadata"].get("labels") or {}).get(SERVICE_NAME)
@@ -107,22 +112,21 @@ def _describe_endpoints(old: Object, new: Object) -> Activity | None:
     return Activity("EndpointSlice controller", "routes", name, f"to {_count(counts[1], 'pod')}")
 
 
-def _describe_load_balancer(old: Object, new: Object) -> Activity | None:
+def _describe_load_balancer(old: api.Service, new: api.Service) -> Activity | None:
     """Describes a change in the addresses of a Service of type LoadBalancer."""
-    before, after = (
-        [
-            entry.get("ip") or entry.get("hostname") or ""
-            for entry in find_field(obj, "status.loadBalancer.ingress") or ()
-        ]
-        for obj in (old, new)
-    )
+    before, after = _list_addresses(old), _list_addresses(new)
     if before == after:
         return None
     author = _author_of("Service", new, "status.loadBalancer") if after else ""
     return Activity(author, "opens" if after else "closes", "", f"at {', '.join(after or before)}")
 
 
-def _describe_resource_claim(old: Object, new: Object) -> Activity | None:
+def _list_addresses(service: api.Service) -> list[str]:
+    load_balancer = (service.get("status") or {}).get("loadBalancer") or {}
+    return [ingress.get("ip") or ingress.get("hostname") or "" for ingress in load_balancer.get("ingress") or ()]
+
+
+def _describe_resource_claim(old: api.ResourceClaim, new: api.ResourceClaim) -> Activity | None:
     before, after = _devices(old), _devices(new)
     if before == after:
         return None
@@ -130,7 +134,7 @@ def _describe_resource_claim(old: Object, new: Object) -> Activity | None:
     return Activity(author, "allocates" if after else "frees", "", ", ".join(after or before))
 
 
-def _describe_node(old: Object, new: Object) -> Activity | None:
+def _describe_node(old: api.Node, new: api.Node) -> Activity | None:
     if is_ready(old) == is_ready(new):
         return None
     if is_ready(new):
@@ -138,7 +142,7 @@ def _describe_node(old: Object, new: Object) -> Activity | None:
     return Activity(NODE_CONTROLLER, "reports", "", "not Ready")
 
 
-_DESCRIBERS = {
+_DESCRIBERS: dict[str, Callable[[Any, Any], Activity | None]] = {
     "Pod": _describe_pod,
     "EndpointSlice": _describe_endpoints,
     "Service": _describe_load_balancer,
@@ -166,13 +170,12 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}" + "s" * (number != 1)
 
 
-def _devices(claim: Object) -> list[str]:
+def _devices(claim: api.ResourceClaim) -> list[str]:
     """Returns the devices allocated to a ResourceClaim, such as "node-0/gpu-1"."""
-    results = find_field(claim, "status.allocation.devices.results") or ()
-    return [f"{device['pool']}/{device['device']}" for device in results]
+    return [f"{device['pool']}/{device['device']}" for device in claim_devices(claim)]
 
 
-def _author_of(kind: str, obj: Object, path: str) -> str:
+def _author_of(kind: str, obj: KubeObject, path: str) -> str:
     """Returns the author of a field according to managedFields; "" if unknown."""
     manager = find_author(obj, path).get("manager", "")
     return author_name(manager, kind, obj) if manager else ""

@@ -18,7 +18,11 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
 
-from apiserver.client import Object, controller_of
+from apiserver.client import AnyObject, controller_of
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
+from apiserver.objects import api
 
 API_SERVER, ETCD_CLIENT = "kube-apiserver", "etcd client"
 CONTROLLERS = "kube-controller-manager"
@@ -36,7 +40,7 @@ ADMIN = "kubernetes-admin"
 _ACCOUNT = "system:serviceaccount:"
 
 
-def author_name(manager: str, kind: str, obj: Object, *, user: str = "", user_agent: str = "") -> str:
+def author_name(manager: str, kind: str, obj: KubeObject, *, user: str = "", user_agent: str = "") -> str:
     """Returns the display name for the writer of `obj`. `manager` is its field manager, or "" if it set none."""
     manager = manager or user_agent.partition("/")[0]
     if not manager:
@@ -52,7 +56,7 @@ def author_name(manager: str, kind: str, obj: Object, *, user: str = "", user_ag
     return manager if not user or user == ADMIN or user.startswith("system:") else f"{manager} ({user})"
 
 
-def _node_of(kind: str, obj: Object) -> str:
+def _node_of(kind: str, obj: AnyObject) -> str:
     """Returns the node whose kubelet wrote an object; "" if unknown."""
     if kind in ("Node", "CSINode", "Lease"):
         return str(obj["metadata"]["name"])
@@ -72,19 +76,19 @@ def _controller_name(user_agent: str) -> str:
     return CONTROLLER_NAMES.get(name) or " ".join([kinds.get(first, first.capitalize()), *rest])
 
 
-def _guess_controller(kind: str, obj: Object) -> str:
+def _guess_controller(kind: str, obj: KubeObject) -> str:
     """Guesses the controller from the kind of the object's owner, unless that is a Pod, or else from its own kind."""
     owner = controller_of(obj)
     return f"{owner['kind'] if owner and owner['kind'] != 'Pod' else kind} controller"
 
 
-def find_author(obj: Object, path: str) -> Mapping[str, Any]:
+def find_author(obj: KubeObject, path: str) -> api.ManagedFieldsEntry:
     """Returns the managedFields entry that wrote a field such as "spec.replicas"; {} if there is none.
 
     The entry that owns the longest prefix of the path wins, and ties go to the newest entry. An empty path selects the
     newest entry of all.
     """
-    best: tuple[int, str, Mapping[str, Any]] = (0, "", {})
+    best: tuple[int, str, api.ManagedFieldsEntry] = (0, "", {})
     segments = path.split(".") if path else []
     for entry in obj["metadata"].get("managedFields") or ():
         length, fields = 0, entry.get("fieldsV1") or {}

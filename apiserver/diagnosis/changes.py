@@ -21,6 +21,9 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Client, InformerFactory, Object, Objects, key_of
 from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, author_name, find_author
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import parse_time
 from kvcluster.support.process.tasks import run_all
@@ -259,12 +262,12 @@ async def _read_recent(
             await stream.close()
 
 
-def _time_of(obj: Object) -> float:
+def _time_of(obj: KubeObject) -> float:
     """Returns the time of the object's last change, according to its own fields."""
     metadata = obj["metadata"]
     times = find_author(obj, "").get("time"), metadata.get("deletionTimestamp"), metadata.get("creationTimestamp")
     return parse_time(next(filter(None, times), "1970-01-01T00:00:00Z"))
 
 
-def _revision_of(obj: Object) -> int:
+def _revision_of(obj: KubeObject) -> int:
     return int(obj["metadata"].get("resourceVersion") or 0)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from apiserver.client import Object
 from apiserver.diagnosis.dangling import check_references
 from apiserver.diagnosis.ineffective import (
     check_daemon_nodes,
@@ -13,12 +12,15 @@ from apiserver.diagnosis.ineffective import (
     check_pdb_overlap,
     check_policy_selector,
 )
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
 from apiserver.diagnosis.known_objects import KnownObjects
 from apiserver.diagnosis.ports import check_probe_ports, check_target_ports
 from apiserver.diagnosis.verdicts import Obstacle
 from apiserver.objects.placement.references import REFERENCE_FIELDS
 
-Check = Callable[[KnownObjects, str, Object], Iterable[Obstacle]]
+Check = Callable[[KnownObjects, str, KubeObject], Iterable[Obstacle]]
 """Given the kind and an object of a built-in kind, yields its problems and warnings."""
 
 CHECKS: tuple[Check, ...] = (

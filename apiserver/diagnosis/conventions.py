@@ -25,6 +25,9 @@ from apiserver.client.conditions import (
     match_condition,
     status_of,
 )
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
 from apiserver.diagnosis.verdicts import Obstacle, Severity
 
 BLOCKING_CONDITIONS = ("Stalled", "Reconciling")
@@ -38,7 +41,7 @@ READY_PHASES = ("ready", "running", "active", "available", "bound", "healthy", "
 UNREADY_PHASES = ("pending", "creating", "provisioning", "initializing", "progressing", "degraded", "error", "failed")
 
 
-def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
+def explain_by_convention(obj: KubeObject, *, is_custom: bool) -> Obstacle | None:
     """Returns why an object is not ready, or why that is unknown; None if it is ready."""
     readiness = _match(obj, READY_CONDITIONS)
     for condition in readiness or [{}]:
@@ -59,7 +62,7 @@ def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
     return None if readiness else _explain_without_conditions(obj, is_custom=is_custom)
 
 
-def _match(obj: Object, names: tuple[str, ...]) -> list[Object]:
+def _match(obj: KubeObject, names: tuple[str, ...]) -> list[Object]:
     return [condition for name in names if (condition := match_condition(obj, name))]
 
 
@@ -67,18 +70,18 @@ def _is_true(condition: Object) -> bool:
     return bool(condition["status"].lower() == "true")
 
 
-def _explain_stale(obj: Object, condition: Object) -> Obstacle | None:
+def _explain_stale(obj: KubeObject, condition: Object) -> Obstacle | None:
     if detail := compare_generations(obj, condition):
         return Obstacle(explain_staleness(obj, condition), "", obj, reason="StaleStatus", detail=detail)
     return None
 
 
-def _explain_condition(obj: Object, summary: str, condition: Object) -> Obstacle:
+def _explain_condition(obj: KubeObject, summary: str, condition: Object) -> Obstacle:
     reason = str(condition.get("reason") or "")
     return Obstacle(summary, str(condition.get("message") or reason), obj, reason=reason)
 
 
-def _explain_without_conditions(obj: Object, *, is_custom: bool) -> Obstacle | None:
+def _explain_without_conditions(obj: KubeObject, *, is_custom: bool) -> Obstacle | None:
     """Evaluates an object that has no readiness condition."""
     status = status_of(obj)
     phase = str(status.get("phase") or status.get("state") or "")

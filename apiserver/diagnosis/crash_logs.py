@@ -12,8 +12,11 @@ from collections.abc import Iterable, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
 
-from apiserver.client import Client, Object
+from apiserver.client import Client
 from apiserver.diagnosis.crashes import Crash, is_simulated
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
 from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
 from apiserver.nodes.simulated.annotations import FROM_NODE
@@ -62,7 +65,9 @@ class CrashLogs:
     async def load(self, problems: Iterable[Problem]) -> bool:
         """Reads the logs that these problems need, and evicts all others. Returns whether any log was read."""
         needed = {
-            _key_of(*problem): problem for logged_crash in problems if (problem := _find_logged_crash(logged_crash))
+            _key_of(*logged_crash): logged_crash
+            for problem in problems
+            if (logged_crash := _find_logged_crash(problem))
         }
         needed = dict(list(needed.items())[:MAX_LOGS])
         self._lines = {key: known for key, known in self._lines.items() if key in needed}
@@ -94,7 +99,7 @@ class CrashLogs:
         )
         return problem._replace(obstacle=obstacle)
 
-    def _is_loaded(self, pod: Object, crash: Crash) -> bool:
+    def _is_loaded(self, pod: KubeObject, crash: Crash) -> bool:
         known = self._lines.get(_key_of(pod, crash))
         return known is not None and known.crash.terminated == crash.terminated
 
@@ -129,17 +134,17 @@ async def add_log_lines(client: Client, problems: Sequence[Problem]) -> list[Pro
     return logs.annotate(problems)
 
 
-def _key_of(pod: Object, crash: Crash) -> tuple[str, str]:
+def _key_of(pod: KubeObject, crash: Crash) -> tuple[str, str]:
     return pod["metadata"]["uid"], crash.container
 
 
-def _find_logged_crash(problem: Problem) -> tuple[Object, Crash] | None:
+def _find_logged_crash(problem: Problem) -> tuple[KubeObject, Crash] | None:
     """Returns the pod and the crash that a problem reports, if that container has run."""
     crash = problem.obstacle.crash
     return (problem.obstacle.source, crash) if crash is not None and crash.has_started else None
 
 
-async def _read_last_line(client: Client, pod: Object, crash: Crash) -> str:
+async def _read_last_line(client: Client, pod: KubeObject, crash: Crash) -> str:
     """Returns the last line that is not blank, shortened and sanitized; "" if the log cannot be read."""
     name, namespace, last = pod["metadata"]["name"], pod["metadata"]["namespace"], ""
     lines = client.logs(name, namespace, container=crash.container, previous=crash.is_previous, tail=TAIL_LINES)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from apiserver.client import Object
+from apiserver.objects import api
 
 START_ERRORS = ("StartError", "ContainerCannotRun")
 """The reasons that containerd and Docker give for a container whose process never ran."""
@@ -23,7 +23,7 @@ class Crash(NamedTuple):
     """
 
     container: str
-    terminated: Object
+    terminated: api.ContainerStateTerminated
     is_previous: bool
 
     @property
@@ -40,21 +40,21 @@ class Crash(NamedTuple):
         return f"cannot run {match[1]}: {match[2]}" if match else f"cannot run its command: {message}"
 
 
-def find_crash(container: Object) -> Crash | None:
+def find_crash(container: api.ContainerStatus) -> Crash | None:
     """Returns the last run in a container's status if it has failed, and None otherwise."""
-    for field in ("state", "lastState"):
-        if terminated := (container.get(field) or {}).get("terminated"):
-            return Crash(container["name"], terminated, field == "lastState") if terminated.get("exitCode") else None
+    for state, is_previous in ((container.get("state"), False), (container.get("lastState"), True)):
+        if terminated := (state or {}).get("terminated"):
+            return Crash(container["name"], terminated, is_previous) if terminated.get("exitCode") else None
     return None
 
 
-def list_crashes(pod: Object) -> list[Crash]:
+def list_crashes(pod: api.Pod) -> list[Crash]:
     """Returns the crashes of a pod's containers that are not ready, those of init containers first."""
     status = pod.get("status") or {}
-    containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
+    containers = status.get("initContainerStatuses", []) + status.get("containerStatuses", [])
     return [crash for container in containers if not container.get("ready") and (crash := find_crash(container))]
 
 
-def is_simulated(status: Object) -> bool:
+def is_simulated(status: api.ContainerStatus | api.ContainerStateTerminated) -> bool:
     """Whether the status of a container, or its `terminated` state, comes from a simulated node."""
     return str(status.get("containerID", "")).startswith("simulated://")

@@ -10,11 +10,22 @@ import re
 from collections.abc import Iterator
 from functools import cache
 
-from apiserver.client import Object, controller_of, is_deleting, is_finished, is_mirror
+from apiserver.client import controller_of, is_deleting, is_finished, is_mirror
+from apiserver.diagnosis.kinds import (
+    PERSISTENT_VOLUME,
+    POD,
+    PVC,
+    SERVICE,
+    STATEFUL_SET,
+    Kind,
+    KubeObject,
+    is_kind,
+)
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, builtin_kinds, is_custom
 from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
+from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement.references import REFERENCE_FIELDS, Need, Reference, find_references
 from apiserver.objects.placement.volumes import PROVISIONED_BY, storage_class_of
@@ -28,7 +39,7 @@ _ANNOTATED_BACKEND = "use-annotation"
 _SUMMARIES = {"Ingress": "a backend is missing", "HorizontalPodAutoscaler": "its target is missing"}
 
 
-def check_references(known: KnownObjects, kind: str, obj: Object) -> Iterator[Obstacle]:
+def check_references(known: KnownObjects, kind: str, obj: KubeObject) -> Iterator[Obstacle]:
     """Yields an obstacle for each target that is missing or incomplete. Several references to it count as one."""
     reported = set()
     for reference in list_checked_references(kind, obj):
@@ -43,7 +54,7 @@ def check_references(known: KnownObjects, kind: str, obj: Object) -> Iterator[Ob
                 yield Obstacle(summary, defect, obj, Severity.WARNING, _DANGLING, state=state, target=reference)
 
 
-def list_checked_references(kind: str, obj: Object) -> list[Reference]:
+def list_checked_references(kind: str, obj: KubeObject) -> list[Reference]:
     """Returns the references of an object whose targets should exist."""
     if kind not in REFERENCE_FIELDS or is_exempt(kind, obj):
         return []
@@ -70,10 +81,10 @@ def is_redundant(warning: Obstacle, obstacle: Obstacle) -> bool:
     return f'"{name}"' in obstacle.explanation or f"/{name} " in obstacle.explanation
 
 
-def find_target(known: KnownObjects, reference: Reference) -> Object | None:
+def find_target(known: KnownObjects, reference: Reference) -> KubeObject | None:
     """Returns the object that a reference names; None if it is missing or unknown."""
     namespace = _locate_target(known, reference)
-    return None if namespace is None else known.find(reference.kind, namespace, reference.name)
+    return None if namespace is None else known.find(Kind(reference.kind), namespace, reference.name)
 
 
 def _locate_target(known: KnownObjects, reference: Reference) -> str | None:
@@ -88,7 +99,7 @@ def _locate_target(known: KnownObjects, reference: Reference) -> str | None:
     return reference.namespace if reference.namespace and known.covers(reference.namespace) else None
 
 
-def _find_defects(known: KnownObjects, obj: Object, reference: Reference) -> Iterator[tuple[State, str]]:
+def _find_defects(known: KnownObjects, obj: KubeObject, reference: Reference) -> Iterator[tuple[State, str]]:
     """Yields what the target lacks, such as `secret "db" not found` or `service "web" has no port 80`."""
     namespace = _locate_target(known, reference)
     if namespace is None:
@@ -96,7 +107,7 @@ def _find_defects(known: KnownObjects, obj: Object, reference: Reference) -> Ite
     label = f'{re.sub("Class$", " class", reference.kind).lower()} "{reference.name}"'
     if namespace not in ("", obj["metadata"].get("namespace")):
         label += f' in namespace "{namespace}"'
-    target = known.find(reference.kind, namespace, reference.name)
+    target = known.find(Kind(reference.kind), namespace, reference.name)
     if target is None:
         yield State.MISSING_TARGET, f"{label} not found"
         return
@@ -106,11 +117,11 @@ def _find_defects(known: KnownObjects, obj: Object, reference: Reference) -> Ite
         for key in reference.keys:
             if key not in target["keys"]:
                 yield State.UNUSABLE_TARGET, f'{label} has no key "{key}"'
-    if reference.port and reference.kind == "Service" and not _has_port(target, reference.port):
+    if reference.port and is_kind(target, reference.kind, SERVICE) and not _has_port(target, reference.port):
         yield State.UNUSABLE_TARGET, f"{label} has no port {reference.port}"
 
 
-def _has_port(service: Object, port: str | int) -> bool:
+def _has_port(service: api.Service, port: str | int) -> bool:
     """Whether a Service has a port of this name or number. An ExternalName Service need not declare its ports."""
     ports = service["spec"].get("ports")
     if not ports or service["spec"].get("type") == "ExternalName":
@@ -118,7 +129,7 @@ def _has_port(service: Object, port: str | int) -> bool:
     return any(port in (service_port["port"], service_port.get("name")) for service_port in ports)
 
 
-def is_exempt(kind: str, obj: Object) -> bool:
+def is_exempt(kind: str, obj: KubeObject) -> bool:
     """Whether an object is custom, no longer needs its spec, or was generated by Kubernetes."""
     owner = controller_of(obj)
     return (
@@ -126,17 +137,17 @@ def is_exempt(kind: str, obj: Object) -> bool:
         or is_deleting(obj)
         or _BOOTSTRAP_LABEL in (obj["metadata"].get("labels") or {})
         or (owner is not None and owner["kind"] in WORKLOADS)  # the owner's template is checked
-        or (kind == "Pod" and (is_finished(obj) or is_mirror(obj)))
+        or (is_kind(obj, kind, POD) and (is_finished(obj) or is_mirror(obj)))
         or (kind == "Job" and (is_condition_true(obj, "Complete") or is_condition_true(obj, "Failed")))
     )
 
 
-def _may_be_absent(known: KnownObjects, kind: str, obj: Object, reference: Reference) -> bool:
+def _may_be_absent(known: KnownObjects, kind: str, obj: KubeObject, reference: Reference) -> bool:
     """Whether the target is not needed, Kubernetes creates it, or another object gets the warning."""
-    if kind == "PersistentVolumeClaim" and _is_copied_from_template(known, obj, reference):
+    if is_kind(obj, kind, PVC) and _is_copied_from_template(known, obj, reference):
         return True
     if reference.field in ("dataSource", "dataSourceRef"):
-        return kind == "PersistentVolumeClaim" and _is_populated(known, obj)
+        return is_kind(obj, kind, PVC) and _is_populated(known, obj)
     if reference.kind == "StorageClass":
         return _has_static_volumes(known, reference.name)
     if reference.kind == "PersistentVolumeClaim":
@@ -167,11 +178,11 @@ def _list_bootstrap_objects() -> frozenset[tuple[str, str, str]]:
     return frozenset(identities)
 
 
-def _is_populated(known: KnownObjects, pvc: Object) -> bool:
+def _is_populated(known: KnownObjects, pvc: api.PersistentVolumeClaim) -> bool:
     """Whether a PVC's data source has been copied, and may be deleted. Nothing is ever copied to a hostPath volume."""
     if (pvc.get("status") or {}).get("phase") != "Bound":
         return False
-    volume = known.find("PersistentVolume", "", pvc["spec"].get("volumeName", ""))
+    volume = known.find(PERSISTENT_VOLUME, "", pvc["spec"].get("volumeName", ""))
     return volume is None or "hostPath" not in volume["spec"]
 
 
@@ -179,13 +190,13 @@ def _has_static_volumes(known: KnownObjects, class_name: str) -> bool:
     """Whether the class name may serve only to bind static PersistentVolumes, which needs no StorageClass."""
     return "PersistentVolume" not in known or any(
         storage_class_of(volume) == class_name and PROVISIONED_BY not in (volume["metadata"].get("annotations") or {})
-        for volume in known.of_kind("PersistentVolume")
+        for volume in known.of_kind(PERSISTENT_VOLUME)
     )
 
 
-def _is_claim_of_stateful_set(known: KnownObjects, kind: str, obj: Object, reference: Reference) -> bool:
+def _is_claim_of_stateful_set(known: KnownObjects, kind: str, obj: KubeObject, reference: Reference) -> bool:
     """Whether a StatefulSet will create the PVC, or replaces the volume that names it with a PVC of its own."""
-    if kind == "StatefulSet":
+    if is_kind(obj, kind, STATEFUL_SET):
         replaced = _list_claim_templates(obj)
         for volume in obj["spec"]["template"]["spec"].get("volumes") or ():
             claim_name = (volume.get("persistentVolumeClaim") or {}).get("claimName")
@@ -194,16 +205,16 @@ def _is_claim_of_stateful_set(known: KnownObjects, kind: str, obj: Object, refer
     return _find_stateful_set(known, reference.namespace, reference.name) is not None
 
 
-def _is_copied_from_template(known: KnownObjects, pvc: Object, reference: Reference) -> bool:
+def _is_copied_from_template(known: KnownObjects, pvc: api.PersistentVolumeClaim, reference: Reference) -> bool:
     """Whether a PVC has the reference from the volume claim template of its StatefulSet."""
     stateful_set = _find_stateful_set(known, pvc["metadata"]["namespace"], pvc["metadata"]["name"])
     return stateful_set is not None and reference in list_checked_references("StatefulSet", stateful_set)
 
 
-def _find_stateful_set(known: KnownObjects, namespace: str, claim_name: str) -> Object | None:
+def _find_stateful_set(known: KnownObjects, namespace: str, claim_name: str) -> api.StatefulSet | None:
     """Returns the StatefulSet that creates the PVC of this name, or None."""
     prefix, _, ordinal = claim_name.rpartition("-")
-    for stateful_set in known.of_kind("StatefulSet") if ordinal.isdigit() else ():
+    for stateful_set in known.of_kind(STATEFUL_SET) if ordinal.isdigit() else ():
         metadata = stateful_set["metadata"]
         prefixes = (f"{template}-{metadata['name']}" for template in _list_claim_templates(stateful_set))
         if metadata["namespace"] == namespace and prefix in prefixes:
@@ -211,6 +222,6 @@ def _find_stateful_set(known: KnownObjects, namespace: str, claim_name: str) -> 
     return None
 
 
-def _list_claim_templates(stateful_set: Object) -> list[str]:
+def _list_claim_templates(stateful_set: api.StatefulSet) -> list[str]:
     templates = stateful_set["spec"].get("volumeClaimTemplates") or ()
     return [(template.get("metadata") or {}).get("name", "") for template in templates]

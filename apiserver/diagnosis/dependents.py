@@ -3,34 +3,40 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
 
-from apiserver.client import Object, find_condition, is_deleting, is_ready
-from apiserver.client.conditions import status_of
+from apiserver.client import AnyObject, Object, find_condition, is_deleting, is_ready
 from apiserver.diagnosis.dangling import check_references, find_target
+from apiserver.diagnosis.kinds import (
+    CREATORS,
+    Kind,
+    KubeObject,
+    PodOrTemplate,
+)
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, order_by_age
-from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, describe_unready_state
+from apiserver.diagnosis.readiness import NOT_OBSERVED, describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
+from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.placement.references import Need, find_references
 
-Explain = Callable[[str, Object], Obstacle | None]
+Explain = Callable[[str, KubeObject], Obstacle | None]
 """ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""
 NO_ADDRESS = "it has no address"
 NO_POD = "it selects no pod"
 ADAPTER_FAILURES = ("FailedGetExternalMetric", "FailedGetObjectMetric", "FailedGetPodsMetric")
 """The reasons of an HPA whose metrics need an adapter. They do not show whether the HPA itself is correct."""
-CREATORS = (*SCALED, "CronJob", "Job")
 
 
-def _explain_node(_: KnownObjects, __: Explain, node: Object) -> Obstacle | None:
+def _explain_node(_: KnownObjects, __: Explain, node: api.Node) -> Obstacle | None:
     state = describe_unready_state("Node", node)
     return Obstacle(state, (find_condition(node, "Ready") or {}).get("message", ""), node) if state else None
 
 
-def _explain_pvc(known: KnownObjects, _: Explain, pvc: Object) -> Obstacle | None:
+def _explain_pvc(known: KnownObjects, _: Explain, pvc: api.PersistentVolumeClaim) -> Obstacle | None:
     """Explains an unbound PVC by its last Event. Without an Event, the PVC is only waiting for its first consumer."""
     state, explanation = describe_unready_state("PersistentVolumeClaim", pvc), known.last_event(pvc)
-    if status_of(pvc).get("phase", "Pending") == "Pending" and not explanation:
+    if (pvc.get("status") or {}).get("phase", "Pending") == "Pending" and not explanation:
         volume = pvc["spec"].get("volumeName")
         if not volume:
             return Obstacle("it waits for its first consumer", "", pvc, state=State.NO_CONSUMER)
@@ -38,13 +44,13 @@ def _explain_pvc(known: KnownObjects, _: Explain, pvc: Object) -> Obstacle | Non
     return Obstacle(state, explanation, pvc) if state else None
 
 
-def _explain_unlisted(obj: Object, kind: str) -> Obstacle:
+def _explain_unlisted(obj: KubeObject, kind: str) -> Obstacle:
     """Returns the unknown verdict of an object whose readiness depends on a kind that could not be listed."""
     plural = RESOURCES[kind].rpartition("/")[2]
     return Obstacle("it was not examined", f"could not list {plural}", obj, Severity.UNKNOWN)
 
 
-def _explain_cron_job(known: KnownObjects, explain: Explain, cron_job: Object) -> Obstacle | None:
+def _explain_cron_job(known: KnownObjects, explain: Explain, cron_job: api.CronJob) -> Obstacle | None:
     """A CronJob is as ready as its last Job. A Job that is running normally does not count yet."""
     if cron_job["spec"].get("suspend"):
         return None
@@ -63,7 +69,9 @@ def _explain_cron_job(known: KnownObjects, explain: Explain, cron_job: Object) -
     return None
 
 
-def _explain_selector(known: KnownObjects, explain: Explain, obj: Object, selector: LabelSelector) -> Obstacle | None:
+def _explain_selector(
+    known: KnownObjects, explain: Explain, obj: KubeObject, selector: LabelSelector
+) -> Obstacle | None:
     """Explains why a selector matches no pod; None if it matches some, or if a workload may create one later."""
     namespace = obj["metadata"]["namespace"]
     if "Pod" not in known:
@@ -78,23 +86,26 @@ def _explain_selector(known: KnownObjects, explain: Explain, obj: Object, select
 
 def select_templates(
     known: KnownObjects, namespace: str, selector: LabelSelector
-) -> Iterator[tuple[str, Object, Object]]:
+) -> Iterator[tuple[str, KubeObject, api.PodTemplateSpec]]:
     """Yields (kind, workload, pod template) for the workloads in a namespace whose pods would match a selector."""
     for kind in CREATORS:
-        for workload in known.of_kind(kind):
+        for workload in known.of_kind(Kind(kind)):
             template = template_of(kind, workload)
             labels = (template.get("metadata") or {}).get("labels")
             if workload["metadata"]["namespace"] == namespace and selector.matches(labels):
                 yield kind, workload, template
 
 
-def template_of(kind: str, workload: Object) -> Object:
+def template_of(kind: str, workload: AnyObject) -> api.PodTemplateSpec:
     """Returns the pod template of a workload; {} if it has none."""
     spec = workload["spec"]
-    return (spec["jobTemplate"]["spec"] if kind == "CronJob" else spec).get("template") or {}
+    if kind == "CronJob":
+        spec = spec["jobTemplate"]["spec"]
+    template: api.PodTemplateSpec | None = spec.get("template")
+    return template or {}
 
 
-def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> Obstacle | None:
+def _explain_service(known: KnownObjects, explain: Explain, service: api.Service) -> Obstacle | None:
     spec = service["spec"]
     if (selector := selector_of_service(service)) is not None:
         pods = known.select_pods(service["metadata"]["namespace"], selector)
@@ -109,14 +120,14 @@ def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> 
     return None
 
 
-def selector_of_service(service: Object) -> LabelSelector | None:
+def selector_of_service(service: api.Service) -> LabelSelector | None:
     """Returns the selector of a Service; None if Kubernetes does not manage its endpoints."""
     spec = service["spec"]
     is_managed = spec.get("selector") and spec.get("type") != "ExternalName"
     return label_selector_of({"matchLabels": spec["selector"]}) if is_managed else None
 
 
-def explain_named_ports(service: Object, pods: Sequence[Object]) -> Obstacle | None:
+def explain_named_ports(service: api.Service, pods: Sequence[PodOrTemplate]) -> Obstacle | None:
     """Explains a named targetPort that none of the pods or pod templates has with the same protocol."""
     for port in service["spec"].get("ports") or ():
         target, protocol = port.get("targetPort"), port.get("protocol", "TCP")
@@ -134,19 +145,19 @@ def explain_named_ports(service: Object, pods: Sequence[Object]) -> Obstacle | N
     return None
 
 
-def list_containers(pod: Object) -> list[Object]:
+def list_containers(pod: PodOrTemplate) -> list[api.Container]:
     """Returns the containers and init containers of a pod or a pod template."""
     spec = pod.get("spec") or {}
     return [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
 
 
-def list_container_ports(pod: Object) -> Iterator[Object]:
+def list_container_ports(pod: PodOrTemplate) -> Iterator[api.ContainerPort]:
     """Yields the ports that the containers of a pod or a pod template declare."""
     for container in list_containers(pod):
         yield from container.get("ports") or ()
 
 
-def _explain_targets(known: KnownObjects, explain: Explain, kind: str, obj: Object) -> Obstacle | None:
+def _explain_targets(known: KnownObjects, explain: Explain, kind: str, obj: KubeObject) -> Obstacle | None:
     """Explains which required target of `obj` is missing or, if all exist, not ready."""
     for obstacle in check_references(known, kind, obj):
         if obstacle.severity is Severity.PROBLEM:
@@ -162,7 +173,7 @@ def _explain_targets(known: KnownObjects, explain: Explain, kind: str, obj: Obje
     return None
 
 
-def _explain_ingress(known: KnownObjects, explain: Explain, ingress: Object) -> Obstacle | None:
+def _explain_ingress(known: KnownObjects, explain: Explain, ingress: api.Ingress) -> Obstacle | None:
     """Without an address or a warning Event, an Ingress is unknown: some ingress controllers publish no address."""
     if cause := _explain_targets(known, explain, "Ingress", ingress):
         return cause
@@ -174,18 +185,20 @@ def _explain_ingress(known: KnownObjects, explain: Explain, ingress: Object) -> 
     return Obstacle(NO_ADDRESS, explanation, ingress, Severity.UNKNOWN)
 
 
-def has_address(obj: Object) -> bool:
+def has_address(obj: api.Service | api.Ingress | Object) -> bool:
     """Whether the load balancer of a Service or an Ingress has an address."""
-    return bool((status_of(obj).get("loadBalancer") or {}).get("ingress"))
+    status = obj.get("status")
+    load_balancer = status.get("loadBalancer") if status else None
+    return bool(load_balancer and load_balancer.get("ingress"))
 
 
-def has_class(ingress: Object) -> bool:
+def has_class(ingress: api.Ingress | Object) -> bool:
     """Whether an Ingress selects an ingress controller. Admission has already filled in the default class."""
     annotations = ingress["metadata"].get("annotations") or {}
     return bool(ingress["spec"].get("ingressClassName") or annotations.get("kubernetes.io/ingress.class"))
 
 
-def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle | None:
+def _explain_hpa(known: KnownObjects, explain: Explain, hpa: api.HorizontalPodAutoscaler) -> Obstacle | None:
     if cause := _explain_targets(known, explain, "HorizontalPodAutoscaler", hpa):
         return cause
     if not (hpa.get("status") or {}).get("conditions"):
@@ -198,12 +211,12 @@ def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle
     return None
 
 
-def _explain_pdb(known: KnownObjects, explain: Explain, pdb: Object) -> Obstacle | None:
+def _explain_pdb(known: KnownObjects, explain: Explain, pdb: api.PodDisruptionBudget) -> Obstacle | None:
     obstacle = _explain_selector(known, explain, pdb, label_selector_of(pdb["spec"].get("selector")))
     return obstacle if obstacle is not None and obstacle.source is pdb else None
 
 
-EXPLAIN: Mapping[str, Callable[[KnownObjects, Explain, Object], Obstacle | None]] = {
+EXPLAIN: Mapping[str, Callable[[KnownObjects, Explain, Any], Obstacle | None]] = {
     "Node": _explain_node,
     "PersistentVolumeClaim": _explain_pvc,
     "CronJob": _explain_cron_job,
@@ -212,3 +225,4 @@ EXPLAIN: Mapping[str, Callable[[KnownObjects, Explain, Object], Obstacle | None]
     "HorizontalPodAutoscaler": _explain_hpa,
     "PodDisruptionBudget": _explain_pdb,
 }
+"""The function for each kind. Its last argument is an object of that kind."""

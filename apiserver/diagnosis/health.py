@@ -10,7 +10,7 @@ shown at once, but a command fails only if it is confirmed or lasts for a grace 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import NamedTuple
+from typing import NamedTuple, TypedDict, cast
 
 from apiserver.client import Client, Object
 from apiserver.diagnosis.changes import query_server
@@ -37,6 +37,17 @@ once.
 NO_LEADER = "the store has no leader"
 
 
+class StoreReport(TypedDict, total=False):
+    """The fields of the response to GET /kvcluster/members that concern health. cluster/control.py describes them."""
+
+    members: list[Object]
+    alarms: list[str]
+    down: list[str]
+    downComponents: list[str]
+    lostQuorum: str
+    mayBeSlow: bool
+
+
 class Health(NamedTuple):
     """The state of the control plane at one moment.
 
@@ -47,7 +58,7 @@ class Health(NamedTuple):
         is_timeout: Whether the outage is only inferred from a missing response, which overload would also explain.
     """
 
-    store: Object
+    store: StoreReport
     outage: str = ""
     has_responded: bool = True
     is_timeout: bool = False
@@ -123,7 +134,7 @@ async def find_outage(client: Client) -> str:
 
 async def _query_store(client: Client, timeout_s: float) -> Health:
     """Asks for the store's members. If this server or this user has no such endpoint, /readyz gets `timeout_s`."""
-    store = await query_server(client, "/kvcluster/members")
+    store = cast(StoreReport, await query_server(client, "/kvcluster/members"))
     if store.get("lostQuorum"):
         return Health(store, _describe_lost_quorum(store, is_certain=not store.get("mayBeSlow")))
     if store:
@@ -142,7 +153,7 @@ async def _ping(client: Client) -> None:
         await client.raw("/version")
 
 
-def _describe_lost_quorum(store: Object, *, is_certain: bool) -> str:
+def _describe_lost_quorum(store: StoreReport, *, is_certain: bool) -> str:
     return f"the store {'has' if is_certain else 'may have'} {store['lostQuorum']}: {', '.join(store['down'])}"
 
 

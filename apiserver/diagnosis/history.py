@@ -20,13 +20,17 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn
 
 from apiserver.client import Client as ApiClient
-from apiserver.client import Object, ResourceName, find_condition
+from apiserver.client import ResourceName, find_condition
 from apiserver.diagnosis.authors import API_SERVER, author_name, find_author, select_fields
 from apiserver.diagnosis.changes import query_server
 from apiserver.diagnosis.differences import Difference, differences
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
+from apiserver.objects import api
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_local_time, parse_time
@@ -258,7 +262,7 @@ def _name_of(plural: str, namespace: str, name: str) -> str:
     return f"{plural}/{name}" + ("" if namespace in ("", "default") else f" -n {namespace}")
 
 
-def _read_author(kind: str, obj: Object, changes: Sequence[Difference]) -> tuple[str, str, str]:
+def _read_author(kind: str, obj: KubeObject, changes: Sequence[Difference]) -> tuple[str, str, str]:
     """Returns the author, subresource and time of the change that produced this version. `changes` is its diff."""
     if any(change.path == "spec.nodeName" and change.old is None for change in changes):
         scheduled = find_condition(obj, "PodScheduled") or {}
@@ -291,13 +295,13 @@ async def fetch_history(client: ApiClient, resource: ResourceName, name: str, na
     return history
 
 
-def build_last_changes(obj: Object, plural: str) -> History:
+def build_last_changes(obj: KubeObject, plural: str) -> History:
     """Builds a history from managedFields, on any API server: the last manager and current value of each field."""
     metadata = obj["metadata"]
     name = _name_of(plural, metadata.get("namespace", ""), metadata["name"])
     history = History()
 
-    def order(entry: Mapping[str, Any]) -> tuple[str, bool]:
+    def order(entry: api.ManagedFieldsEntry) -> tuple[str, bool]:
         """Returns the sort key. Within one second, writers of the spec sort first."""
         return entry.get("time", ""), "f:spec" not in (entry.get("fieldsV1") or {})
 

@@ -5,11 +5,26 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from apiserver.client import Object, find_condition
-from apiserver.client.conditions import explain_staleness, status_of
-from apiserver.diagnosis.dependents import CREATORS, NO_POD, template_of
+from apiserver.client import find_condition
+from apiserver.client.conditions import explain_staleness
+from apiserver.diagnosis.dependents import NO_POD, template_of
+from apiserver.diagnosis.kinds import (
+    CREATORS,
+    DAEMON_SET,
+    ENDPOINT_SLICE,
+    ENDPOINTS,
+    NETWORK_POLICY,
+    NODE,
+    PDB,
+    POD,
+    SERVICE,
+    KubeObject,
+    PodOrTemplate,
+    is_kind,
+)
 from apiserver.diagnosis.known_objects import KnownObjects, is_custom
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
+from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
 from apiserver.objects.placement.services import SERVICE_NAME
 
@@ -18,36 +33,36 @@ APP_LABELS = ("app", "app.kubernetes.io/name", "k8s-app")
 """The usual labels for the name of an application, which are easily confused."""
 
 
-def needs_manual_endpoints(kind: str, obj: Object) -> bool:
+def needs_manual_endpoints(kind: str, obj: KubeObject) -> bool:
     """Whether the object is a Service that forwards ports, but has neither a selector nor an owner."""
-    if kind != "Service" or is_custom(obj) or obj["metadata"].get("ownerReferences"):
+    if not is_kind(obj, kind, SERVICE) or is_custom(obj) or obj["metadata"].get("ownerReferences"):
         return False
     spec, metadata = obj["spec"], obj["metadata"]
     is_api_server = (metadata["namespace"], metadata["name"]) == ("default", "kubernetes")
     return bool(spec.get("ports")) and not (spec.get("selector") or spec.get("type") == "ExternalName" or is_api_server)
 
 
-def check_endpoints(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
+def check_endpoints(known: KnownObjects, kind: str, service: KubeObject) -> Iterator[Obstacle]:
     """Warns about a Service without a selector that has neither Endpoints nor an EndpointSlice."""
     if not needs_manual_endpoints(kind, service) or not all(endpoint_kind in known for endpoint_kind in ENDPOINT_KINDS):
         return
     namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
-    slices = (endpoint_slice["metadata"] for endpoint_slice in known.of_kind("EndpointSlice"))
+    slices = (endpoint_slice["metadata"] for endpoint_slice in known.of_kind(ENDPOINT_SLICE))
     has_slice = any(
         metadata["namespace"] == namespace and (metadata.get("labels") or {}).get(SERVICE_NAME) == name
         for metadata in slices
     )
-    if not has_slice and known.find("Endpoints", namespace, name) is None:
+    if not has_slice and known.find(ENDPOINTS, namespace, name) is None:
         explanation = "it has neither a selector nor an EndpointSlice"
         yield Obstacle("it has no endpoints", explanation, service, Severity.WARNING, state=State.NO_ENDPOINTS)
 
 
-def check_policy_selector(known: KnownObjects, kind: str, policy: Object) -> Iterator[Obstacle]:
+def check_policy_selector(known: KnownObjects, kind: str, policy: KubeObject) -> Iterator[Obstacle]:
     """Warns about a NetworkPolicy that selects no pod, but would if one label were corrected.
 
     Selecting no pod is not a mistake in itself: a policy may be meant for pods that are created on demand.
     """
-    if kind != "NetworkPolicy" or "Pod" not in known:
+    if not is_kind(policy, kind, NETWORK_POLICY) or "Pod" not in known:
         return
     namespace, pod_selector = policy["metadata"]["namespace"], (policy.get("spec") or {}).get("podSelector") or {}
     selector = label_selector_of(pod_selector)
@@ -67,8 +82,8 @@ def check_policy_selector(known: KnownObjects, kind: str, policy: Object) -> Ite
 
 def _list_pod_labels(known: KnownObjects, namespace: str) -> list[dict[str, str]]:
     """Returns the labels of each pod and pod template in a namespace."""
-    pods = [
-        obj if kind == "Pod" else template_of(kind, obj)
+    pods: list[PodOrTemplate] = [
+        obj if is_kind(obj, kind, POD) else template_of(kind, obj)
         for kind, obj in known.in_namespace(namespace)
         if kind in (*CREATORS, "Pod") and not is_custom(obj)
     ]
@@ -84,11 +99,12 @@ def _is_likely_typo(wanted: tuple[str, str], actual: tuple[str, str]) -> bool:
     return has_same_digits and ((first - second) + (second - first)).total() <= 1
 
 
-def check_evictions(_: KnownObjects, kind: str, pdb: Object) -> Iterator[Obstacle]:
+def check_evictions(_: KnownObjects, kind: str, pdb: KubeObject) -> Iterator[Obstacle]:
     """Warns about a PDB that allows no eviction even if all its pods are healthy."""
-    if kind != "PodDisruptionBudget" or explain_staleness(pdb):
+    if not is_kind(pdb, kind, PDB) or explain_staleness(pdb):
         return
-    expected, desired = status_of(pdb).get("expectedPods", 0), status_of(pdb).get("desiredHealthy", 0)
+    status = pdb.get("status") or {}
+    expected, desired = status.get("expectedPods", 0), status.get("desiredHealthy", 0)
     allowed = find_condition(pdb, "DisruptionAllowed") or {}
     if allowed.get("reason") == "SyncFailed":
         yield Obstacle("it allows no eviction", allowed.get("message", ""), pdb, Severity.WARNING)
@@ -97,9 +113,9 @@ def check_evictions(_: KnownObjects, kind: str, pdb: Object) -> Iterator[Obstacl
         yield Obstacle("it allows no eviction", explanation, pdb, Severity.WARNING)
 
 
-def check_pdb_overlap(known: KnownObjects, kind: str, pdb: Object) -> Iterator[Obstacle]:
+def check_pdb_overlap(known: KnownObjects, kind: str, pdb: KubeObject) -> Iterator[Obstacle]:
     """Warns about a PDB that shares a pod with another. The API server rejects every eviction of such a pod."""
-    if kind != "PodDisruptionBudget":
+    if not is_kind(pdb, kind, PDB):
         return
     name = pdb["metadata"]["name"]
     pods = known.select_pods(pdb["metadata"]["namespace"], label_selector_of(pdb["spec"].get("selector")))
@@ -111,18 +127,18 @@ def check_pdb_overlap(known: KnownObjects, kind: str, pdb: Object) -> Iterator[O
         yield Obstacle(state, explanation, pdb, Severity.WARNING, "overlapping PDBs", pods=tuple(shared))
 
 
-def check_daemon_nodes(known: KnownObjects, kind: str, daemon_set: Object) -> Iterator[Obstacle]:
+def check_daemon_nodes(known: KnownObjects, kind: str, daemon_set: KubeObject) -> Iterator[Obstacle]:
     """Warns about a DaemonSet that fits none of the cluster's nodes."""
-    if kind != "DaemonSet" or not known.of_kind("Node") or explain_staleness(daemon_set):
+    if not is_kind(daemon_set, kind, DAEMON_SET) or not known.of_kind(NODE) or explain_staleness(daemon_set):
         return
-    status = status_of(daemon_set)
+    status = daemon_set.get("status") or {}
     if status.get("observedGeneration") and not status.get("desiredNumberScheduled"):
         explanation = _explain_no_node(known, daemon_set["spec"]["template"]["spec"])
         yield Obstacle("it fits no node", explanation, daemon_set, Severity.WARNING)
 
 
-def _explain_no_node(known: KnownObjects, pod_spec: Object) -> str:
+def _explain_no_node(known: KnownObjects, pod_spec: api.PodSpec) -> str:
     selector = label_selector_of({"matchLabels": pod_spec.get("nodeSelector") or {}})
-    if not any(selector.matches(node["metadata"].get("labels")) for node in known.of_kind("Node")):
+    if not any(selector.matches(node["metadata"].get("labels")) for node in known.of_kind(NODE)):
         return f"no node has the labels {selector}"
     return "its nodeName, its node affinity or a taint that it does not tolerate excludes each node"

@@ -6,9 +6,18 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache, cached_property
 from types import MappingProxyType
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from apiserver.client import Object, controller_of, is_finished
+from apiserver.client import Object, ObjectT, controller_of, is_finished
+from apiserver.diagnosis.kinds import (
+    EVENT,
+    PDB,
+    POD,
+    Kind,
+    KubeObject,
+    is_kind,
+)
+from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.placement.references import Reference
 
@@ -66,12 +75,12 @@ def _list_builtin_resources() -> Sequence[Resource]:
     return catalog.resources()
 
 
-def is_custom(obj: Object) -> bool:
+def is_custom(obj: KubeObject) -> bool:
     """Whether the object is of a custom kind. That may have the name of a built-in kind, like Knative's Service."""
     return obj.get("apiVersion", "").rpartition("/")[0] not in builtin_groups()
 
 
-def has_rules(kind: str, obj: Object) -> bool:
+def has_rules(kind: str, obj: KubeObject) -> bool:
     """Whether the object is of a kind in RESOURCES. Other kinds are evaluated by the API conventions."""
     return kind in RESOURCES and not is_custom(obj)
 
@@ -92,7 +101,7 @@ class Targets(NamedTuple):
         references: The references that `objects` were read for. The target of a newer one may be newer, too.
     """
 
-    objects: Mapping[str, Collection[Object]] = MappingProxyType({})
+    objects: Mapping[str, Collection[KubeObject]] = MappingProxyType({})
     namespace: str | None = None
     references: frozenset[Reference] = frozenset()
 
@@ -107,15 +116,19 @@ class KnownObjects:
     """
 
     def __init__(
-        self, objects: Mapping[str, Collection[Object]], others: Sequence[Object] = (), targets: Targets = NO_TARGETS
+        self,
+        objects: Mapping[str, Collection[KubeObject]],
+        others: Sequence[KubeObject] = (),
+        targets: Targets = NO_TARGETS,
     ) -> None:
-        self._objects = {**targets.objects, **objects}
+        # The type of the objects depends on their key. `of_kind` and `find` restore it.
+        self._objects: dict[str, Collection[Any]] = {**targets.objects, **objects}
         self._targets = targets
         self._others = others
-        self._by_uid: dict[str, tuple[str, Object]] = {}
-        self._named: dict[tuple[str, str, str], Object] = {}
-        self._owned: defaultdict[str, list[tuple[str, Object]]] = defaultdict(list)
-        self._labeled: defaultdict[tuple[str, str, str], list[Object]] = defaultdict(list)
+        self._by_uid: dict[str, tuple[str, KubeObject]] = {}
+        self._named: dict[tuple[str, str, str], Any] = {}
+        self._owned: defaultdict[str, list[tuple[str, KubeObject]]] = defaultdict(list)
+        self._labeled: defaultdict[tuple[str, str, str], list[api.Pod]] = defaultdict(list)
         self._events: defaultdict[str, dict[str, str]] = defaultdict(dict)
         for kind, obj in self:
             metadata = obj["metadata"]
@@ -126,14 +139,14 @@ class KnownObjects:
             if is_custom(obj):
                 continue
             self._named[kind, namespace, metadata["name"]] = obj
-            if kind == "Pod" and not is_finished(obj):
+            if is_kind(obj, kind, POD) and not is_finished(obj):
                 for key, value in (metadata.get("labels") or {}).items():
                     self._labeled[namespace, key, value].append(obj)
         for kind, of_kind in targets.objects.items():
             for obj in of_kind:
                 self._named[kind, obj["metadata"].get("namespace", ""), obj["metadata"]["name"]] = obj
         for event in sorted(
-            objects.get("Event", ()), key=lambda event: (time_of_event(event), event["metadata"].get("name", ""))
+            self.of_kind(EVENT), key=lambda event: (time_of_event(event), event["metadata"].get("name", ""))
         ):
             reason = event.get("reason", "")
             if event.get("type") == "Warning" or reason in PVC_EVENTS:
@@ -145,9 +158,9 @@ class KnownObjects:
         """Whether the objects of this kind are known."""
         return kind in self._objects
 
-    def __iter__(self) -> Iterator[tuple[str, Object]]:
+    def __iter__(self) -> Iterator[tuple[str, KubeObject]]:
         """Iterates over all objects except Events, with their kinds, in the order of RESOURCES and then the others."""
-        yield from ((kind, obj) for kind in RESOURCES if kind != "Event" for obj in self.of_kind(kind))
+        yield from ((kind, obj) for kind in RESOURCES if kind != "Event" for obj in self._objects.get(kind, ()))
         yield from ((obj["kind"], obj) for obj in self._others)
 
     def covers(self, namespace: str) -> bool:
@@ -158,20 +171,20 @@ class KnownObjects:
         """Whether the targets were read after this reference, so that a missing target really is missing."""
         return reference in self._targets.references
 
-    def of_kind(self, kind: str) -> Collection[Object]:
-        return self._objects.get(kind, ())
+    def of_kind(self, kind: Kind[ObjectT]) -> Collection[ObjectT]:
+        return self._objects.get(kind.name, ())
 
-    def children(self, owner: Object) -> list[tuple[str, Object]]:
+    def children(self, owner: KubeObject) -> list[tuple[str, KubeObject]]:
         """Returns the objects that a workload has created, with their kinds, oldest first."""
         uid = owner["metadata"]["uid"]
         created = [child for child in self.owned(owner) if self._find_creator(child[1]) == uid]
         return sorted(created, key=lambda child: order_by_age(child[1]))
 
-    def is_managed(self, obj: Object) -> bool:
+    def is_managed(self, obj: KubeObject) -> bool:
         """Whether a known workload has created the object, so that the workload's status covers it."""
         return self._find_creator(obj) is not None
 
-    def _find_creator(self, obj: Object) -> str | None:
+    def _find_creator(self, obj: KubeObject) -> str | None:
         """Returns the UID of the workload that controls a workload or pod. The order of WORKLOADS rules out cycles."""
         reference = controller_of(obj)
         if reference is None or reference["uid"] not in self._by_uid:
@@ -181,16 +194,16 @@ class KnownObjects:
         is_below = owner_kind in _RANKS and _RANKS[owner_kind] < _RANKS.get(kind, 0)
         return reference["uid"] if is_below and not is_custom(owner) and not is_custom(obj) else None
 
-    def owners(self, obj: Object) -> list[Object]:
+    def owners(self, obj: KubeObject) -> list[KubeObject]:
         """Returns the known owners of an object, whether or not they are its controller."""
         uids = (reference["uid"] for reference in obj["metadata"].get("ownerReferences") or ())
         return [self._by_uid[uid][1] for uid in uids if uid in self._by_uid]
 
-    def owned(self, owner: Object) -> list[tuple[str, Object]]:
+    def owned(self, owner: KubeObject) -> list[tuple[str, KubeObject]]:
         """Returns the objects that have an owner reference to `owner`, with their kinds."""
         return self._owned.get(owner["metadata"]["uid"], [])
 
-    def descendants(self, owner: Object) -> list[tuple[str, Object]]:
+    def descendants(self, owner: KubeObject) -> list[tuple[str, KubeObject]]:
         """Returns the nearest MAX_DESCENDANTS objects that `owner` owns directly or indirectly, with their kinds."""
         family, seen = [("", owner)], {owner["metadata"]["uid"]}
         for _, parent in family:  # the list grows
@@ -202,46 +215,46 @@ class KnownObjects:
                     family.append((kind, obj))
         return family[1:]
 
-    def in_namespace(self, namespace: str) -> list[tuple[str, Object]]:
+    def in_namespace(self, namespace: str) -> list[tuple[str, KubeObject]]:
         """Returns the objects in a namespace, with their kinds."""
         return self._by_namespace.get(namespace, [])
 
     @cached_property
-    def _by_namespace(self) -> dict[str, list[tuple[str, Object]]]:
+    def _by_namespace(self) -> dict[str, list[tuple[str, KubeObject]]]:
         by_namespace = defaultdict(list)
         for kind, obj in self:
             by_namespace[obj["metadata"].get("namespace", "")].append((kind, obj))
         return by_namespace
 
-    def pdb_names(self, pod: Object) -> set[str]:
+    def pdb_names(self, pod: api.Pod) -> set[str]:
         """Returns the names of the PDBs that select a pod."""
         return self._pdb_names.get(pod["metadata"]["uid"], set())
 
     @cached_property
     def _pdb_names(self) -> dict[str, set[str]]:
         names_by_pod = defaultdict(set)
-        for pdb in self.of_kind("PodDisruptionBudget"):
+        for pdb in self.of_kind(PDB):
             for pod in self.select_pods(pdb["metadata"]["namespace"], label_selector_of(pdb["spec"].get("selector"))):
                 names_by_pod[pod["metadata"]["uid"]].add(pdb["metadata"]["name"])
         return names_by_pod
 
-    def warnings(self, obj: Object) -> dict[str, str]:
+    def warnings(self, obj: KubeObject) -> dict[str, str]:
         """Returns the messages of an object's warning Events by reason, newest last."""
         return self._events.get(obj["metadata"]["uid"], {})
 
-    def find(self, kind: str, namespace: str, name: str) -> Object | None:
-        return self._named.get((kind, namespace, name))
+    def find(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
+        return self._named.get((kind.name, namespace, name))
 
-    def last_event(self, obj: Object) -> str:
+    def last_event(self, obj: KubeObject) -> str:
         """Returns the message of an object's last warning Event; "" if there is none."""
         return next(reversed(self.warnings(obj).values()), "")
 
-    def select_pods(self, namespace: str, selector: LabelSelector) -> list[Object]:
+    def select_pods(self, namespace: str, selector: LabelSelector) -> list[api.Pod]:
         """Returns the pods in a namespace that match a selector and are not finished."""
         exact = [
             (key, *values) for key, operator, values in selector.requirements if operator == "In" and len(values) == 1
         ]
-        pods = self.of_kind("Pod") if not exact else self._labeled.get((namespace, *exact[0]), ())
+        pods = self.of_kind(POD) if not exact else self._labeled.get((namespace, *exact[0]), ())
         return [
             pod for pod in pods
             if pod["metadata"]["namespace"] == namespace
@@ -250,12 +263,12 @@ class KnownObjects:
         ]  # fmt: skip
 
 
-def order_by_age(obj: Object) -> tuple[str, str]:
+def order_by_age(obj: KubeObject) -> tuple[str, str]:
     """A sort key for oldest first. It makes a diagnosis independent of the order in which objects were read."""
     return obj["metadata"].get("creationTimestamp", ""), obj["metadata"]["name"]
 
 
-def time_of_event(event: Object) -> str:
+def time_of_event(event: api.Event | Object) -> str:
     """Returns an Event's time, truncated to seconds, because Events use two timestamp precisions."""
     series = event.get("series") or {}
     times = (series.get("lastObservedTime"), event.get("lastTimestamp"), event.get("eventTime"))

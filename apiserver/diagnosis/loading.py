@@ -14,12 +14,16 @@ from typing import NamedTuple
 from apiserver.client import Client, Object, ServedResource, discover, is_deleting, resource_name
 from apiserver.diagnosis.checks import CHECKED_KINDS
 from apiserver.diagnosis.crash_logs import add_log_lines
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
 from apiserver.diagnosis.known_objects import RESOURCES, KnownObjects, has_readiness, has_rules
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis, Problem
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError, ignoring
 from apiserver.features import DEFAULT_VERSION, nearest_version
+from apiserver.objects import api
 from apiserver.scheduler import Simulation
 from kvcluster.support.process.tasks import run_all
 from kvcluster.support.timing.timeouts import response_timeout
@@ -52,7 +56,7 @@ async def diagnose(client: Client, namespace: str | None = None, uids: Collectio
     return Diagnosis(await add_log_lines(client, problems), [*unlisted, *others.unlisted])
 
 
-async def diagnose_object(client: Client, kind: str, obj: Object) -> Diagnosis:
+async def diagnose_object(client: Client, kind: str, obj: KubeObject) -> Diagnosis:
     """Diagnoses one object. It reads kinds outside RESOURCES only if they can change the result."""
     metadata, has_own_rules = obj["metadata"], has_rules(kind, obj)
     if has_own_rules and kind == "Node":
@@ -106,7 +110,7 @@ def _select_others(resources: Iterable[ServedResource], namespace: str | None) -
 
 
 async def _load_explainer(
-    client: Client, namespace: str | None, others: Sequence[Object], examined: tuple[str, Object] | None = None
+    client: Client, namespace: str | None, others: Sequence[Object], examined: tuple[str, KubeObject] | None = None
 ) -> tuple[ReadinessExplainer, list[str]]:
     """Lists RESOURCES in a cluster, or in one namespace plus the nodes. Also returns those that are forbidden.
 
@@ -134,16 +138,17 @@ async def _load_explainer(
 
 async def _add_devices(client: Client, problem: Problem) -> Problem:
     obstacle = problem.obstacle
-    devices = await _explain_devices(client, obstacle.source) if obstacle.pods else ""
+    pod = next((pod for pod in obstacle.pods if pod is obstacle.source), None)
+    devices = "" if pod is None else await _explain_devices(client, pod)
     if not devices or devices in obstacle.explanation:
         return problem
     return problem._replace(obstacle=obstacle._replace(explanation=f"{obstacle.explanation}; {devices}"))
 
 
-async def _explain_devices(client: Client, pod: Object) -> str:
-    """Explains why an unscheduled pod's ResourceClaims are missing or cannot be allocated; "" for any other object."""
+async def _explain_devices(client: Client, pod: api.Pod) -> str:
+    """Explains why an unscheduled pod's ResourceClaims are missing or cannot be allocated; "" for any other pod."""
     spec = pod.get("spec") or {}
-    if "containers" not in spec or "resourceClaims" not in spec or spec.get("nodeName"):
+    if "resourceClaims" not in spec or spec.get("nodeName"):
         return ""
     try:
         nodes, _ = await client.list_all("nodes")
@@ -156,6 +161,6 @@ async def _explain_devices(client: Client, pod: Object) -> str:
     version = None
     with suppress(StatusError, ServerUnreachableError):
         version = nearest_version(await client.raw("/version"))
-    (placement,) = Simulation(nodes, [pod], others=others, version=version or DEFAULT_VERSION).run()
+    (placement,) = Simulation(nodes, [dict(pod)], others=others, version=version or DEFAULT_VERSION).run()
     message, *details = placement.why.split("\n")
     return "" if placement.node else "; ".join(details or [message])

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from typing import Literal
 
-from apiserver.client import Object, is_ready
+from apiserver.client import is_ready
 from apiserver.diagnosis.crashes import is_simulated
 from apiserver.diagnosis.dangling import is_exempt
 from apiserver.diagnosis.dependents import (
@@ -20,26 +21,40 @@ from apiserver.diagnosis.dependents import (
     selector_of_service,
     template_of,
 )
+from apiserver.diagnosis.kinds import (
+    POD,
+    SERVICE,
+    KubeObject,
+    PodOrTemplate,
+    is_kind,
+)
 from apiserver.diagnosis.known_objects import WORKLOADS, KnownObjects
 from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity
+from apiserver.objects import api
+from apiserver.objects.meta import find_field
 
-PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
-HOOKS = ("postStart", "preStop")
-NETWORK_ACTIONS = ("httpGet", "tcpSocket", "grpc")
+NetworkAction = api.HTTPGetAction | api.TCPSocketAction | api.GRPCAction
+ProbeField = Literal["startupProbe", "readinessProbe", "livenessProbe"]
+HookField = Literal["postStart", "preStop"]
+
+PROBES: tuple[ProbeField, ...] = ("startupProbe", "readinessProbe", "livenessProbe")
+HOOKS: tuple[HookField, ...] = ("postStart", "preStop")
 _READINESS_PROBES = ("startupProbe", "readinessProbe")
 
 
-def check_target_ports(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
+def check_target_ports(known: KnownObjects, kind: str, service: KubeObject) -> Iterator[Obstacle]:
     """Warns about a suspect numeric targetPort.
 
     A named targetPort is checked here only while the Service has no pods. Once it has pods, that is a problem.
     """
-    if kind != "Service" or (selector := selector_of_service(service)) is None:
+    if not is_kind(service, kind, SERVICE) or (selector := selector_of_service(service)) is None:
         return
     spec, namespace = service["spec"], service["metadata"]["namespace"]
     pods = known.select_pods(namespace, selector)
-    templates = pods or [template for _, _, template in select_templates(known, namespace, selector)]
+    templates: Sequence[PodOrTemplate] = pods
+    if not pods:
+        templates = [template for _, _, template in select_templates(known, namespace, selector)]
     if templates and not pods and (obstacle := explain_named_ports(service, templates)):
         yield obstacle._replace(severity=Severity.WARNING)
     for port in spec.get("ports") or ():
@@ -50,7 +65,7 @@ def check_target_ports(known: KnownObjects, kind: str, service: Object) -> Itera
             yield Obstacle(state, explanation, service, Severity.WARNING, "undeclared targetPort", pods=tuple(pods))
 
 
-def check_probe_ports(known: KnownObjects, kind: str, obj: Object) -> Iterator[Obstacle]:
+def check_probe_ports(known: KnownObjects, kind: str, obj: KubeObject) -> Iterator[Obstacle]:
     """Warns about the port of a probe or lifecycle hook, in a pod or a pod template.
 
     A kubelet looks up a port name only in the probe's own container, and skips a probe whose port it cannot find. A
@@ -58,7 +73,7 @@ def check_probe_ports(known: KnownObjects, kind: str, obj: Object) -> Iterator[O
     """
     if kind not in WORKLOADS or is_exempt(kind, obj):
         return
-    template = obj if kind == "Pod" else template_of(kind, obj)
+    template = obj if is_kind(obj, kind, POD) else template_of(kind, obj)
     for container, field, action in _list_network_actions(template):
         port, subject = action.get("port"), f'the {field} of container "{container["name"]}"'
         if isinstance(port, str):
@@ -66,31 +81,35 @@ def check_probe_ports(known: KnownObjects, kind: str, obj: Object) -> Iterator[O
             if not is_declared and not (field in _READINESS_PROBES and describe_unready_state(kind, obj)):
                 explanation = f'the container has no port "{port}"'
                 yield Obstacle(f"{subject} cannot run", explanation, obj, Severity.WARNING, f"unknown {field} port")
-        elif port and not action.get("host") and (explanation := _explain_number(port, [template])):
-            pods = (
-                [obj] if kind == "Pod" else [descendant for name, descendant in known.descendants(obj) if name == "Pod"]
-            )
+        elif port and not find_field(action, "host") and (explanation := _explain_number(port, [template])):
+            family = [(kind, obj)] if kind == "Pod" else known.descendants(obj)
+            pods = [member for member_kind, member in family if is_kind(member, member_kind, POD)]
             if field in HOOKS or not any(_passes_probes(known, pod) for pod in pods):
                 state, reason = f"{subject} may have the wrong port", f"undeclared {field} port"
                 yield Obstacle(state, explanation, obj, Severity.WARNING, reason, pods=tuple(pods))
 
 
-def _list_network_actions(pod: Object) -> Iterator[tuple[Object, str, Object]]:
+def _list_network_actions(pod: PodOrTemplate) -> Iterator[tuple[api.Container, str, NetworkAction]]:
     """Yields (container, field, action) for each probe and lifecycle hook that connects to a port."""
     for container in list_containers(pod):
-        for field in (*PROBES, *HOOKS):
-            handler = (container if field in PROBES else container.get("lifecycle") or {}).get(field) or {}
-            yield from ((container, field, handler[name]) for name in NETWORK_ACTIONS if handler.get(name))
+        for probe_field in PROBES:
+            probe = container.get(probe_field) or {}
+            actions: list[NetworkAction | None] = [probe.get("httpGet"), probe.get("tcpSocket"), probe.get("grpc")]
+            yield from ((container, probe_field, action) for action in actions if action)
+        for hook_field in HOOKS:
+            hook = (container.get("lifecycle") or {}).get(hook_field) or {}
+            actions = [hook.get("httpGet"), hook.get("tcpSocket")]
+            yield from ((container, hook_field, action) for action in actions if action)
 
 
-def _passes_probes(known: KnownObjects, pod: Object) -> bool:
+def _passes_probes(known: KnownObjects, pod: api.Pod) -> bool:
     """Whether a kubelet has shown that the probes of a pod work. A simulated node connects to no port."""
     containers = (pod.get("status") or {}).get("containerStatuses") or ()
     has_failed = known.warnings(pod).get("Unhealthy", "").startswith("Liveness")
     return is_ready(pod) and not has_failed and not any(map(is_simulated, containers))
 
 
-def _explain_number(port: int, pods: Sequence[Object]) -> str:
+def _explain_number(port: int, pods: Sequence[PodOrTemplate]) -> str:
     """Returns why a port number is suspect for these pods or pod templates; "" if it is not."""
     declared = sorted({container_port["containerPort"] for pod in pods for container_port in list_container_ports(pod)})
     if (
@@ -102,7 +121,7 @@ def _explain_number(port: int, pods: Sequence[Object]) -> str:
     return f"no container declares port {port}, only {', '.join(map(str, declared))}"
 
 
-def _mentions(container: Object, port: int) -> bool:
+def _mentions(container: api.Container, port: int) -> bool:
     """Whether a container may be configured to listen on a port, as with `--health-probe-bind-address=:8081`."""
     values = (variable.get("value") or "" for variable in container.get("env") or ())
     words = " ".join((*(container.get("command") or ()), *(container.get("args") or ()), *values))

@@ -16,23 +16,33 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 
-from apiserver.client import Object, is_deleting, is_finished
+from apiserver.client import is_deleting, is_finished
+from apiserver.client.conditions import status_of
 from apiserver.diagnosis.checks import CHECKS
 from apiserver.diagnosis.conventions import explain_by_convention
 from apiserver.diagnosis.dangling import is_redundant
 from apiserver.diagnosis.deletions import DELETING, TERMINATING, explain_deletion, is_blocked
 from apiserver.diagnosis.dependents import EXPLAIN
+from apiserver.diagnosis.kinds import (
+    DEPLOYMENT,
+    NODE,
+    POD,
+    PVC,
+    SCALED,
+    KubeObject,
+    is_kind,
+)
 from apiserver.diagnosis.known_objects import NO_TARGETS, WORKLOADS, KnownObjects, Targets, has_rules, is_custom
 from apiserver.diagnosis.readiness import (
     NOT_OBSERVED,
     PAUSED,
-    SCALED,
     describe_unready_state,
     drop_outdated_warnings,
     explain_pod,
     find_pod_reason,
 )
 from apiserver.diagnosis.verdicts import Diagnosis, Obstacle, Problem, Severity, State
+from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
 
 
@@ -46,7 +56,10 @@ class ReadinessExplainer:
     """
 
     def __init__(
-        self, objects: Mapping[str, Collection[Object]], others: Sequence[Object] = (), targets: Targets = NO_TARGETS
+        self,
+        objects: Mapping[str, Collection[KubeObject]],
+        others: Sequence[KubeObject] = (),
+        targets: Targets = NO_TARGETS,
     ) -> None:
         self._known = KnownObjects(objects, others, targets)
 
@@ -75,14 +88,14 @@ class ReadinessExplainer:
         """Returns the objects of `diagnose` that are not ready."""
         return self.diagnose().select(Severity.PROBLEM)
 
-    def examine(self, kind: str, obj: Object) -> list[Problem]:
+    def examine(self, kind: str, obj: KubeObject) -> list[Problem]:
         """Returns an object's obstacle, if it has one, and then its warnings."""
         obstacles = self._check(kind, obj, Severity.WARNING)
         if obstacle := self.explain(kind, obj):
             obstacles = [obstacle, *(warning for warning in obstacles if not is_redundant(warning, obstacle))]
         return [Problem(kind, obj, obstacle) for obstacle in obstacles]
 
-    def explain(self, kind: str, obj: Object) -> Obstacle | None:
+    def explain(self, kind: str, obj: KubeObject) -> Obstacle | None:
         """Returns why an object is not ready, or why that is unknown; None if it is ready."""
         own = self._explain_own_state(kind, obj)
         if has_rules(kind, obj) or is_deleting(obj):
@@ -125,22 +138,22 @@ class ReadinessExplainer:
         is_owner = bool(self._known.owned(problem.object))
         return _is_terminal(problem), not problem.obstacle.explanation, not problem.pods, is_owner, problem.name
 
-    def _explain_own_state(self, kind: str, obj: Object) -> Obstacle | None:
+    def _explain_own_state(self, kind: str, obj: KubeObject) -> Obstacle | None:
         obstacle = self._explain_status(kind, obj)
         if obstacle is not None and obstacle.severity is Severity.PROBLEM and not obstacle.is_progressing:
             return obstacle
         return next(iter(self._check(kind, obj, Severity.PROBLEM)), obstacle)
 
-    def _check(self, kind: str, obj: Object, severity: Severity) -> list[Obstacle]:
+    def _check(self, kind: str, obj: KubeObject, severity: Severity) -> list[Obstacle]:
         if is_custom(obj):
             return []
         return [
             obstacle for check in CHECKS for obstacle in check(self._known, kind, obj) if obstacle.severity is severity
         ]
 
-    def _explain_status(self, kind: str, obj: Object) -> Obstacle | None:
+    def _explain_status(self, kind: str, obj: KubeObject) -> Obstacle | None:
         has_own_rules = has_rules(kind, obj)
-        if has_own_rules and kind == "Pod":
+        if has_own_rules and is_kind(obj, kind, POD):
             obstacle = self._explain_deleted_pod(obj) if is_deleting(obj) else self._explain_pod(obj)
             return obstacle and obstacle._replace(pods=(obj,))
         if is_deleting(obj):
@@ -151,37 +164,38 @@ class ReadinessExplainer:
             return self._explain_workload(kind, obj)
         return explain_by_convention(obj, is_custom=is_custom(obj))
 
-    def _explain_workload(self, kind: str, obj: Object) -> Obstacle | None:
+    def _explain_workload(self, kind: str, obj: KubeObject) -> Obstacle | None:
         summary, metadata = describe_unready_state(kind, obj), obj["metadata"]
         if not summary:
             return self._explain_lost_pods(obj) if kind in SCALED else None
         children = sorted(self._known.children(obj), key=lambda child: not is_deleting(child[1]))
-        causes = [child for cause in children if (child := self.explain(*cause)) and child.explanation]
+        causes = [cause for child in children if (cause := self.explain(*child)) and cause.explanation]
         if causes:
             return causes[-1].inherited(summary)._replace(pods=tuple(pod for cause in causes for pod in cause.pods))
         if explanation := self._known.last_event(obj):
             return Obstacle(summary, explanation, obj, reason=next(reversed(self._known.warnings(obj))))
-        if obj["spec"].get("paused"):
+        if is_kind(obj, kind, DEPLOYMENT) and obj["spec"].get("paused"):
             return Obstacle(summary, PAUSED, obj, reason=PAUSED)
         if kind == "Job":
             return Obstacle(
                 summary, "", obj, state=State.OTHER if is_condition_true(obj, "Failed") else State.NOT_COMPLETE
             )
-        observed = (obj.get("status") or {}).get("observedGeneration", 0)
+        observed = status_of(obj).get("observedGeneration", 0)
         is_ignored = observed < metadata.get("generation", 0)
         return Obstacle(summary, NOT_OBSERVED if is_ignored else "", obj)
 
-    def _explain_lost_pods(self, workload: Object) -> Obstacle | None:
+    def _explain_lost_pods(self, workload: KubeObject) -> Obstacle | None:
         """The status of a workload counts the pods of a deleted node as ready until they are garbage collected."""
-        causes = [
-            cause
-            for kind, obj in self._known.descendants(workload)
-            if kind == "Pod" and has_rules(kind, obj) and not is_deleting(obj)
-            if (cause := self._explain_missing_node(obj, "a pod is lost"))
-        ]
-        return causes[0]._replace(pods=tuple(cause.source for cause in causes)) if causes else None
+        causes, lost_pods = [], []
+        for kind, obj in self._known.descendants(workload):
+            if not is_kind(obj, kind, POD) or not has_rules(kind, obj) or is_deleting(obj):
+                continue
+            if cause := self._explain_missing_node(obj, "a pod is lost"):
+                causes.append(cause)
+                lost_pods.append(obj)
+        return causes[0]._replace(pods=tuple(lost_pods)) if causes else None
 
-    def _explain_deleted_pod(self, pod: Object) -> Obstacle:
+    def _explain_deleted_pod(self, pod: api.Pod) -> Obstacle:
         """A terminating pod waits for its finalizers, or for the kubelet of its node."""
         if not is_blocked(pod) and (cause := self._explain_node_of(pod, DELETING)):
             return cause
@@ -191,22 +205,22 @@ class ReadinessExplainer:
             else Obstacle(DELETING, "", pod, reason=TERMINATING)
         )
 
-    def _explain_missing_node(self, pod: Object, summary: str) -> Obstacle | None:
+    def _explain_missing_node(self, pod: api.Pod, summary: str) -> Obstacle | None:
         node_name = pod["spec"].get("nodeName")
-        if not node_name or is_finished(pod) or "Node" not in self._known or self._known.find("Node", "", node_name):
+        if not node_name or is_finished(pod) or "Node" not in self._known or self._known.find(NODE, "", node_name):
             return None
         name = f"node/{node_name}"
         return Obstacle(summary, f"{name} does not exist", pod, reason="NodeNotFound", detail=name)
 
-    def _explain_node_of(self, pod: Object, summary: str) -> Obstacle | None:
-        node = self._known.find("Node", "", pod["spec"].get("nodeName", ""))
+    def _explain_node_of(self, pod: api.Pod, summary: str) -> Obstacle | None:
+        node = self._known.find(NODE, "", pod["spec"].get("nodeName", ""))
         if node is None or is_finished(pod):
             return self._explain_missing_node(pod, summary)
         name = f"node/{node['metadata']['name']}"
         cause = self.explain("Node", node)
         return cause and Obstacle(summary, f"{name} is {cause}", node, reason="NodeNotReady", detail=name)
 
-    def _explain_pod(self, pod: Object) -> Obstacle | None:
+    def _explain_pod(self, pod: api.Pod) -> Obstacle | None:
         summary, namespace = describe_unready_state("Pod", pod), pod["metadata"]["namespace"]
         if not summary:
             return self._explain_missing_node(pod, "it is lost")
@@ -217,7 +231,7 @@ class ReadinessExplainer:
         reason = find_pod_reason(pod, warnings)
         for volume in pod["spec"].get("volumes") or ():
             name = (volume.get("persistentVolumeClaim") or {}).get("claimName", "")
-            claim = self._known.find("PersistentVolumeClaim", namespace, name)
+            claim = self._known.find(PVC, namespace, name)
             if claim is not None and (cause := self.explain("PersistentVolumeClaim", claim)) and cause.explanation:
                 explanation = f"{explanation.removesuffix('.')}. persistentvolumeclaim/{name} is {cause}"
                 detail = Problem("PersistentVolumeClaim", claim, cause).detail
@@ -230,4 +244,6 @@ def _is_terminal(problem: Problem) -> bool:
     obj = problem.object
     if not has_rules(problem.kind, obj):
         return False
-    return is_finished(obj) if problem.kind == "Pod" else problem.kind == "Job" and is_condition_true(obj, "Failed")
+    if is_kind(obj, problem.kind, POD):
+        return is_finished(obj)
+    return problem.kind == "Job" and is_condition_true(obj, "Failed")

@@ -7,15 +7,27 @@ Upstream: `kubectl rollout status` (kubectl, pkg/polymorphichelpers/rollout_stat
 from __future__ import annotations
 
 import re
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
-from apiserver.client.conditions import explain_staleness
+from apiserver.client.conditions import explain_staleness, status_of
 from apiserver.diagnosis.crashes import Crash, find_crash, list_crashes
+from apiserver.diagnosis.kinds import (
+    DAEMON_SET,
+    DEPLOYMENT,
+    JOB,
+    POD,
+    PVC,
+    STATEFUL_SET,
+    KubeObject,
+    ReplicatedWorkload,
+    is_kind,
+    is_replicated,
+)
+from apiserver.objects import api
 from apiserver.objects.kinds.core.pod_row import pod_status
-from apiserver.objects.meta import is_condition_true
+from apiserver.objects.meta import find_field, is_condition_true
 
-SCALED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
 STARTING = ("", "ContainerCreating", "PodInitializing")
 """Generic waiting reasons that do not identify the cause. An Event has the details."""
 WAITING = re.compile("Pending|ContainerCreating|PodInitializing|SchedulingGated|Running|NotReady|Init:[0-9]+/[0-9]+")
@@ -30,30 +42,34 @@ _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
 """The preemption suffix of the scheduler's message for an unschedulable pod."""
 
 
-def describe_unready_state(kind: str, obj: Object) -> str:
+def describe_unready_state(kind: str, obj: KubeObject) -> str:
     """Returns the state of a workload, PVC or node, such as "1 of 3 pods are ready"; "" if it is ready or done."""
-    spec, status = obj.get("spec") or {}, obj.get("status") or {}
-    if kind == "Pod":
+    if is_kind(obj, kind, POD):
         if is_ready(obj):
             return "" if is_deleting(obj) else explain_staleness(obj, find_condition(obj, "Ready"))
-        return "" if status.get("phase") == "Succeeded" else pod_status(obj)
+        return "" if (obj.get("status") or {}).get("phase") == "Succeeded" else pod_status(obj)
     if kind == "Node":
         return "" if is_ready(obj) else "NotReady"
-    if kind == "PersistentVolumeClaim":
-        return "" if status.get("phase") == "Bound" else str(status.get("phase", "Pending"))
-    if kind == "Job":
+    if is_kind(obj, kind, PVC):
+        phase = (obj.get("status") or {}).get("phase", "Pending")
+        return "" if phase == "Bound" else phase
+    if is_kind(obj, kind, JOB):
         if is_condition_true(obj, "Failed"):
             failure = find_condition(obj, "Failed") or {}
             cause = failure.get("message") or failure.get("reason")
             return f"failed: {cause}" if cause else "failed"
-        return "" if spec.get("suspend") or is_condition_true(obj, "Complete") else "not complete"
-    if kind not in SCALED:
+        return "" if (obj.get("spec") or {}).get("suspend") or is_condition_true(obj, "Complete") else "not complete"
+    if is_kind(obj, kind, DAEMON_SET):
+        rollout = _read_daemon_rollout(obj)
+    elif is_replicated(obj, kind):
+        rollout = _read_replica_rollout(kind, obj)
+    else:
         return ""
-    is_observed = "observedGeneration" in status or "generation" not in obj["metadata"]
-    return _count_pods(kind, spec, status) or (explain_staleness(obj) if is_observed else "it has no status yet")
+    is_observed = "observedGeneration" in status_of(obj) or "generation" not in obj["metadata"]
+    return _describe_rollout(rollout) or (explain_staleness(obj) if is_observed else "it has no status yet")
 
 
-def classify_pod(pod: Object) -> Literal["ready", "done", "terminating", "waiting", "problem"]:
+def classify_pod(pod: api.Pod | Object) -> Literal["ready", "done", "terminating", "waiting", "problem"]:
     """Classifies a pod for display."""
     if is_deleting(pod):
         return "terminating"  # a terminating container may exit with an error
@@ -62,35 +78,73 @@ def classify_pod(pod: Object) -> Literal["ready", "done", "terminating", "waitin
     return "waiting" if WAITING.fullmatch(pod_status(pod)) else "problem"
 
 
-def _count_pods(kind: str, spec: Object, status: Object) -> str:
-    desired = status.get("desiredNumberScheduled", 0) if kind == "DaemonSet" else spec.get("replicas", 1)
-    ready = status.get("readyReplicas", status.get("numberReady", 0))
-    if ready < desired:
-        return f"{ready} of {desired} pods are ready"
-    if not _is_rolled_out(kind, spec, status, desired):
-        return PAUSED if spec.get("paused") else "its rollout is not finished"
-    available = status.get("availableReplicas", status.get("numberAvailable", 0))
-    awaits_min_ready = spec.get("minReadySeconds") and available < desired
-    return f"{available} of {desired} pods are available" if awaits_min_ready else ""
+class _Rollout(NamedTuple):
+    """The numbers of a workload's pods, and the state of its rollout.
 
-
-def _is_rolled_out(kind: str, spec: Object, status: Object, desired: int) -> bool:
-    """Whether the rollout is complete, as for `kubectl rollout status`.
-
-    Only pods that the controller replaces automatically must have the current template.
+    For `is_finished`, only the pods that the controller replaces automatically must have the current template, as for
+    `kubectl rollout status`.
     """
-    updated = status.get("updatedNumberScheduled" if kind == "DaemonSet" else "updatedReplicas", 0)
-    if kind == "Deployment":
-        return bool(desired <= updated == status.get("replicas", 0))
-    if status.get("replicas", 0) > desired:
-        return False
-    strategy = spec.get("updateStrategy") or {}
-    if strategy.get("type") != "RollingUpdate":
-        return True
-    return bool(updated >= desired - (strategy.get("rollingUpdate") or {}).get("partition", 0))
+
+    desired: int
+    ready: int
+    available: int
+    min_ready_s: int
+    is_finished: bool
+    is_paused: bool = False
 
 
-def drop_outdated_warnings(pod: Object, warnings: dict[str, str]) -> dict[str, str]:
+def _read_daemon_rollout(daemon_set: api.DaemonSet) -> _Rollout:
+    spec, status = daemon_set.get("spec") or {}, daemon_set.get("status") or {}
+    desired = status.get("desiredNumberScheduled", 0)
+    is_rolling = (spec.get("updateStrategy") or {}).get("type") == "RollingUpdate"
+    # Only a custom kind of the same name has a partition, such as OpenKruise's. `kube.wait` accepts such a kind.
+    partition = find_field(spec, "updateStrategy.rollingUpdate.partition", 0)
+    return _Rollout(
+        desired,
+        ready=status.get("numberReady", 0),
+        available=status.get("numberAvailable", 0),
+        min_ready_s=spec.get("minReadySeconds", 0),
+        is_finished=not is_rolling or status.get("updatedNumberScheduled", 0) >= desired - partition,
+    )
+
+
+def _read_replica_rollout(kind: str, workload: ReplicatedWorkload) -> _Rollout:
+    spec, status = workload.get("spec", {}), workload.get("status", {})
+    desired = spec.get("replicas", 1)
+    existing = status.get("replicas", 0)
+    is_finished = existing <= desired
+    is_paused = False
+    if is_kind(workload, kind, DEPLOYMENT):
+        updated = workload.get("status", {}).get("updatedReplicas", 0)
+        is_finished = desired <= updated == existing
+        is_paused = workload.get("spec", {}).get("paused", False)
+    elif is_kind(workload, kind, STATEFUL_SET):
+        strategy = workload.get("spec", {}).get("updateStrategy") or {}
+        if strategy.get("type") == "RollingUpdate":
+            updated = workload.get("status", {}).get("updatedReplicas", 0)
+            partition = (strategy.get("rollingUpdate") or {}).get("partition", 0)
+            is_finished = is_finished and updated >= desired - partition
+    return _Rollout(
+        desired,
+        ready=status.get("readyReplicas", 0),
+        available=status.get("availableReplicas", 0),
+        min_ready_s=spec.get("minReadySeconds", 0),
+        is_finished=is_finished,
+        is_paused=is_paused,
+    )
+
+
+def _describe_rollout(rollout: _Rollout) -> str:
+    if rollout.ready < rollout.desired:
+        return f"{rollout.ready} of {rollout.desired} pods are ready"
+    if not rollout.is_finished:
+        return PAUSED if rollout.is_paused else "its rollout is not finished"
+    if rollout.min_ready_s and rollout.available < rollout.desired:
+        return f"{rollout.available} of {rollout.desired} pods are available"
+    return ""
+
+
+def drop_outdated_warnings(pod: api.Pod, warnings: dict[str, str]) -> dict[str, str]:
     """Returns the warnings that can explain a pod's present state. An Event outlives its cause by an hour."""
     outdated = [*UNRELATED_EVENTS]
     if pod["spec"].get("nodeName"):
@@ -100,7 +154,7 @@ def drop_outdated_warnings(pod: Object, warnings: dict[str, str]) -> dict[str, s
     return {reason: message for reason, message in warnings.items() if reason not in outdated}
 
 
-def explain_pod(pod: Object, warnings: dict[str, str]) -> tuple[str, Crash | None]:
+def explain_pod(pod: api.Pod, warnings: dict[str, str]) -> tuple[str, Crash | None]:
     """Explains why an unready pod is stuck, and returns the crash that the explanation reports, if any.
 
     `warnings` has the pod's Event messages by reason, newest last.
@@ -111,7 +165,7 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> tuple[str, Crash | Non
         return _PREEMPTION.sub("", scheduled.get("message", "")), None
     if not pod["spec"].get("nodeName"):
         return last or "no scheduler has tried to schedule it", None
-    for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
+    for container in status.get("initContainerStatuses", []) + status.get("containerStatuses", []):
         waiting = (container.get("state") or {}).get("waiting") or {}
         if waiting.get("reason", "") not in STARTING:
             crash = find_crash(container)
@@ -127,7 +181,7 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> tuple[str, Crash | Non
     return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", "")), None
 
 
-def _find_running_init_container(pod: Object) -> str:
+def _find_running_init_container(pod: api.Pod) -> str:
     """Returns the name of the init container whose exit the pod waits for, or "". Sidecars need not exit."""
     containers = pod["spec"].get("initContainers") or ()
     awaited = {container["name"] for container in containers if container.get("restartPolicy") != "Always"}
@@ -136,7 +190,7 @@ def _find_running_init_container(pod: Object) -> str:
     return next((name for name in running if name in awaited), "")
 
 
-def _explain_waiting(waiting: Object, crash: Crash | None, warnings: dict[str, str]) -> str:
+def _explain_waiting(waiting: api.ContainerStateWaiting, crash: Crash | None, warnings: dict[str, str]) -> str:
     """Explains a container's `waiting` state. The runtime's long message for a start error is left to `crash`."""
     message = waiting.get("message")
     if crash is not None and message == crash.terminated.get("message") and not crash.has_started:
@@ -151,7 +205,7 @@ def _find_fatal_probe_failure(warnings: dict[str, str]) -> str:
     return probe if probe.startswith(("Liveness", "Startup")) else ""
 
 
-def find_pod_reason(pod: Object, warnings: dict[str, str]) -> str:
+def find_pod_reason(pod: api.Pod, warnings: dict[str, str]) -> str:
     """Returns why an unready pod is stuck in one word, such as "Unschedulable". `warnings` is as for `explain_pod`."""
     scheduled = find_condition(pod, "PodScheduled") or {}
     if scheduled.get("status") == "False":

@@ -13,6 +13,9 @@ from contextlib import suppress
 from apiserver.client import Client, Object, ResourceName
 from apiserver.diagnosis.dangling import list_checked_references
 from apiserver.diagnosis.ineffective import ENDPOINT_KINDS, needs_manual_endpoints
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
 from apiserver.diagnosis.known_objects import RESOURCES, Targets, builtin_kinds
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from kvcluster.support.process.tasks import run_all
@@ -21,7 +24,7 @@ MAX_CONCURRENT_READS = 8
 """The other reads wait. It equals MAX_CONCURRENT_LISTS of loading.py, for the same reason."""
 
 
-async def load_targets(client: Client, namespace: str | None, referrers: Iterable[tuple[str, Object]]) -> Targets:
+async def load_targets(client: Client, namespace: str | None, referrers: Iterable[tuple[str, KubeObject]]) -> Targets:
     """Reads the possible targets of `referrers`, which are (kind, object). Omits kinds that cannot be listed.
 
     Namespaced kinds are listed in `namespace`; None means all namespaces.

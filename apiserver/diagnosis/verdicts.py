@@ -11,9 +11,12 @@ from collections.abc import Sequence
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
-from apiserver.client import Object
 from apiserver.diagnosis.crashes import Crash
 from apiserver.diagnosis.details import find_detail
+from apiserver.diagnosis.kinds import (
+    KubeObject,
+)
+from apiserver.objects import api
 from apiserver.objects.placement.references import Reference
 
 
@@ -72,11 +75,11 @@ class Obstacle(NamedTuple):
 
     summary: str
     explanation: str
-    source: Object
+    source: KubeObject
     severity: Severity = Severity.PROBLEM
     reason: str = ""
     detail: str = ""
-    pods: tuple[Object, ...] = ()
+    pods: tuple[api.Pod, ...] = ()
     state: State = State.OTHER
     target: Reference | None = None
     crash: Crash | None = None
@@ -111,7 +114,7 @@ class Problem(NamedTuple):
     """An object with an obstacle of any severity."""
 
     kind: str
-    object: Object
+    object: KubeObject
     obstacle: Obstacle
 
     @property
@@ -139,7 +142,7 @@ class Problem(NamedTuple):
         return str(self.obstacle)
 
     @property
-    def pods(self) -> tuple[Object, ...]:
+    def pods(self) -> tuple[api.Pod, ...]:
         """The pods that the cause affects."""
         return self.obstacle.pods
 
@@ -180,7 +183,7 @@ class Diagnosis(NamedTuple):
         return Verdict.UNKNOWN if self.unlisted or self.select(Severity.UNKNOWN) else Verdict.READY
 
 
-def name_of(obj: Object, kind: str = "") -> str:
+def name_of(obj: KubeObject, kind: str = "") -> str:
     """Returns a name such as "deployment/web -n shop". Pass `kind` for list items, which lack that field."""
     metadata = obj.get("metadata") or {}
     namespace = metadata.get("namespace", "default")

@@ -17,9 +17,10 @@ from apiserver.client import (
     wait_for,
 )
 from apiserver.cluster.readiness import stall_timeout
+from apiserver.diagnosis.kinds import SCALED
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.loading import diagnose
-from apiserver.diagnosis.readiness import SCALED, describe_unready_state
+from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Problem, Severity, State
 from apiserver.errors import ORDINARY_ERRORS
 from kvcluster.support.process.tasks import race

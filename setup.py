@@ -60,6 +60,17 @@ PART_LINES = 50_000
 
 It needs some hundred megabytes for one. With all modules in one file, it would need gigabytes."""
 
+MYPY_CONFIG = """
+[mypy]
+python_version = 3.11
+
+[mypy-apiserver.cluster,kvcluster.cluster]
+follow_imports = skip
+"""
+"""The settings of pyproject.toml do not apply, because their plugin works only with our pinned mypy, and is not in the sdist.
+
+The two packages are skipped, because they import nearly all others."""
+
 
 def compile_options() -> dict[str, Any]:
     if not {"bdist_wheel", "editable_wheel", "build_ext"} & set(sys.argv):  # pip asks first what it must install
@@ -74,14 +85,17 @@ def compile_options() -> dict[str, Any]:
         for module in (sorted(path.rglob("*.py")) if path.is_dir() else [path.with_suffix(".py")])
         if module not in interpreted and module.name != "__init__.py"
     ]
+    config = Path("build/mypy.ini")
+    config.parent.mkdir(exist_ok=True)
+    config.write_text(MYPY_CONFIG)
     # The dependencies are not installed where pip builds, so the types of modules that use them are incomplete there.
     # --no-site-packages gives the same result in an environment that has them.
     flags = [
+        f"--config-file={config}",
         "--no-site-packages",
         "--follow-imports=silent",
         "--disable-error-code=import-not-found",
         "--disable-error-code=import-untyped",
-        "--no-warn-unused-ignores",
     ]
     # Level 2 takes the C compiler 40 % longer. The test of this build uses level 0.
     level = os.environ.get("MYPYC_OPT_LEVEL", "1")

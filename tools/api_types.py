@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import keyword
 import re
+import textwrap
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import Any, NamedTuple
@@ -33,6 +34,10 @@ SCALARS = {
 }
 PREFERRED_PACKAGES = ("resource.v1", "core.v1", "meta.v1", "autoscaling.v2", "rbac.v1", "authentication.v1")
 """If several packages have a type of one name, the first of these keeps the name. The others get a prefix."""
+OWN_DESCRIPTIONS = {
+    "meta.v1.AnyCondition": "A condition of any kind. Kubernetes has no such type.",
+    "meta.v1.PartialObjectMetadata": "The fields that the objects of all kinds have.",
+}
 
 DOCSTRING = '''"""The types of Kubernetes objects, for annotations. At run time, objects are plain dicts.
 
@@ -87,7 +92,11 @@ def build(schemas: Iterable[Table], resources: Iterable[Table]) -> tuple[str, st
     for type_name, class_name in sorted(class_names.items()):
         annotations = {field: annotate(type_, class_names) for field, type_ in fields_by_type[type_name].items()}
         module.append(f"{class_name} = _Object")
-        stub.append("\n" + format_class(class_name, annotations))
+        stub.append("\n" + format_class(class_name, describe(type_name), annotations))
+
+    names = ["Resource", *(constant.name for constant in constants), *sorted(class_names.values())]
+    listed = textwrap.fill(" ".join(f'"{name}",' for name in names), width=116)
+    module.append(f"\n__all__ = [\n{textwrap.indent(listed, '    ')}\n]")
     return "\n".join(module) + "\n", "\n".join(stub) + "\n"
 
 
@@ -158,11 +167,15 @@ def annotate(type_: str, class_names: dict[str, str]) -> str:
     return SCALARS.get(type_) or class_names[type_]
 
 
-def format_class(name: str, annotations: dict[str, str]) -> str:
+def describe(type_name: str) -> str:
+    return OWN_DESCRIPTIONS.get(type_name, f"The type {type_name} of the Kubernetes API.")
+
+
+def format_class(name: str, description: str, annotations: dict[str, str]) -> str:
     fields = sorted(annotations.items())
     if all(map(is_attribute_name, annotations)):
-        lines = [f"    {field}: {annotation}" for field, annotation in fields] or ["    pass"]
-        return "\n".join([f"class {name}(TypedDict, total=False):", *lines])
+        lines = [f"    {field}: {annotation}" for field, annotation in fields]
+        return "\n".join([f"class {name}(TypedDict, total=False):", f'    """{description}"""', *lines])
     lines = [f'    "{field}": {annotation},' for field, annotation in fields]
     return "\n".join([f'{name} = TypedDict("{name}", {{', *lines, "}, total=False)"])
 

@@ -76,11 +76,12 @@ def check_exports(public: dict[str, Any], modules: griffe.ModulesCollection) -> 
 
 
 def check_imports(public: dict[str, Any]) -> Iterator[str]:
+    importable = {*public, *list_public_modules()}
     for path in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.py")):
         name = str(path.relative_to(ROOT))
         for module, names in () if name.startswith(FOR_CONTRIBUTORS) else _IMPORT.findall(path.read_text()):
             for imported in re.findall(r"(\w+)(?: as \w+)?", names):
-                if f"{module}.{imported}" not in public:
+                if f"{module}.{imported}" not in importable:
                     yield f"{name}: {module}.{imported} is not public"
 
 

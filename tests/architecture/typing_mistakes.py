@@ -8,9 +8,12 @@ with that code, and every other line must have none.
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any, assert_type
 
 import kvcluster
 from apiserver import AccessConfig, AsyncKubeCluster, AsyncLocalCluster, Client, KubeCluster, LocalCluster
+from apiserver.client import Informer, InformerFactory, find_condition, is_finished, key_of
+from apiserver.objects import api
 from apiserver.scheduler import (
     SUCCESS,
     CycleState,
@@ -159,3 +162,33 @@ def configure_the_scheduler() -> None:
     SchedulerConfig(plugins=[Misspelled()])  # type: ignore[list-item]
     SchedulerConfig(plugins=[Misspelled])  # type: ignore[list-item]
     WeightedPlugin(Nameless(), 2)  # type: ignore[arg-type]
+
+
+def read_objects_in_a_plugin(pod: PodInfo, node: NodeInfo) -> None:
+    assert_type(pod.spec.get("priority", 0), int)
+    assert_type(key_of(node.node), str)
+
+    pod.spec["priorty"]  # type: ignore[typeddict-item]
+    pod.pod.get("stauts")  # type: ignore[typeddict-item]
+    (node.node.get("spec") or {}).get("taint")  # type: ignore[typeddict-item]
+    is_finished(node.node)  # type: ignore[arg-type]
+
+
+async def name_a_resource_with_a_constant(client: Client, informers: InformerFactory) -> None:
+    job = await client.get(api.JOBS, "backup", "default")
+    assert_type(await client.update(api.JOBS, job), api.Job)
+    assert_type(informers.informer(api.NODES).list(), list[api.Node])
+    assert_type(Informer(client, api.NODES).get("node-0"), api.Node | None)
+
+    job["spec"]["parallelism"] = "2"  # type: ignore[typeddict-item]
+    (find_condition(job, "Failed") or {}).get("mesage")  # type: ignore[typeddict-item]
+
+
+async def keep_plain_dicts(kube: KubeCluster, client: Client, informers: InformerFactory, pod: dict[str, Any]) -> None:
+    kube.apply(pod)
+    is_finished(pod)
+    PodInfo(pod)
+    assert_type(kube.get("pod/web"), dict[str, Any])
+    assert_type(await client.create("pods", pod), dict[str, Any])
+    assert_type(informers.informer("pods").list(), list[dict[str, Any]])
+    assert_type(find_condition(pod, "Ready"), dict[str, Any] | None)

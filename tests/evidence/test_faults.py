@@ -76,29 +76,14 @@ def is_passing_kube_case(case: Case) -> bool:
     return case.outcome is Outcome.PASSES and "kube" in inspect.signature(case.scenario).parameters
 
 
-def run_with_delays(case: Case, delays: str) -> None:
+@pytest.mark.integration
+@pytest.mark.parametrize("delays", ["realistic", "observed"])
+@pytest.mark.parametrize("case", list(filter(is_passing_kube_case, CASES)), ids=lambda case: case.name)
+def test_each_case_passes_with_any_delays(case: Case, delays: str) -> None:
     arguments = {**case.arguments, "delays": delays}
     if arguments.get("nodes") == 0:  # "observed" needs a node
         arguments["nodes"] = 1
     run(case._replace(arguments=arguments))
-
-
-PASSING = list(filter(is_passing_kube_case, CASES))
-OF_THE_START = [case for case in PASSING if case.method in (Pods.hold, Pods.slow_start)]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("delays", ["realistic", "observed"])
-@pytest.mark.parametrize("case", OF_THE_START, ids=lambda case: case.name)
-def test_a_rule_for_the_start_passes_with_any_delays(case: Case, delays: str) -> None:
-    run_with_delays(case, delays)
-
-
-@pytest.mark.slow(of="test_a_rule_for_the_start_passes_with_any_delays")
-@pytest.mark.parametrize("delays", ["realistic", "observed"])
-@pytest.mark.parametrize("case", [case for case in PASSING if case not in OF_THE_START], ids=lambda case: case.name)
-def test_each_other_case_passes_with_any_delays(case: Case, delays: str) -> None:
-    run_with_delays(case, delays)
 
 
 @pytest.mark.parametrize("method", METHODS, ids=lambda method: method.__qualname__)

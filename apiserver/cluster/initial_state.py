@@ -8,10 +8,11 @@ whose components all ran.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import cast
 
 import orjson
 
-from apiserver.client import Client, EventRecorder, Object, TimerClock, resource_name
+from apiserver.client import AnyObject, Client, EventRecorder, Object, TimerClock, resource_name
 from apiserver.cluster.triggers import NODE_LIFECYCLE, ROOT_CA_PUBLISHER
 from apiserver.controllers import SIMULATED_VOLUMES
 from apiserver.controllers.initial_objects import (
@@ -23,8 +24,9 @@ from apiserver.controllers.initial_objects import (
     build_root_ca,
     describe_registration,
 )
-from apiserver.nodes.registration import LEASE_NAMESPACE, LEASES, NODES, build_lease
+from apiserver.nodes.registration import LEASE_NAMESPACE, build_lease
 from apiserver.nodes.simulated.node.node_specs import NodeSpec, build_registered_node
+from apiserver.objects import api
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_micro_time, merge_patch
 from apiserver.protocols.kubelet_socket import socket_annotations
@@ -48,14 +50,17 @@ async def store_initial_objects(
 ) -> dict[str, str]:
     """Stores the objects of the `dormant` controllers and of these nodes. Returns the UID of each Node by its name."""
 
-    async def store(objects: Iterable[tuple[str, str, Object]]) -> None:
+    async def store(objects: Iterable[tuple[str, str, AnyObject]]) -> None:
         served = ((registry.catalog.find(*resource_name(name)), manager, obj) for name, manager, obj in objects)
-        await store_new(registry, [(kind, manager, obj) for kind, manager, obj in served if kind is not None])
+        # The registry handles all kinds alike, and adds the UIDs to these very dicts.
+        await store_new(
+            registry, [(kind, manager, cast("Object", obj)) for kind, manager, obj in served if kind is not None]
+        )
 
     now_s = registry.clock.now_s()
     nodes = [build_registered_node(spec, {}, socket, now_s) for spec in node_specs]
     await store(("nodes", KUBELET, node) for node in nodes)
-    objects = [
+    objects: list[tuple[str, str, AnyObject]] = [
         ("coordination.k8s.io/v1/leases", KUBELET, build_lease(node, format_micro_time(now_s))) for node in nodes
     ]
     if NODE_LIFECYCLE in dormant:
@@ -85,7 +90,7 @@ async def aggregate_roles(client: Client) -> None:
 
 async def refresh_nodes(registry: Registry, uids: Mapping[str, str], socket: str) -> None:
     """Does what a restarted kubelet does to the Nodes of a snapshot: it names its socket, and renews its Lease."""
-    nodes, leases = (registry.catalog.builtin(*name) for name in (NODES, LEASES))
+    nodes, leases = (registry.catalog.builtin(*resource_name(name)) for name in (api.NODES, api.LEASES))
     renewal = {"spec": {"renewTime": format_micro_time(registry.clock.now_s())}}
     for name in uids:
         await _patch(registry, nodes, "", name, {"metadata": {"annotations": socket_annotations(socket)}})

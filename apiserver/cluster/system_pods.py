@@ -17,6 +17,7 @@ from typing import NamedTuple
 from apiserver.client import MIRROR, Client, Object, ServerUnreachableError, is_deleting
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.reports.pod_conditions import build_pod_conditions, preserve_timestamps
+from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.nodes import is_external_node
 from kvcluster.support.process.tasks import Nursery
@@ -89,7 +90,7 @@ async def keep_system_pods(client: Client) -> AsyncIterator[None]:
 
 async def update_system_pods(client: Client) -> None:
     """Reconciles the mirror pods with the cluster's components once. Raises StatusError."""
-    stored, _ = await client.list_all("pods", NAMESPACE)
+    stored, _ = await client.list_all(api.PODS, NAMESPACE)
     existing = {
         pod["metadata"]["name"]: pod
         for pod in stored
@@ -102,16 +103,16 @@ async def update_system_pods(client: Client) -> None:
     for name, old in existing.items():
         if is_deleting(old) or name not in [wanted.name for wanted in desired]:
             with ignoring("NotFound"):
-                await client.delete("pods", name, NAMESPACE, grace_period_s=0)
+                await client.delete(api.PODS, name, NAMESPACE, grace_period_s=0)
     for system_pod in desired:
         pod = existing.get(system_pod.name)
         if pod is None or is_deleting(pod):
-            pod = await client.create("pods", _build(system_pod, node))
-        before = pod.get("status") or {}
+            pod = await client.create(api.PODS, _build(system_pod, node))
+        before: api.PodStatus = pod.get("status") or {}
         status = _build_status(system_pod, pod, node)
         preserve_timestamps(status, before)
         if any(before.get(field) != value for field, value in status.items()):
-            await client.patch_status("pods", system_pod.name, {"status": status}, NAMESPACE, patch_type="merge")
+            await client.patch_status(api.PODS, system_pod.name, {"status": status}, NAMESPACE, patch_type="merge")
 
 
 async def _find_node(client: Client, present: set[str]) -> Object | None:
@@ -158,10 +159,10 @@ def _build(system_pod: SystemPod, node: Object) -> Object:
     }
 
 
-def _build_status(system_pod: SystemPod, pod: Object, node: Object) -> Object:
+def _build_status(system_pod: SystemPod, pod: api.Pod, node: Object) -> api.PodStatus:
     created = pod["metadata"]["creationTimestamp"]
-    stopped = {"waiting": {"reason": "Stopped", "message": "`apiserver start` starts it again"}}
-    container = {
+    stopped: api.ContainerState = {"waiting": {"reason": "Stopped", "message": "`apiserver start` starts it again"}}
+    container: api.ContainerStatus = {
         "name": system_pod.component,
         "image": MIRROR_VALUE,
         "imageID": "",
@@ -174,7 +175,9 @@ def _build_status(system_pod: SystemPod, pod: Object, node: Object) -> Object:
     addresses = [
         address["address"] for address in node["status"].get("addresses") or () if address["type"] == "InternalIP"
     ]
-    ip_fields = {"hostIP": addresses[0], "podIP": addresses[0], "podIPs": [{"ip": addresses[0]}]} if addresses else {}
+    ip_fields: api.PodStatus = (
+        {"hostIP": addresses[0], "podIP": addresses[0], "podIPs": [{"ip": addresses[0]}]} if addresses else {}
+    )
     now = format_time(unpatched.time())
     conditions = build_pod_conditions(pod, "Running", now, has_sandbox=True, uninitialized=(), unready=unready)
     return {

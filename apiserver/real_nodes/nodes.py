@@ -18,13 +18,14 @@ from contextvars import copy_context
 from functools import partial
 from pathlib import Path
 
-from apiserver.client import Client, LoopClock, Object, TimerClock
+from apiserver.client import Client, LoopClock, TimerClock
 from apiserver.config import ExtraMount
 from apiserver.controllers import ControllerManager, LocalVolumeController, as_restarted
 from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.pods import ClusterDns
 from apiserver.nodes.reports.assumptions import AssumptionRecord
+from apiserver.objects import api
 from apiserver.protocols.forwarding import forward
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.real_nodes.kubelet.kubelet import KUBELET_ERRORS
@@ -170,7 +171,7 @@ class RealNodes:
 
     async def _run_node(self, name: str, node_host: NodeHost, directory: Path) -> None:
         """Runs a node until cancelled. If its kubelet fails, the pods keep running, and a new kubelet adopts them."""
-        taint = {"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}
+        taint: api.Taint = {"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}
         has_services = isinstance(node_host.network, NodeNamespace)
         dns = ClusterDns(SERVICES.dns_address if has_services else "", SERVICES.domain)
         async with node_host.network.node_address() as address, node_host.open_runtime(name, address) as runtime:
@@ -202,7 +203,7 @@ class RealNodes:
                 else:
                     await self._clock.sleep(RESTART_S)
 
-    def _list_active_pods(self) -> list[Object]:
+    def _list_active_pods(self) -> list[api.Pod]:
         return [pod for kubelet in self.kubelets.values() for pod in kubelet.list_active_pods()]
 
     async def forward_port(self, opened: socket.socket, name: str, port: int) -> None:

@@ -61,6 +61,7 @@ from apiserver.errors import ORDINARY_ERRORS, not_found
 from apiserver.features.delays import OBSERVER_TIMEOUT_S, REACTION_TIME_S, REALISTIC, Delays
 from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.nodes.simulated import Devices, DeviceSource
+from apiserver.objects import api
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import Credentials, InProcessTransport, Listener
@@ -972,7 +973,10 @@ class LocalBackend:
 
     def _find_log_gap(self, pod: Object, container: str, previous: bool) -> LogGaps:
         fleet = self._started_plane.builtin.fleet
-        return LogGaps() if fleet is None else fleet.find_log_gap(pod, container, previous=previous)
+        if fleet is None:
+            return LogGaps()
+        # The objects of the test API have no types.
+        return fleet.find_log_gap(cast("api.Pod", pod), container, previous=previous)
 
     def _note(self, sentence: str) -> None:
         if sentence not in self.notes:

@@ -8,6 +8,7 @@ probing             probe scheduling and thresholds
 actions             the actions and events that the state machine returns
 pod_report          builds the pod's status from the state machine
 status_writer       writes that status to the API server
+container_fields    the fields that list the containers of a pod
 container_checks    checks of the image name and runAsNonRoot before a container starts
 environment         the environment variables of a container
 variable_references the expansion of `$(NAME)`, and its limit

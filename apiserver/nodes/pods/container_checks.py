@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import re
 
-from apiserver.client import Object
 from apiserver.nodes.pods.actions import ActionFailure
 from apiserver.nodes.pods.variable_references import CONFIG_ERROR
 from apiserver.nodes.reports.pod_conditions import format_pod
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.objects import api
 
 _COMPONENT = r"[a-z0-9]+(?:(?:\.|_{1,2}|-+)[a-z0-9]+)*"
 _HOST = r"(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?|\[[0-9a-fA-F:]+\])(?::\d+)?"
@@ -31,12 +31,12 @@ def validate_image_name(image: str) -> ActionFailure | None:
     return ActionFailure("InvalidImageName", f'Failed to apply default image tag "{image}": {reason}')
 
 
-def check_user(pod: Object, container: Object, image_user: str) -> None:
+def check_user(pod: api.Pod, container: api.Container, image_user: str) -> None:
     """Raises RuntimeFailure if the container violates runAsNonRoot. `image_user` is a number, a name, or "" for root."""
-    security_context = {**(pod["spec"].get("securityContext") or {}), **(container.get("securityContext") or {})}
-    if not security_context.get("runAsNonRoot"):
+    own, shared = container.get("securityContext") or {}, pod["spec"].get("securityContext") or {}
+    if not own.get("runAsNonRoot", shared.get("runAsNonRoot")):
         return
-    user, problem = security_context.get("runAsUser"), ""
+    user, problem = own.get("runAsUser", shared.get("runAsUser")), ""
     if user == 0:
         problem = "container's runAsUser breaks non-root policy"
     elif user is None and image_user in ("", "0"):

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
-from apiserver.client import Object
-from apiserver.nodes.pods.probing import PROBE_KINDS, ProbeState
+from apiserver.nodes.pods.probing import PROBE_FIELDS, PROBE_KINDS, ProbeState
 from apiserver.nodes.reports.restarts import RESTARTING_ALL, RESTARTING_ALL_CODE, RESTARTING_ALL_MESSAGE, BackOff
 from apiserver.nodes.runtime import Container
+from apiserver.objects import api
 from apiserver.objects.placement.restarts import RESTART_ALL, find_rule, should_restart
 
 ReadTime = Callable[[str], float]
@@ -25,7 +25,7 @@ IMAGE = "nodes.kvcluster/image"
 """The runtime container annotation that holds the image name from the pod's spec."""
 RESOURCES = "nodes.kvcluster/resources"
 """The runtime container annotation that holds the container's resources as JSON."""
-POD = "pod"
+POD: Final = "pod"
 """The key under which a container's resources include the pod-level resources, which also limit it."""
 KILLED = 137
 STATUS_UNKNOWN = "ContainerStatusUnknown"
@@ -101,7 +101,9 @@ class ContainerTracker:
         "waiting",
     )  # fmt: skip
 
-    def __init__(self, spec: Object, role: Role, pod_policy: str, status: Object | None, read_time: ReadTime) -> None:
+    def __init__(
+        self, spec: api.Container, role: Role, pod_policy: str, status: api.ContainerStatus | None, read_time: ReadTime
+    ) -> None:
         self.spec = spec
         self.name: str = spec["name"]
         self.role = role
@@ -119,7 +121,7 @@ class ContainerTracker:
         self.probes: list[ProbeState] = []
         self._adopted = status or {}
         self._discarded_attempt = -1  # The last attempt before all containers were restarted.
-        self.resources: Object = self._adopted.get("resources") or spec.get("resources") or {}
+        self.resources: api.ResourceRequirements = self._adopted.get("resources") or spec.get("resources") or {}
         self.resize_s: float | None = 0.0
         self.current = _container_of(self._adopted.get("state"), self._adopted, read_time)
         self.previous = _container_of(self._adopted.get("lastState"), self._adopted, read_time)
@@ -281,9 +283,9 @@ class ContainerTracker:
     def _run(self, running: Container) -> None:
         self.waiting = None
         self.probes = [
-            ProbeState(kind, self.spec[f"{kind}Probe"], running.started_s)
+            ProbeState(kind, self.spec[PROBE_FIELDS[kind]], running.started_s)
             for kind in PROBE_KINDS
-            if self.spec.get(f"{kind}Probe")
+            if self.spec.get(PROBE_FIELDS[kind])
         ]
         if _id_of(self._adopted) == running.id:  # pods stay ready when the kubelet restarts
             known = {"startup": self._adopted.get("started"), "readiness": self._adopted.get("ready")}
@@ -303,19 +305,21 @@ def _as_start_failure(created: Container, message: str, now_s: float) -> Contain
     )
 
 
-def _policy(spec: Object, role: Role, pod_policy: str) -> str:
+def _policy(spec: api.Container, role: Role, pod_policy: str) -> str:
     if role == "ephemeral":
         return "Never"
     policy = str(spec.get("restartPolicy") or pod_policy)
     return "OnFailure" if role == "init" and policy == "Always" else policy  # A successful init container is not rerun.
 
 
-def _id_of(status: Object) -> str:
+def _id_of(status: api.ContainerStatus | api.ContainerStateTerminated) -> str:
     """Returns the runtime ID from a containerID of the form "RUNTIME://ID"."""
     return str(status.get("containerID") or "").partition("://")[2]
 
 
-def _container_of(state: Object | None, status: Object, read_time: ReadTime) -> Container | None:
+def _container_of(
+    state: api.ContainerState | None, status: api.ContainerStatus, read_time: ReadTime
+) -> Container | None:
     """Returns the container that `state` in a container status describes, or None if it has not run."""
     running, terminated = (state or {}).get("running"), (state or {}).get("terminated")
     attempt = status.get("restartCount") or 0

@@ -10,14 +10,16 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Iterable, Mapping
 from pathlib import Path
+from typing import Literal, Protocol
 
-from apiserver.client import Object
+from apiserver.client import ObjectT
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.pods.variable_references import CONFIG_ERROR, SizeLimit, expand, max_expansion_of, referenced_names
 from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.objects import api
 from apiserver.sandbox.safe_open import read_beneath
 
 MAX_BYTES = 1 << 20
@@ -34,17 +36,18 @@ MAX_SUB_PATH_EXPANSION = 8192
 VARIABLE_OVERHEAD = 10
 """What a variable counts besides its name and its value: "=", a zero byte and a pointer, as for execve."""
 
-Find = Callable[[str, str, str], Awaitable[Object | None]]
-"""A callback that returns the object for a resource, namespace and name, or None if it does not exist."""
-_SOURCES = {
-    "configMapKeyRef": ("configmaps", "configmap", "ConfigMap"),
-    "configMapRef": ("configmaps", "configmap", "ConfigMap"),
-    "secretKeyRef": ("secrets", "secret", "Secret"),
-    "secretRef": ("secrets", "secret", "Secret"),
-}
+
+class Find(Protocol):
+    """A callback that returns the object for a resource, namespace and name, or None if it does not exist."""
+
+    def __call__(self, resource: api.Resource[ObjectT], namespace: str, name: str, /) -> Awaitable[ObjectT | None]: ...
 
 
-def expand_sub_path(mount: Object, variables: Mapping[str, str]) -> str:
+_SourceKind = Literal["ConfigMap", "Secret"]
+_SourceReference = api.ConfigMapEnvSource | api.SecretEnvSource | api.ConfigMapKeySelector | api.SecretKeySelector
+
+
+def expand_sub_path(mount: api.VolumeMount, variables: Mapping[str, str]) -> str:
     """Returns the subPath of a volumeMount, or "" for the whole volume. Raises RuntimeFailure if it is invalid."""
     path = mount.get("subPath") or ""
     if mount.get("subPathExpr"):
@@ -61,8 +64,8 @@ def expand_sub_path(mount: Object, variables: Mapping[str, str]) -> str:
 
 async def build_environment(
     downward: DownwardApiSource,
-    container: Object,
-    services: Iterable[Object],
+    container: api.Container,
+    services: Iterable[api.Service],
     find: Find,
     volumes: Mapping[str, Path] = {},
 ) -> dict[str, str]:
@@ -74,19 +77,20 @@ async def build_environment(
     variables = service_variables(downward.pod, services)
     limit = SizeLimit(max_expansion_of(downward.pod))
     for source in container.get("envFrom") or ():
-        kind = "configMapRef" if "configMapRef" in source else "secretRef"
-        data = await _data(downward.pod, kind, source[kind], find)
+        kind: _SourceKind = "ConfigMap" if "configMapRef" in source else "Secret"
+        reference = source["configMapRef"] if kind == "ConfigMap" else source["secretRef"]
+        data = await _data(downward.pod, kind, reference, find)
         for key, stored in (data or {}).items():
             name, text = f"{source.get('prefix') or ''}{key}", _decode(kind, stored)
             limit.add(len(name) + len(text) + VARIABLE_OVERHEAD)
             variables[name] = text
     for variable in container.get("env") or ():
-        source = variable.get("valueFrom")
-        if not source:
+        value_from = variable.get("valueFrom")
+        if not value_from:
             variables[variable["name"]] = expand(variable.get("value") or "", variables, limit)
             continue
-        if source.get("fileKeyRef") is not None:
-            value = _from_file(source["fileKeyRef"], volumes)
+        if value_from.get("fileKeyRef") is not None:
+            value = _from_file(value_from["fileKeyRef"], volumes)
         else:
             value = await _value(downward, container, variable, find)
         if value is not None:
@@ -95,7 +99,7 @@ async def build_environment(
     return variables
 
 
-def _from_file(reference: Object, volumes: Mapping[str, Path]) -> str | None:
+def _from_file(reference: api.FileKeySelector, volumes: Mapping[str, Path]) -> str | None:
     """Reads a variable from a file in a volume. Returns None if it is optional and missing."""
     key, path = reference["key"], reference["path"]
     try:
@@ -111,48 +115,55 @@ def _from_file(reference: Object, volumes: Mapping[str, Path]) -> str | None:
     return value
 
 
-async def _value(downward: DownwardApiSource, container: Object, variable: Object, find: Find) -> str | None:
+async def _value(downward: DownwardApiSource, container: api.Container, variable: api.EnvVar, find: Find) -> str | None:
     source = variable["valueFrom"]
     try:
         if "fieldRef" in source:
             return field_value(downward, source["fieldRef"]["fieldPath"])
         if "resourceFieldRef" in source:
-            reference = source["resourceFieldRef"]
-            name = reference.get("containerName")
-            return resource_value(downward, find_container(downward.pod, name) if name else container, reference)
+            selector = source["resourceFieldRef"]
+            name = selector.get("containerName")
+            return resource_value(downward, find_container(downward.pod, name) if name else container, selector)
     except ValueError as error:
         raise RuntimeFailure(CONFIG_ERROR, str(error)) from None
-    ((kind, reference),) = source.items()
-    if kind not in _SOURCES:
-        raise RuntimeFailure(CONFIG_ERROR, f"the source {kind} of variable {variable['name']} is not supported")
+    (field,) = source
+    kind: _SourceKind
+    if field == "configMapKeyRef":
+        kind, reference = "ConfigMap", source["configMapKeyRef"]
+    elif field == "secretKeyRef":
+        kind, reference = "Secret", source["secretKeyRef"]
+    else:
+        raise RuntimeFailure(CONFIG_ERROR, f"the source {field} of variable {variable['name']} is not supported")
     data = await _data(downward.pod, kind, reference, find)
     if data is None or reference["key"] in data:
         return None if data is None else _decode(kind, data[reference["key"]])
     if reference.get("optional"):
         return None
-    location = f"{_SOURCES[kind][2]} {downward.pod['metadata']['namespace']}/{reference['name']}"
+    location = f"{kind} {downward.pod['metadata']['namespace']}/{reference['name']}"
     raise RuntimeFailure(CONFIG_ERROR, f"couldn't find key {reference['key']} in {location}")
 
 
-async def _data(pod: Object, kind: str, reference: Object, find: Find) -> dict[str, str] | None:
+async def _data(pod: api.Pod, kind: _SourceKind, reference: _SourceReference, find: Find) -> dict[str, str] | None:
     """Returns the data of a ConfigMap or Secret as it is stored, or None if it is optional and missing."""
-    resource, singular, _ = _SOURCES[kind]
-    source = await find(resource, pod["metadata"]["namespace"], reference["name"])
+    namespace, name = pod["metadata"]["namespace"], reference["name"]
+    source: api.ConfigMap | api.Secret | None
+    if kind == "Secret":
+        source = await find(api.SECRETS, namespace, name)
+    else:
+        source = await find(api.CONFIG_MAPS, namespace, name)
     if source is None:
         if reference.get("optional"):
             return None
-        raise RuntimeFailure(CONFIG_ERROR, f'{singular} "{reference["name"]}" not found')
-    data: dict[str, str] = source.get("data") or {}
-    return data
+        raise RuntimeFailure(CONFIG_ERROR, f'{kind.lower()} "{name}" not found')
+    return source.get("data") or {}
 
 
-def _decode(kind: str, stored: str) -> str:
+def _decode(kind: _SourceKind, stored: str) -> str:
     """Returns the text of one value of a ConfigMap or Secret."""
-    is_secret = _SOURCES[kind][0] == "secrets"
-    return b64decode(stored).decode("utf-8", "replace") if is_secret else stored
+    return b64decode(stored).decode("utf-8", "replace") if kind == "Secret" else stored
 
 
-def service_variables(pod: Object, services: Iterable[Object]) -> dict[str, str]:
+def service_variables(pod: api.Pod, services: Iterable[api.Service]) -> dict[str, str]:
     """Returns variables such as WEB_SERVICE_HOST for the API server and the Services in the pod's namespace.
 
     Services without a cluster IP are skipped.
@@ -164,7 +175,7 @@ def service_variables(pod: Object, services: Iterable[Object]) -> dict[str, str]
         is_api_server = (metadata["namespace"], metadata["name"]) == ("default", "kubernetes")
         is_linked = is_api_server or (has_links and metadata["namespace"] == namespace)
         ports = service["spec"].get("ports") or ()
-        if address in (None, "", "None") or not ports or not is_linked:
+        if not address or address == "None" or not ports or not is_linked:
             continue
         name = _variable(metadata["name"])
         first = ports[0]
@@ -191,7 +202,7 @@ def _variable(name: str) -> str:
     return name.upper().replace("-", "_")
 
 
-def _protocol(port: Object) -> str:
+def _protocol(port: api.ServicePort) -> str:
     return str(port.get("protocol") or "TCP").lower()
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.client import Object
+from apiserver.objects import api
 
 MAX_HOSTNAME = 63
 """The length of a DNS label. As in the kubelet, a longer pod name is truncated."""
@@ -28,14 +28,14 @@ class ClusterDns(NamedTuple):
     domain: str = "cluster.local"
 
 
-def hostname_of(pod: Object) -> str:
+def hostname_of(pod: api.Pod) -> str:
     if pod["spec"].get("hostnameOverride"):
         return str(pod["spec"]["hostnameOverride"])
     name: str = pod["spec"].get("hostname") or pod["metadata"]["name"]
     return name[:MAX_HOSTNAME].rstrip("-.")
 
 
-def hosts_file(pod: Object, address: str, domain: str) -> str:
+def hosts_file(pod: api.Pod, address: str, domain: str) -> str:
     """Returns the content of the pod's /etc/hosts."""
     name, subdomain = hostname_of(pod), None if pod["spec"].get("hostnameOverride") else pod["spec"].get("subdomain")
     full = f"{name}.{subdomain}.{pod['metadata']['namespace']}.svc.{domain}\t" if subdomain else ""

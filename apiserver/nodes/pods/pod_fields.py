@@ -11,7 +11,10 @@ from collections.abc import Mapping
 from decimal import ROUND_CEILING
 from typing import NamedTuple
 
-from apiserver.client import Object
+from apiserver.nodes.pods.container_fields import (
+    SPEC_FIELDS,
+)
+from apiserver.objects import api
 from apiserver.objects.meta import parse_quantity
 
 _KEYED = re.compile(r"metadata\.(labels|annotations)\['(.*)'\]")
@@ -20,7 +23,7 @@ _KEYED = re.compile(r"metadata\.(labels|annotations)\['(.*)'\]")
 class DownwardApiSource(NamedTuple):
     """The inputs of the downward API. The node's `allocatable` resources are the default limits of containers."""
 
-    pod: Object
+    pod: api.Pod
     pod_address: str
     host_address: str
     allocatable: Mapping[str, str]
@@ -31,9 +34,10 @@ def field_value(downward: DownwardApiSource, path: str) -> str:
     metadata, spec = downward.pod["metadata"], downward.pod["spec"]
     keyed = _KEYED.fullmatch(path)
     if keyed is not None:
-        return str((metadata.get(keyed[1]) or {}).get(keyed[2], ""))
+        entries = metadata.get("labels") if keyed[1] == "labels" else metadata.get("annotations")
+        return str((entries or {}).get(keyed[2], ""))
     if path in ("metadata.labels", "metadata.annotations"):
-        entries = metadata.get(path.removeprefix("metadata.")) or {}
+        entries = (metadata.get("labels") if path == "metadata.labels" else metadata.get("annotations")) or {}
         return "\n".join(f"{name}={json.dumps(value, ensure_ascii=False)}" for name, value in sorted(entries.items()))
     values = {
         "metadata.name": metadata["name"],
@@ -51,11 +55,12 @@ def field_value(downward: DownwardApiSource, path: str) -> str:
     return str(values[path])
 
 
-def resource_value(downward: DownwardApiSource, container: Object, reference: Object) -> str:
+def resource_value(downward: DownwardApiSource, container: api.Container, reference: api.ResourceFieldSelector) -> str:
     """Returns a request or limit in units of the divisor, rounded up, such as "250" for 250m with divisor 1m."""
     kind, _, resource = reference["resource"].partition(".")
     resources = container.get("resources") or {}
-    quantity = (resources.get(kind) or {}).get(resource)
+    quantities = {"limits": resources.get("limits"), "requests": resources.get("requests")}.get(kind)
+    quantity = (quantities or {}).get(resource)
     if quantity is None and kind == "limits":
         shared = (downward.pod["spec"].get("resources") or {}).get("limits") or {}
         quantity = shared.get(resource) or downward.allocatable.get(resource)
@@ -63,10 +68,9 @@ def resource_value(downward: DownwardApiSource, container: Object, reference: Ob
     return str(int((parse_quantity(quantity or "0") / divisor).to_integral_value(ROUND_CEILING)))
 
 
-def find_container(pod: Object, name: str) -> Object:
+def find_container(pod: api.Pod, name: str) -> api.Container:
     """Returns the spec of the named container. Raises ValueError."""
-    fields = ("containers", "initContainers", "ephemeralContainers")
-    containers: list[Object] = [container for field in fields for container in pod["spec"].get(field) or ()]
+    containers: list[api.Container] = [container for field in SPEC_FIELDS for container in pod["spec"].get(field) or ()]
     for container in containers:
         if container["name"] == name:
             return container

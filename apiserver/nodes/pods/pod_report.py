@@ -6,30 +6,36 @@ Upstream: pkg/kubelet/kubelet_pods.go.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
-from apiserver.client import Object
 from apiserver.features import is_enabled
-from apiserver.nodes.pods.container_tracker import KILLED, LOST_MESSAGE, POD, STATUS_UNKNOWN, ContainerTracker
+from apiserver.nodes.pods.container_fields import (
+    StatusField,
+)
+from apiserver.nodes.pods.container_tracker import KILLED, LOST_MESSAGE, STATUS_UNKNOWN, ContainerTracker
+from apiserver.nodes.pods.pod_size import without_pod_level
 from apiserver.nodes.pods.state_machine import EVICTED, PodStateMachine
 from apiserver.nodes.reports.pod_conditions import ConditionStatus, build_pod_conditions, preserve_timestamps
 from apiserver.nodes.reports.resizing import total_resources
 from apiserver.nodes.reports.restarts import restart_conditions
 from apiserver.nodes.reports.termination_messages import limit_to_share
 from apiserver.nodes.runtime import Container
+from apiserver.objects import api
 from apiserver.objects.meta import format_time
 
-FIELDS = (
+FIELDS: tuple[tuple[StatusField, tuple[str, ...]], ...] = (
     ("containerStatuses", ("main",)),
     ("initContainerStatuses", ("init", "sidecar")),
     ("ephemeralContainerStatuses", ("ephemeral",)),
 )
-_NOT_FOUND = {
+# The types have no nulls, but Go encodes a zero time as one.
+_ZERO_TIME = cast("str", None)
+_NOT_FOUND: api.ContainerStateTerminated = {
     "exitCode": KILLED,
     "reason": STATUS_UNKNOWN,
     "message": "The container could not be located when the pod was terminated",
-    "startedAt": None,
-    "finishedAt": None,
+    "startedAt": _ZERO_TIME,
+    "finishedAt": _ZERO_TIME,
 }
 
 WriteTime = Callable[[float], str]
@@ -43,12 +49,14 @@ class HostInfo(NamedTuple):
     runtime: str
 
 
-def build_status(machine: PodStateMachine, host: HostInfo, now_s: float, write_time: WriteTime = format_time) -> Object:
+def build_status(
+    machine: PodStateMachine, host: HostInfo, now_s: float, write_time: WriteTime = format_time
+) -> api.PodStatus:
     """Builds the pod's status, without the fields that other clients write."""
     pod = machine.pod
     phase = phase_of(machine)
     now = write_time(now_s)
-    status: Object = {
+    status: api.PodStatus = {
         "phase": phase,
         "observedGeneration": pod["metadata"].get("generation", 1),
         "startTime": write_time(machine.started_s),
@@ -145,20 +153,20 @@ def _unready_names(machine: PodStateMachine, *roles: str) -> Sequence[str]:
 
 def _container_status(
     machine: PodStateMachine, tracker: ContainerTracker, runtime: str, write_time: WriteTime
-) -> Object:
+) -> api.ContainerStatus:
     current = tracker.current
     image = tracker.spec.get("image", "")
     wanted = machine.size.allocated_resources(tracker)
     state, last = _states(machine, tracker, runtime, write_time)
     resources = tracker.resources if tracker.is_running else wanted
-    status: Object = {
+    status: api.ContainerStatus = {
         "name": tracker.name,
         "image": image,
         "imageID": current.image if current is not None else "",
         "ready": tracker.is_ready,
         "started": tracker.is_started,
         "restartCount": current.attempt if current is not None else 0,
-        "resources": {name: quantities for name, quantities in resources.items() if name != POD},
+        "resources": without_pod_level(resources),
         "state": state,
         "lastState": last,
     }
@@ -174,7 +182,11 @@ def _container_status(
 
 
 def _report_removal(
-    status: Object, machine: PodStateMachine, tracker: ContainerTracker, runtime: str, write_time: WriteTime
+    status: api.ContainerStatus,
+    machine: PodStateMachine,
+    tracker: ContainerTracker,
+    runtime: str,
+    write_time: WriteTime,
 ) -> None:
     """Changes the status of a container to that after an eviction, which removes the pod's containers from the runtime.
 
@@ -183,50 +195,58 @@ def _report_removal(
     so we always report it. The kubelet kept the exit codes of init containers, and those that were 0.
     """
     if tracker.name in machine.evicted_containers and not tracker.has_succeeded:
-        last = {**_NOT_FOUND, "message": LOST_MESSAGE}
+        last: api.ContainerStateTerminated = {**_NOT_FOUND, "message": LOST_MESSAGE}
         status["restartCount"] += 1
     elif tracker.role == "main" and tracker.waiting is not None and tracker.current is not None:
         last = _terminated(machine, tracker.current, runtime, write_time)  # It was waiting for a restart.
     else:
         status["lastState"] = {}
         return
-    status |= {"state": {"terminated": dict(_NOT_FOUND)}, "lastState": {"terminated": last}, "imageID": ""}
+    status |= {"state": {"terminated": _NOT_FOUND.copy()}, "lastState": {"terminated": last}, "imageID": ""}
     status.pop("containerID", None)
 
 
-def _mount(mount: Object) -> Object:
-    shown = {"name": mount["name"], "mountPath": mount["mountPath"]}
+def _mount(mount: api.VolumeMount) -> api.VolumeMountStatus:
+    shown: api.VolumeMountStatus = {"name": mount["name"], "mountPath": mount["mountPath"]}
     return {**shown, "readOnly": True, "recursiveReadOnly": "Disabled"} if mount.get("readOnly") else shown
 
 
 def _states(
     machine: PodStateMachine, tracker: ContainerTracker, runtime: str, write_time: WriteTime
-) -> tuple[Object, Object]:
+) -> tuple[api.ContainerState, api.ContainerState]:
     """Returns the container's `state` and `lastState`."""
     current, before = tracker.current, tracker.previous
-    last = {"terminated": _terminated(machine, before, runtime, write_time)} if before is not None else {}
+    last: api.ContainerState = (
+        {"terminated": _terminated(machine, before, runtime, write_time)} if before is not None else {}
+    )
     if current is not None and current.state == "exited":
-        exited = {"terminated": _terminated(machine, current, runtime, write_time)}
+        exited: api.ContainerState = {"terminated": _terminated(machine, current, runtime, write_time)}
         if tracker.waiting is None or machine.is_terminating:
             return exited, last
         last = exited
     elif tracker.is_running and not tracker.post_start and current is not None:
         return {"running": {"startedAt": write_time(current.started_s)}}, last
     if machine.is_over and tracker.role == "main" and not machine.of_role("init", "sidecar"):
-        return {"terminated": dict(_NOT_FOUND)}, last
+        return {"terminated": _NOT_FOUND.copy()}, last
     if tracker.waiting is not None:
-        waiting = {"reason": tracker.waiting.reason, "message": tracker.waiting.message}
-        return {"waiting": {name: value for name, value in waiting.items() if value}}, last
+        waiting: api.ContainerStateWaiting = {}
+        if tracker.waiting.reason:
+            waiting["reason"] = tracker.waiting.reason
+        if tracker.waiting.message:
+            waiting["message"] = tracker.waiting.message
+        return {"waiting": waiting}, last
     is_initializing = tracker.role != "ephemeral" and bool(machine.of_role("init", "sidecar"))
     return {"waiting": {"reason": "PodInitializing" if is_initializing else "ContainerCreating"}}, last
 
 
-def _terminated(machine: PodStateMachine, exited: Container, runtime: str, write_time: WriteTime) -> Object:
-    state: Object = {
+def _terminated(
+    machine: PodStateMachine, exited: Container, runtime: str, write_time: WriteTime
+) -> api.ContainerStateTerminated:
+    state: api.ContainerStateTerminated = {
         "exitCode": exited.exit_code,
         "reason": exited.reason or ("Error" if exited.exit_code else "Completed"),
-        "startedAt": write_time(exited.started_s) if exited.started_s else None,
-        "finishedAt": write_time(exited.finished_s) if exited.finished_s else None,
+        "startedAt": write_time(exited.started_s) if exited.started_s else _ZERO_TIME,
+        "finishedAt": write_time(exited.finished_s) if exited.finished_s else _ZERO_TIME,
     }
     if exited.message:
         state["message"] = limit_to_share(exited.message, len(machine.trackers))

@@ -7,32 +7,43 @@ Upstream: pkg/kubelet/allocation and pkg/kubelet/kuberuntime.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import TypedDict
 
-from apiserver.client import Object
+from apiserver.client import AnyObject
 from apiserver.nodes.pods.actions import PodEvent
 from apiserver.nodes.pods.container_tracker import POD, ContainerTracker
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.resizing import Resizing, reported_resources
+from apiserver.objects import api
+
+
+class _WithPodLevel(TypedDict, total=False):
+    """The resources of a container, with the key POD. Other modules see them as ResourceRequirements."""
+
+    claims: list[api.CoreV1ResourceClaim]
+    limits: dict[str, str]
+    requests: dict[str, str]
+    pod: AnyObject
 
 
 class PodSize:
     """The resources of one pod. `trackers` has the state of its containers by name."""
 
-    def __init__(self, pod: Object, trackers: Mapping[str, ContainerTracker]) -> None:
+    def __init__(self, pod: api.Pod, trackers: Mapping[str, ContainerTracker]) -> None:
         self.update(pod)
         self.rejection: ResizeRejection | None = None
         self.resizing = Resizing(pod)
         self._trackers = trackers
 
-    def update(self, pod: Object) -> None:
+    def update(self, pod: api.Pod) -> None:
         """Handles an update of the pod in the API."""
         spec, shared = pod["spec"], pod["spec"].get("resources")
-        containers = [container for field in ("initContainers", "containers") for container in spec.get(field) or ()]
+        containers = [*(spec.get("initContainers") or ()), *(spec.get("containers") or ())]
         self.pod = pod
-        self._desired = {
-            container["name"]: {**(container.get("resources") or {}), **({POD: shared} if shared else {})}
-            for container in containers
-        }
+        self._desired: dict[str, _WithPodLevel] = {}
+        for container in containers:
+            own = container.get("resources") or {}
+            self._desired[container["name"]] = {**own, POD: shared} if shared else {**own}
 
     @property
     def has_pending_resize(self) -> bool:
@@ -45,11 +56,11 @@ class PodSize:
         )
 
     @property
-    def allocated_pod(self) -> Object:
+    def allocated_pod(self) -> api.Pod:
         """The pod with its allocated resources."""
         if self.rejection is None:
             return self.pod
-        spec = dict(self.pod["spec"])
+        spec = self.pod["spec"].copy()
         for field in ("initContainers", "containers"):
             if spec.get(field):
                 spec[field] = [
@@ -57,11 +68,11 @@ class PodSize:
                     for container in spec[field]
                 ]
         if spec.get("resources"):
-            allocated = [tracker.resources[POD] for tracker in self._running() if POD in tracker.resources]
+            allocated = [pod_level_of(tracker.resources) for tracker in self._running() if POD in tracker.resources]
             spec["resources"] = allocated[0] if allocated else spec["resources"]
         return {**self.pod, "spec": spec}
 
-    def allocated_resources(self, tracker: ContainerTracker) -> Object:
+    def allocated_resources(self, tracker: ContainerTracker) -> api.ResourceRequirements:
         """Returns the resources that are allocated to a container."""
         is_kept = self.rejection is not None and tracker.current is not None
         return tracker.resources if is_kept else self._desired.get(tracker.name, {})
@@ -83,8 +94,21 @@ class PodSize:
         )
 
 
-def with_pod_resources(pod: Object, status: Object) -> Object:
+def with_pod_resources(pod: api.Pod, status: api.ContainerStatus) -> api.ContainerStatus:
     """Adds the pod-level resources to a container status that an earlier kubelet has written."""
     if not pod["spec"].get("resources") or status.get("resources") is None:
         return status
-    return {**status, "resources": {**status["resources"], POD: reported_resources(pod)}}
+    resources: _WithPodLevel = {**status["resources"], POD: reported_resources(pod)}
+    return {**status, "resources": resources}
+
+
+def pod_level_of(resources: AnyObject) -> api.ResourceRequirements:
+    """Returns the pod-level resources that those of a container include, or {}."""
+    return resources.get(POD) or {}
+
+
+def without_pod_level(resources: api.ResourceRequirements) -> api.ResourceRequirements:
+    """Returns a copy of a container's resources as the API has them."""
+    own: _WithPodLevel = {**resources}
+    own.pop(POD, None)
+    return own

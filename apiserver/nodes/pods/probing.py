@@ -7,10 +7,16 @@ from __future__ import annotations
 
 from typing import Literal
 
-from apiserver.client import Object
+from apiserver.objects import api
 
 ProbeKind = Literal["startup", "readiness", "liveness"]
 PROBE_KINDS: tuple[ProbeKind, ...] = ("startup", "readiness", "liveness")
+PROBE_FIELDS: dict[str, Literal["startupProbe", "readinessProbe", "livenessProbe"]] = {
+    "startup": "startupProbe",
+    "readiness": "readinessProbe",
+    "liveness": "livenessProbe",
+}
+"""The field of a container that defines each kind of probe."""
 FIRST_EXTRA_S = 0.1
 """The delay of the first extra probe of a container that is not ready yet.
 
@@ -36,7 +42,7 @@ class ProbeState:
         "_count", "_extra_s", "_is_extra", "_last", "_tick_s", "is_running", "kind", "next_s", "result", "spec"
     )  # fmt: skip
 
-    def __init__(self, kind: ProbeKind, spec: Object, started_s: float) -> None:
+    def __init__(self, kind: ProbeKind, spec: api.Probe, started_s: float) -> None:
         self.kind = kind
         self.spec = spec
         self.result: bool | None = None
@@ -90,7 +96,13 @@ class ProbeState:
         return True
 
 
-def find_port(container: Object, action: Object) -> int:
+def hook_of(container: api.Container, name: str) -> api.LifecycleHandler:
+    """Returns the "postStart" or "preStop" hook of a container that has it."""
+    lifecycle = container["lifecycle"]
+    return lifecycle["postStart"] if name == "postStart" else lifecycle["preStop"]
+
+
+def find_port(container: api.Container, action: api.HTTPGetAction | api.TCPSocketAction | api.GRPCAction) -> int:
     """Resolves the port, which may be named, of an httpGet or tcpSocket action. Raises ValueError for an unknown name."""
     port = action.get("port") or 80
     if isinstance(port, int) or port.isdigit():

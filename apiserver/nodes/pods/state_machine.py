@@ -20,14 +20,19 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from apiserver.client import Object, is_finished
+from apiserver.client import is_finished
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, PodEvent, StepContext, Verb
+from apiserver.nodes.pods.container_fields import (
+    STATUS_FIELD_OF,
+    ContainerField,
+)
 from apiserver.nodes.pods.container_tracker import ContainerTracker, ReadTime, Role, WaitingState
 from apiserver.nodes.pods.pod_size import PodSize, with_pod_resources
 from apiserver.nodes.pods.running_containers import RunningContainers
 from apiserver.nodes.reports.pod_conditions import format_delay, format_pod
 from apiserver.nodes.reports.restarts import BackOff
 from apiserver.nodes.runtime import Container, Sandbox
+from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true, parse_time
 from kvcluster.support.timing.clock import backoff_s
 
@@ -42,7 +47,8 @@ It must be well below the first backoff of 10 s, so that a client sees both, as 
 EVICTED = "Evicted"
 CANCELLABLE: tuple[Verb, ...] = ("mount", "pull")
 """The actions that may be cancelled when the pod terminates. `finish` then gets an ActionFailure."""
-CONTAINER_FIELDS: tuple[tuple[str, Role], ...] = (
+
+CONTAINER_FIELDS: tuple[tuple[ContainerField, Role], ...] = (
     ("initContainers", "init"),
     ("containers", "main"),
     ("ephemeralContainers", "ephemeral"),
@@ -72,7 +78,7 @@ class PodStateMachine:
             handles the containers of a pod one after the other, which shows only if one of them takes long.
     """
 
-    def __init__(self, pod: Object, now_s: float, read_time: ReadTime = parse_time) -> None:
+    def __init__(self, pod: api.Pod, now_s: float, read_time: ReadTime = parse_time) -> None:
         self.pod = pod
         self._read_time = read_time
         self.trackers: dict[str, ContainerTracker] = {}
@@ -104,7 +110,7 @@ class PodStateMachine:
 
     # ------------------------------------------------------------------------------------------------ inputs
 
-    def update(self, pod: Object) -> None:
+    def update(self, pod: api.Pod) -> None:
         """Handles an update of the pod, such as a deletion, a new image or a new ephemeral container."""
         self.pod = pod
         self.size.update(pod)
@@ -128,7 +134,9 @@ class PodStateMachine:
         """Stops all containers for good, because the node is under pressure. Does nothing if the pod is terminating."""
         if not self.is_terminating:
             self.eviction_message = message
-            self.evicted_containers = [each.name for each in self.of_role("main", "sidecar") if each.is_running]
+            self.evicted_containers = [
+                tracker.name for tracker in self.of_role("main", "sidecar") if tracker.is_running
+            ]
             self._context.record("Warning", EVICTED, message)
             self._terminate(now_s + min(self._running.grace_s, max_grace_s))
 
@@ -448,7 +456,7 @@ class PodStateMachine:
         for field, role in CONTAINER_FIELDS:
             known = {
                 container_status["name"]: with_pod_resources(pod, container_status)
-                for container_status in status.get(f"{field[:-1]}Statuses") or ()
+                for container_status in status.get(STATUS_FIELD_OF[field]) or ()
             }
             for container in spec.get(field) or ():
                 name: str = container["name"]
@@ -468,11 +476,11 @@ class PodStateMachine:
             yield action
 
 
-def is_finished_early(pod: Object) -> bool:
+def is_finished_early(pod: api.Pod) -> bool:
     """Returns whether a pod has a terminal phase although a container runs. A kubelet never writes that, but a test may."""
     if not is_finished(pod):
         return False
-    statuses = [status for field, _ in CONTAINER_FIELDS for status in pod["status"].get(f"{field[:-1]}Statuses") or ()]
+    statuses = [status for field, _ in CONTAINER_FIELDS for status in pod["status"].get(STATUS_FIELD_OF[field]) or ()]
     return any("running" in (status.get("state") or {}) for status in statuses)
 
 

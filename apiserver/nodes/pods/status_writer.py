@@ -11,9 +11,10 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 
-from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, key_of
+from apiserver.client import Client, ObjectT, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
 from apiserver.nodes.reports.pod_conditions import build_status_patch, is_overwritten, is_reported, order_conditions
+from apiserver.objects import api
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing.clock import backoff_s
 
@@ -41,7 +42,7 @@ class StatusWriter:
         self,
         client: Client,
         clock: TimerClock,
-        pod: Object,
+        pod: api.Pod,
         limiter: AbstractAsyncContextManager[None] = nullcontext(),
     ) -> None:
         self.version = _version(pod)
@@ -49,9 +50,9 @@ class StatusWriter:
         self._clock = clock
         self._pod = pod  # The last observed version.
         self._limiter = limiter
-        self.status: Object = pod.get("status") or {}
+        self.status: api.PodStatus = pod.get("status") or {}
         self._written = self.status
-        self._stored: Object | None = self.status  # None means unknown, after a failed write.
+        self._stored: api.PodStatus | None = self.status  # None means unknown, after a failed write.
         self.accepted = self.status  # The response to the last write, with the server's defaults.
         self._writing: asyncio.Task[None] | None = None
         self._backoff: asyncio.Event | None = None  # Setting it interrupts the current backoff.
@@ -66,7 +67,7 @@ class StatusWriter:
         """Whether another client has changed the status since it was written."""
         return _version(self._pod) > self.version and is_overwritten(self._pod, self.accepted)
 
-    def observe(self, pod: Object) -> None:
+    def observe(self, pod: api.Pod) -> None:
         """Records an update of the pod in the API. Call `update` afterward."""
         self._pod = pod
 
@@ -76,7 +77,7 @@ class StatusWriter:
         if self._backoff is not None:
             self._backoff.set()
 
-    def update(self, status: Object) -> asyncio.Task[None] | None:
+    def update(self, status: api.PodStatus) -> asyncio.Task[None] | None:
         """Starts writing the status if it has changed. Returns the task, or None if no new write was started."""
         if status == self.status and not self.is_overwritten:
             return None
@@ -101,7 +102,7 @@ class StatusWriter:
         name = metadata["name"]
         namespace = metadata["namespace"]
         uid = metadata["uid"]
-        await self._send(lambda: self._client.delete("pods", name, namespace, grace_period_s=0, uid=uid))
+        await self._send(lambda: self._client.delete(api.PODS, name, namespace, grace_period_s=0, uid=uid))
 
     async def close(self) -> None:
         """Stops writing."""
@@ -122,7 +123,7 @@ class StatusWriter:
             self.version, self.accepted = _version(response), response["status"]
         self._writing = None
 
-    async def _patch(self) -> Object:
+    async def _patch(self) -> api.Pod:
         metadata, status = self._pod["metadata"], self.status
         before = None if self.is_overwritten else self._stored
         if before is not None:
@@ -130,11 +131,11 @@ class StatusWriter:
         changes = build_status_patch(status, before) | order_conditions(status, self._pod)
         patch = {"metadata": {"uid": metadata["uid"]}, "status": changes}
         self._stored = None
-        response = await self._client.patch_status("pods", metadata["name"], patch, metadata["namespace"])
+        response = await self._client.patch_status(api.PODS, metadata["name"], patch, metadata["namespace"])
         self._written = self._stored = status
         return response
 
-    async def _send(self, send: Callable[[], Awaitable[Object]]) -> Object | None:
+    async def _send(self, send: Callable[[], Awaitable[ObjectT]]) -> ObjectT | None:
         """Sends a request with retries. Returns the response, or None once the watch has reported the pod's deletion.
 
         A 404 does not prove that the pod is gone, because a proxy can also send one.
@@ -171,5 +172,5 @@ class StatusWriter:
             self._backoff.clear()
 
 
-def _version(pod: Object) -> int:
+def _version(pod: api.Pod) -> int:
     return int(pod["metadata"]["resourceVersion"])

@@ -10,8 +10,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from apiserver.client import Object
+from apiserver.nodes.pods.container_fields import (
+    SPEC_FIELDS,
+)
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.objects import api
 
 CONFIG_ERROR = "CreateContainerConfigError"
 MAX_EXPANSION = 4 * 1024 * 1024
@@ -41,10 +44,9 @@ class SizeLimit:
             raise RuntimeFailure(CONFIG_ERROR, message)
 
 
-def max_expansion_of(pod: Object) -> int:
+def max_expansion_of(pod: api.Pod) -> int:
     """Returns the share of MAX_EXPANSION that each container of the pod has."""
-    fields = ("containers", "initContainers", "ephemeralContainers")
-    count = sum(len(pod["spec"].get(field) or ()) for field in fields)
+    count = sum(len(pod["spec"].get(field) or ()) for field in SPEC_FIELDS)
     return MAX_EXPANSION // max(count, 1)
 
 
@@ -72,7 +74,7 @@ def referenced_names(template: str) -> set[str]:
     return set(_REFERENCE.findall(template)) - {""}
 
 
-def variables_for_probes(container: Object) -> dict[str, str]:
+def variables_for_probes(container: api.Container) -> dict[str, str]:
     """Returns the variables to which the command of an exec probe can refer: those of `env`, as the spec has them.
 
     A reference within a value is not expanded, and a variable with `valueFrom` is empty.

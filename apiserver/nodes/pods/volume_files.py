@@ -9,18 +9,19 @@ from base64 import b64decode
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple
+from typing import Any, Final, NamedTuple
 
-from apiserver.client import Client, Informer, InformerFactory, Object, TimerClock
+from apiserver.client import Client, Informer, InformerFactory, ObjectT, TimerClock
 from apiserver.client.resources import name_selector
 from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusError, ignoring
 from apiserver.nodes.pods.environment import Find
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.objects import api
 from apiserver.objects.placement.volumes import is_prebound_to, pvc_name_of
 
-FILE_KINDS = ("configMap", "secret", "downwardAPI", "projected")
+FILE_KINDS: Final = ("configMap", "secret", "downwardAPI", "projected")
 DEFAULT_MODE = 0o644
 
 
@@ -34,7 +35,7 @@ class Sources:
     def __init__(self, client: Client, clock: TimerClock) -> None:
         self._client = client
         self._informers = InformerFactory(client, clock)
-        self._users: dict[Informer, dict[str, Callable[[], object]]] = {}
+        self._users: dict[Informer[Any], dict[str, Callable[[], object]]] = {}
 
     async def __aenter__(self) -> Sources:
         self._informers.start()
@@ -43,7 +44,7 @@ class Sources:
     async def __aexit__(self, *_: object) -> None:
         await self._informers.stop()
 
-    async def find(self, resource: str, namespace: str, name: str) -> Object | None:
+    async def find(self, resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Reads the object from the server. Returns None if it does not exist."""
         # The kubelet finds objects with a watch, so a name such as "a/b" is only absent.
         with ignoring("NotFound"), suppress(InvalidNameError):
@@ -51,8 +52,8 @@ class Sources:
         return None
 
     async def get_and_watch(
-        self, uid: str, on_change: Callable[[], object], resource: str, namespace: str, name: str
-    ) -> Object | None:
+        self, uid: str, on_change: Callable[[], object], resource: api.Resource[ObjectT], namespace: str, name: str
+    ) -> ObjectT | None:
         """Returns the object or None, and watches it.
 
         Calls `on_change` after each later change, until `unregister_pod` is called with the pod's `uid`.
@@ -77,7 +78,7 @@ class Sources:
                 self._informers.drop(informer)
 
 
-def _call_all(callbacks: Mapping[str, Callable[[], object]], _: Object) -> None:
+def _call_all(callbacks: Mapping[str, Callable[[], object]], _: object) -> None:
     for callback in list(callbacks.values()):
         callback()
 
@@ -87,8 +88,10 @@ class File(NamedTuple):
     mode: int = DEFAULT_MODE
 
 
+_ConfigMapSource = api.ConfigMapVolumeSource | api.ConfigMapProjection
+_SecretSource = api.SecretVolumeSource | api.SecretProjection
 Files = dict[str, File]
-IssueToken = Callable[[Object], Awaitable[str]]
+IssueToken = Callable[[api.ServiceAccountTokenProjection], Awaitable[str]]
 """A callback that issues a short-lived token for the serviceAccountToken source of a projected volume."""
 
 
@@ -96,84 +99,119 @@ class VolumeError(Exception):
     """The volume cannot be created. The message is for the kubelet's event."""
 
 
-async def find_bound_volume(pod: Object, volume: Object, find: Find) -> Object:
+async def find_bound_volume(pod: api.Pod, volume: api.Volume, find: Find) -> api.PersistentVolume:
     """Returns the PersistentVolume that is bound to the volume's PVC. Raises VolumeError."""
     metadata = pod["metadata"]
     name = pvc_name_of(volume, metadata["name"])
-    pvc = await find("persistentvolumeclaims", metadata["namespace"], name)
+    pvc = await find(api.PERSISTENT_VOLUME_CLAIMS, metadata["namespace"], name)
     if pvc is None:
         raise VolumeError(f'persistentvolumeclaim "{name}" not found')
     bound = pvc["spec"].get("volumeName") or ""
-    persistent_volume = await find("persistentvolumes", "", bound) if bound else None
+    persistent_volume = await find(api.PERSISTENT_VOLUMES, "", bound) if bound else None
     # A PVC can name a PersistentVolume that is bound to another PVC.
     if persistent_volume is None or not is_prebound_to(persistent_volume, pvc):
         raise VolumeError(f'persistentvolumeclaim "{name}" is not bound')
     return persistent_volume
 
 
-def mount_failure(volume: Object, error: Exception) -> RuntimeFailure:
+def mount_failure(volume: api.Volume, error: Exception) -> RuntimeFailure:
     """Returns the failure of a pod's mount action for one volume, with the message for the kubelet's event."""
     cause = format_os_error(error) if isinstance(error, OSError) else str(error)
     return RuntimeFailure("FailedMount", f'MountVolume.SetUp failed for volume "{volume["name"]}" : {cause}')
 
 
-async def build_files(downward: DownwardApiSource, volume: Object, find: Find, issue: IssueToken) -> Files:
+async def build_files(downward: DownwardApiSource, volume: api.Volume, find: Find, issue: IssueToken) -> Files:
     """Returns the files of a volume by path. Raises VolumeError."""
-    if "projected" not in volume:
-        kind = next(kind for kind in FILE_KINDS if kind in volume)
-        return await _source_files(downward, kind, volume[kind], volume[kind].get("defaultMode"), find, issue)
-    files: Files = {}
-    for source in volume["projected"].get("sources") or ():
-        ((kind, details),) = source.items()
-        files |= await _source_files(downward, kind, details, volume["projected"].get("defaultMode"), find, issue)
-    return files
+    namespace = downward.pod["metadata"]["namespace"]
+    if "projected" in volume:
+        files: Files = {}
+        for source in volume["projected"].get("sources") or ():
+            files |= await _projected_files(downward, source, _default_mode(volume["projected"]), find, issue)
+        return files
+    if "configMap" in volume:
+        config_map = volume["configMap"]
+        return await _config_map_files(namespace, config_map, _default_mode(config_map), find)
+    if "secret" in volume:
+        secret = volume["secret"]
+        return await _secret_files(namespace, secret.get("secretName") or "", secret, _default_mode(secret), find)
+    return _downward_files(downward, volume["downwardAPI"], _default_mode(volume["downwardAPI"]))
 
 
-async def _source_files(
-    downward: DownwardApiSource, kind: str, source: Object, mode: int | None, find: Find, issue: IssueToken
+def _default_mode(
+    source: api.ProjectedVolumeSource
+    | api.ConfigMapVolumeSource
+    | api.SecretVolumeSource
+    | api.DownwardAPIVolumeSource,
+) -> int:
+    mode = source.get("defaultMode")
+    return DEFAULT_MODE if mode is None else mode
+
+
+async def _projected_files(
+    downward: DownwardApiSource, source: api.VolumeProjection, mode: int, find: Find, issue: IssueToken
 ) -> Files:
-    mode = DEFAULT_MODE if mode is None else mode
+    namespace = downward.pod["metadata"]["namespace"]
+    (kind,) = source
     if kind == "serviceAccountToken":
+        token = source["serviceAccountToken"]
         try:
-            return {source["path"]: File((await issue(source)).encode(), mode)}
+            return {token["path"]: File((await issue(token)).encode(), mode)}
         except (StatusError, ServerUnreachableError) as error:
             raise VolumeError(f"failed to fetch token: {error}") from error
     if kind == "downwardAPI":
-        return {
-            item["path"]: File(_field(downward, item), item.get("mode", mode)) for item in source.get("items") or ()
-        }
-    if kind not in ("configMap", "secret"):
-        raise VolumeError(f"the source {kind} is not supported")
-    name = source.get("name") or source.get("secretName") or ""
-    obj = await find(f"{kind.lower()}s", downward.pod["metadata"]["namespace"], name)
-    if obj is None and not source.get("optional"):
-        raise VolumeError(f'{kind.lower()} "{name}" not found')
-    data = _content(kind, obj or {})
+        return _downward_files(downward, source["downwardAPI"], mode)
+    if kind == "configMap":
+        return await _config_map_files(namespace, source["configMap"], mode, find)
+    if kind == "secret":
+        return await _secret_files(namespace, source["secret"].get("name") or "", source["secret"], mode, find)
+    raise VolumeError(f"the source {kind} is not supported")
+
+
+async def _config_map_files(namespace: str, source: _ConfigMapSource, mode: int, find: Find) -> Files:
+    name = source.get("name") or ""
+    config_map = await find(api.CONFIG_MAPS, namespace, name)
+    if config_map is None:
+        if source.get("optional"):
+            return {}
+        raise VolumeError(f'configmap "{name}" not found')
+    data = {key: text.encode() for key, text in (config_map.get("data") or {}).items()}
+    data |= {key: b64decode(encoded) for key, encoded in (config_map.get("binaryData") or {}).items()}
+    return _select_keys("config", data, source, mode)
+
+
+async def _secret_files(namespace: str, name: str, source: _SecretSource, mode: int, find: Find) -> Files:
+    secret = await find(api.SECRETS, namespace, name)
+    if secret is None:
+        if source.get("optional"):
+            return {}
+        raise VolumeError(f'secret "{name}" not found')
+    data = {key: b64decode(encoded) for key, encoded in (secret.get("data") or {}).items()}
+    return _select_keys("secret", data, source, mode)
+
+
+def _select_keys(noun: str, data: Mapping[str, bytes], source: _ConfigMapSource | _SecretSource, mode: int) -> Files:
     if not source.get("items"):
         return {key: File(content, mode) for key, content in data.items()}
     files = {}
-    for item in source["items"]:
-        if item["key"] in data:
-            files[item["path"]] = File(data[item["key"]], item.get("mode", mode))
+    for selected in source["items"]:
+        if selected["key"] in data:
+            files[selected["path"]] = File(data[selected["key"]], selected.get("mode", mode))
         elif not source.get("optional"):
-            raise VolumeError(f"references non-existent {'config' if kind == 'configMap' else kind} key: {item['key']}")
+            raise VolumeError(f"references non-existent {noun} key: {selected['key']}")
     return files
 
 
-def _content(kind: str, obj: Object) -> dict[str, bytes]:
-    plain, encoded = obj.get("data") or {}, obj.get("binaryData") or {}
-    if kind == "secret":
-        plain, encoded = {}, plain
-    return {name: value.encode() for name, value in plain.items()} | {
-        name: b64decode(value) for name, value in encoded.items()
-    }
+def _downward_files(
+    downward: DownwardApiSource, source: api.DownwardAPIVolumeSource | api.DownwardAPIProjection, mode: int
+) -> Files:
+    return {file["path"]: File(_field(downward, file), file.get("mode", mode)) for file in source.get("items") or ()}
 
 
-def _field(downward: DownwardApiSource, item: Object) -> bytes:
+def _field(downward: DownwardApiSource, file: api.DownwardAPIVolumeFile) -> bytes:
     try:
-        if "fieldRef" in item:
-            return field_value(downward, item["fieldRef"]["fieldPath"]).encode()
-        reference = item["resourceFieldRef"]
+        if "fieldRef" in file:
+            return field_value(downward, file["fieldRef"]["fieldPath"]).encode()
+        reference = file["resourceFieldRef"]
         return resource_value(
             downward, find_container(downward.pod, reference.get("containerName", "")), reference
         ).encode()

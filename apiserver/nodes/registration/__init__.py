@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
+from typing import Literal
 
-from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, is_ready, resource_name
+from apiserver.client import AnyObject, Client, Object, ServerUnreachableError, TimerClock, is_ready, resource_name
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.reports.pod_conditions import preserve_timestamps
+from apiserver.nodes.reports.pod_conditions import preserve_transition_times
+from apiserver.objects import api
 from apiserver.objects.meta import format_micro_time
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
-NODES = resource_name("nodes")
-LEASES = resource_name("coordination.k8s.io/v1/leases")
 LEASE_NAMESPACE = "kube-node-lease"
 LEASE_DURATION_S = 40
 """The kubelet's default nodeLeaseDurationSeconds."""
@@ -47,11 +47,11 @@ class NodeRegistration:
         self._client = client
         self._clock = clock
         self._name = name
-        self._lease: Object | None = None
+        self._lease: api.Lease | None = None
         self._has_renewed = False
         self.reported_s = 0.0
 
-    async def register(self, build: Callable[[], Awaitable[Object]], *, preserve_existing: bool = False) -> Object:
+    async def register(self, build: Callable[[], Awaitable[api.Node]], *, preserve_existing: bool = False) -> api.Node:
         """Creates or updates the Node and its Lease, and returns the Node. Retries while the API server is starting.
 
         Args:
@@ -73,7 +73,7 @@ class NodeRegistration:
             failures += 1
             await self._clock.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))
 
-    async def renew(self, node: Object) -> None:
+    async def renew(self, node: api.Node) -> None:
         """Renews or creates the Lease, which is owned by the Node. After an error, the next call reads the Lease again."""
         lease, self._lease = self._lease, None
         lease = await self._write_lease(lease, node)
@@ -92,37 +92,39 @@ class NodeRegistration:
         """Whether a periodic status report is due, even if nothing has changed."""
         return self._clock.monotonic_s() - self.reported_s >= REPORT_INTERVAL_S
 
-    async def report(self, node: Object, status: Object) -> Object:
+    async def report(self, node: api.Node, status: api.NodeStatus) -> api.Node:
         """Writes fields of the Node's status, and returns the Node. Conditions keep their timestamps from `node`."""
-        preserve_timestamps(status, node.get("status") or {})
+        preserve_transition_times(status, node.get("status") or {})
+        patch: AnyObject = status
         if "addresses" in status:  # A strategic merge would merge addresses of the same type.
-            status = {**status, "addresses": [{"$patch": "replace"}, *status["addresses"]]}
-        node = await self._client.patch_status(NODES, self._name, {"status": status})
+            patch = {**status, "addresses": [{"$patch": "replace"}, *status["addresses"]]}
+        node = await self._client.patch_status(api.NODES, self._name, {"status": patch})
         self.reported_s = self._clock.monotonic_s()
         return node
 
-    async def _write_lease(self, lease: Object | None, node: Object) -> Object:
+    async def _write_lease(self, lease: api.Lease | None, node: api.Node) -> api.Lease:
         now = format_micro_time(self._clock.now_s())
         if lease is None and self._has_renewed:  # a create that fails would use up one of the seeded UIDs
             with ignoring("NotFound"):
-                lease = await self._client.get(LEASES, self._name, LEASE_NAMESPACE)
+                lease = await self._client.get(api.LEASES, self._name, LEASE_NAMESPACE)
         if lease is None:
             with ignoring("AlreadyExists"):
-                return await self._client.create(LEASES, build_lease(node, now))
-            lease = await self._client.get(LEASES, self._name, LEASE_NAMESPACE)
-        return await self._client.update(LEASES, {**lease, "spec": {**lease["spec"], "renewTime": now}})
+                return await self._client.create(api.LEASES, build_lease(node, now))
+            lease = await self._client.get(api.LEASES, self._name, LEASE_NAMESPACE)
+        return await self._client.update(api.LEASES, {**lease, "spec": {**lease["spec"], "renewTime": now}})
 
-    async def _register(self, built: Object, *, preserve_existing: bool) -> Object:
+    async def _register(self, built: api.Node, *, preserve_existing: bool) -> api.Node:
         try:
-            node = await self._client.create(NODES, built)
+            node = await self._client.create(api.NODES, built)
         except StatusError as error:
             if error.reason != "AlreadyExists":
                 raise
-            node = await self._client.get(NODES, self._name)
+            node = await self._client.get(api.NODES, self._name)
+            fields: tuple[Literal["annotations", "labels"], ...]
             fields = ("annotations",) if preserve_existing else ("annotations", "labels")
             wanted = {field: built["metadata"].get(field) or {} for field in fields}
             if any(entries.items() - (node["metadata"].get(field) or {}).items() for field, entries in wanted.items()):
-                node = await self._client.patch(NODES, self._name, {"metadata": wanted})
+                node = await self._client.patch(api.NODES, self._name, {"metadata": wanted})
             if not preserve_existing or not is_ready(node) or "capacity" not in node["status"]:
                 node = await self.report(node, built["status"])
         self.reported_s = self._clock.monotonic_s()
@@ -130,10 +132,10 @@ class NodeRegistration:
         return node
 
 
-def build_lease(node: Object, now: str) -> Object:
+def build_lease(node: api.Node, now: str) -> api.Lease:
     """Builds the Lease of a stored Node. `now` is a MicroTime."""
     metadata = node["metadata"]
-    owner = {"apiVersion": "v1", "kind": "Node", "name": metadata["name"], "uid": metadata["uid"]}
+    owner: api.OwnerReference = {"apiVersion": "v1", "kind": "Node", "name": metadata["name"], "uid": metadata["uid"]}
     return {
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from apiserver.features import current_features
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import node_matches, tolerates
 from apiserver.objects.placement.port_conflicts import have_conflict, host_ports
 from apiserver.objects.placement.resizing import DEFERRED, INFEASIBLE
@@ -42,7 +42,7 @@ class ResizeRejection(NamedTuple):
 
 
 def find_rejection(
-    pod: Object, node: Object, others: Sequence[Object], allocatable: Mapping[str, str]
+    pod: api.Pod, node: api.Node, others: Sequence[api.Pod], allocatable: Mapping[str, str]
 ) -> Rejection | None:
     """Returns the first reason why a kubelet rejects a new pod, or None.
 
@@ -75,7 +75,7 @@ def _failed_predicate(name: str, description: str) -> Rejection:
     return Rejection(name, f"Predicate {name} failed: {description}")
 
 
-def _find_shortage(pod: Object, others: Sequence[Object], allocatable: Mapping[str, str]) -> Rejection | None:
+def _find_shortage(pod: api.Pod, others: Sequence[api.Pod], allocatable: Mapping[str, str]) -> Rejection | None:
     """Returns why the pod's requests do not fit beside those of the node's other pods, or None.
 
     Extended resources that no device plugin provides are not checked, because a ResourceClaim may back them.
@@ -93,7 +93,7 @@ def _find_shortage(pod: Object, others: Sequence[Object], allocatable: Mapping[s
     return None
 
 
-def find_forbidden_sysctl(pod: Object) -> Rejection | None:
+def find_forbidden_sysctl(pod: api.Pod) -> Rejection | None:
     """Returns the rejection of a pod with an unsafe sysctl by a kubelet without --allowed-unsafe-sysctls, or None."""
     for sysctl in (pod["spec"].get("securityContext") or {}).get("sysctls") or ():
         name = sysctl["name"]
@@ -105,7 +105,7 @@ def find_forbidden_sysctl(pod: Object) -> Rejection | None:
 
 
 def find_resize_rejection(
-    pod: Object, others: Iterable[Object], allocatable: Mapping[str, str]
+    pod: api.Pod, others: Iterable[api.Pod], allocatable: Mapping[str, str]
 ) -> ResizeRejection | None:
     """Returns why the pod's resize does not fit now, or None. `others` must carry their allocated resources."""
     available, requested = parse_resource_list(dict(allocatable)), pod_requests(pod["spec"])

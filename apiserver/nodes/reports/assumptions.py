@@ -15,7 +15,8 @@ from enum import StrEnum
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from apiserver.client import Object, controller_of
+from apiserver.client import controller_of
+from apiserver.objects import api
 
 MAX_ASSUMPTIONS = 1_000
 """The assumptions that a record keeps, in less than 1 MB. Further ones are only counted."""
@@ -115,10 +116,10 @@ class Assumptions(NamedTuple):
     def from_json(cls, document: Mapping[str, Any]) -> Assumptions:
         """The inverse of `to_json`."""
         pods = {}
-        for item in document["items"]:
-            fields = {name: item[name] for name in Assumption._fields}
-            fields["outcome"] = Outcome(item["outcome"])
-            pods[Assumption(**fields)] = item["pod"]
+        for entry in document["items"]:
+            fields = {name: entry[name] for name in Assumption._fields}
+            fields["outcome"] = Outcome(entry["outcome"])
+            pods[Assumption(**fields)] = entry["pod"]
         dropped = {Outcome(outcome): count for outcome, count in document["dropped"].items()}
         return cls(pods, dropped, document["gap"])
 
@@ -143,7 +144,7 @@ class AssumptionRecord:
         return Assumptions(dict(self._pods), dict(self._dropped))
 
 
-def build_assumption(pod: Object, container: Object, outcome: Outcome) -> Assumption:
+def build_assumption(pod: api.Pod, container: api.Container, outcome: Outcome) -> Assumption:
     """Returns the assumption that a container, given by its spec, has this outcome."""
     metadata, controller = pod["metadata"], controller_of(pod)
     workload = f"Pod/{metadata['name']}" if controller is None else f"{controller['kind']}/{controller['name']}"
@@ -151,7 +152,7 @@ def build_assumption(pod: Object, container: Object, outcome: Outcome) -> Assump
     return Assumption(metadata["namespace"], workload, container["name"], image, _read_command(container), outcome)
 
 
-def _read_command(container: Object) -> str:
+def _read_command(container: api.Container) -> str:
     written = " ".join((*(container.get("command") or ()), *(container.get("args") or ())))
     line = " ".join(written.split(maxsplit=MAX_COMMAND_CHARACTERS))  # Further words are truncated anyway.
     if len(line) > MAX_COMMAND_CHARACTERS:

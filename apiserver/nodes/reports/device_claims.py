@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 from apiserver.errors import ignoring
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.resource_claims import (
     PodClaim,
     extended_resource_claim,
@@ -22,7 +22,9 @@ class ClaimRejectedError(Exception):
     """The pod may not use a ResourceClaim, so its devices are not prepared. The message is used in events."""
 
 
-async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]]) -> AsyncIterator[tuple[str, Object]]:
+async def read_claims(
+    pod: api.Pod, get: Callable[[str, str], Awaitable[api.ResourceClaim]]
+) -> AsyncIterator[tuple[str, api.ResourceClaim]]:
     """Yields each ResourceClaim with its name in the pod.
 
     `get` takes a name and a namespace. Raises ClaimRejectedError.
@@ -39,7 +41,7 @@ async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]])
         yield wanted.name, claim
 
 
-def _claim_error(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
+def _claim_error(pod: api.Pod, wanted: PodClaim, claim: api.ResourceClaim | None) -> str:
     """Returns the message for ClaimRejectedError, or "" if the pod may use the claim. `claim` is None if it is missing."""
     metadata, name = pod["metadata"], wanted.claim_name
     pod_key = f"{metadata['namespace']}/{metadata['name']}"
@@ -57,13 +59,15 @@ def _claim_error(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
     return ""
 
 
-def claim_statuses(container: Object, find: Callable[[str, str], Iterable[Object]]) -> list[Object]:
+def claim_statuses(
+    container: api.Container, find: Callable[[str, str], Iterable[api.ResourceHealth]]
+) -> list[api.ResourceStatus]:
     """Builds the entries of a container's allocatedResourcesStatus for its ResourceClaims.
 
     `find` takes the claim's name in the pod and a request name, and returns the devices with resourceID and health. The
     request name is "" for all requests, and never includes a subrequest.
     """
-    statuses = []
+    statuses: list[api.ResourceStatus] = []
     for claim in (container.get("resources") or {}).get("claims") or ():
         request = claim.get("request") or ""
         devices = {device["resourceID"]: device for device in find(claim["name"], request.partition("/")[0])}

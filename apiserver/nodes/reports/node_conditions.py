@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from apiserver.features import current_features
-from apiserver.objects.meta import Object, format_time
+from apiserver.objects import api
+from apiserver.objects.meta import format_time
 
 _HEALTHY = (
     ("MemoryPressure", "False", "KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
@@ -28,13 +29,15 @@ def kubelet_version() -> str:
     return f"v{current_features().release}"
 
 
-def has_conditions(status: Object, pressure: Collection[str]) -> bool:
+def has_conditions(status: api.NodeStatus, pressure: Collection[str]) -> bool:
     """Returns whether a Node's status has the conditions that a ready kubelet under this `pressure` reports."""
     by_type = {condition["type"]: condition.get("status") for condition in status.get("conditions") or ()}
     return all(by_type.get(type) == value for type, value, _, _ in (*_list_conditions(pressure), _READY))
 
 
-def build_node_conditions(now_s: float, problems: Sequence[str] = (), pressure: Collection[str] = ()) -> list[Object]:
+def build_node_conditions(
+    now_s: float, problems: Sequence[str] = (), pressure: Collection[str] = ()
+) -> list[api.NodeCondition]:
     """Builds the conditions. Any `problems` make the node NotReady. `pressure` has types such as "DiskPressure"."""
     now = format_time(now_s)
     ready = ("Ready", "False", "KubeletNotReady", ", ".join(problems)) if problems else _READY

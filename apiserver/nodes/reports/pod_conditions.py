@@ -6,8 +6,9 @@ Upstream: pkg/kubelet/status/generate.go.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
+from apiserver.objects import api
 from apiserver.objects.meta import Object, is_condition_true
 from apiserver.objects.placement.resizing import RESIZE_PENDING
 
@@ -16,8 +17,8 @@ RESIZE_CONDITIONS = (RESIZE_PENDING, RESIZE_IN_PROGRESS)
 """The conditions that a pod has only during a resize."""
 _TERMINAL = ("Succeeded", "Failed")
 _OWN_CONDITIONS = ("PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled")
-_ADDRESS_LISTS = ("hostIPs", "podIPs")
-_OWN_FIELDS = (
+_ADDRESS_LISTS: Final = ("hostIPs", "podIPs")
+_OWN_FIELDS: Final = (
     "phase", "startTime", "hostIP", "podIP", *_ADDRESS_LISTS, "containerStatuses", "initContainerStatuses",
     "ephemeralContainerStatuses",
 )  # fmt: skip
@@ -34,7 +35,7 @@ def format_delay(seconds: float) -> str:
     return f"{minutes}m{rest}s" if minutes else f"{rest}s"
 
 
-def format_pod(pod: Object) -> str:
+def format_pod(pod: api.Pod) -> str:
     """Formats the pod's name, namespace and UID, such as "web_default(1c2b…)"."""
     metadata = pod["metadata"]
     return f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
@@ -54,9 +55,11 @@ class ConditionStatus(NamedTuple):
     message: str = ""
 
 
-def readiness_of(pod: Object) -> ConditionStatus:
+def readiness_of(pod: api.Pod) -> ConditionStatus:
     """Returns the Ready condition of a pod whose containers are ready, according to its readiness gates."""
-    conditions = {c["type"]: c.get("status") for c in (pod.get("status") or {}).get("conditions") or ()}
+    conditions = {
+        condition["type"]: condition.get("status") for condition in (pod.get("status") or {}).get("conditions") or ()
+    }
     unmet = []
     for gate in (pod.get("spec") or {}).get("readinessGates") or ():
         type = gate["conditionType"]
@@ -67,7 +70,7 @@ def readiness_of(pod: Object) -> ConditionStatus:
     return ConditionStatus("False", "ReadinessGatesNotReady", ", ".join(unmet)) if unmet else ConditionStatus("True")
 
 
-def is_stale(pod: Object) -> bool:
+def is_stale(pod: api.Pod) -> bool:
     """Returns whether the status lags behind the spec's generation, or its readiness conditions are out of date."""
     status = pod.get("status") or {}
     if status.get("observedGeneration", 0) != pod["metadata"].get("generation", 0):
@@ -83,7 +86,7 @@ def is_stale(pod: Object) -> bool:
     return (reported.get("status"), reported.get("message") or "") != (ready.status, ready.message)
 
 
-def is_overwritten(pod: Object, reported: Object) -> bool:
+def is_overwritten(pod: api.Pod, reported: api.PodStatus) -> bool:
     """Returns whether another client has changed a status field that the kubelet owns.
 
     Args:
@@ -96,7 +99,7 @@ def is_overwritten(pod: Object, reported: Object) -> bool:
     )
 
 
-def _owned_fields(status: Object) -> Object:
+def _owned_fields(status: api.PodStatus) -> Object:
     conditions = {
         condition["type"]: condition
         for condition in status.get("conditions") or ()
@@ -106,7 +109,7 @@ def _owned_fields(status: Object) -> Object:
 
 
 def build_pod_conditions(
-    pod: Object,
+    pod: api.Pod,
     phase: str,
     now: str,
     *,
@@ -114,7 +117,7 @@ def build_pod_conditions(
     uninitialized: Sequence[str],
     unready: Sequence[str],
     others: Mapping[str, ConditionStatus] = {},
-) -> list[Object]:
+) -> list[api.PodCondition]:
     """Builds the pod's conditions at the timestamp `now`.
 
     `uninitialized` and `unready` are container names in spec order. `others` are further conditions, by type.
@@ -144,19 +147,29 @@ def build_pod_conditions(
     return [_condition(type, readiness, now, generation) for type, readiness in conditions.items()]
 
 
-def preserve_timestamps(status: Object, before: Object) -> None:
-    """Copies startTime, and the lastTransitionTime of unchanged conditions, from `before` into `status`."""
+def preserve_transition_times(status: api.PodStatus | api.NodeStatus, before: api.PodStatus | api.NodeStatus) -> None:
+    """Copies the transition times of the unchanged conditions from `before`."""
     known = {condition["type"]: condition for condition in before.get("conditions") or ()}
     for condition in status.get("conditions") or ():
         old = known.get(condition["type"])
         if old is not None and old.get("status") == condition["status"] and old.get("lastTransitionTime"):
             condition["lastTransitionTime"] = old["lastTransitionTime"]
+
+
+def preserve_timestamps(status: api.PodStatus, before: api.PodStatus) -> None:
+    """Copies a pod's start time, and the transition times of its unchanged conditions, from `before`."""
+    preserve_transition_times(status, before)
     if "startTime" in status and before.get("startTime"):
         status["startTime"] = before["startTime"]
 
 
-def _condition(type: str, state: ConditionStatus, now: str, generation: int) -> Object:
-    condition = {"type": type, "status": state.status, "lastTransitionTime": now, "observedGeneration": generation}
+def _condition(type: str, state: ConditionStatus, now: str, generation: int) -> api.PodCondition:
+    condition: api.PodCondition = {
+        "type": type,
+        "status": state.status,
+        "lastTransitionTime": now,
+        "observedGeneration": generation,
+    }
     if state.reason:
         condition["reason"] = state.reason
     if state.message:
@@ -164,7 +177,7 @@ def _condition(type: str, state: ConditionStatus, now: str, generation: int) -> 
     return condition
 
 
-def is_reported(status: Object, stored: Object) -> bool:
+def is_reported(status: api.PodStatus, stored: api.PodStatus) -> bool:
     """Returns whether the stored status contains `status`. Other clients may have added fields and conditions."""
     known = {condition["type"]: condition for condition in stored.get("conditions") or ()}
     conditions = status.get("conditions") or ()
@@ -173,7 +186,7 @@ def is_reported(status: Object, stored: Object) -> bool:
     )
 
 
-def order_conditions(status: Object, pod: Object) -> Object:
+def order_conditions(status: api.PodStatus, pod: api.Pod) -> Object:
     """Returns the directive for a status patch that puts the conditions of other clients first, as the kubelet does.
 
     Examples are DisruptionTarget and readiness gates. The result is empty if the pod has none.
@@ -186,21 +199,23 @@ def order_conditions(status: Object, pod: Object) -> Object:
     return {"$setElementOrder/conditions": [{"type": type} for type in (*others, *own)]}
 
 
-def build_status_patch(status: Object, before: Object | None) -> Object:
+def build_status_patch(status: api.PodStatus, before: api.PodStatus | None) -> Object:
     """Builds a strategic merge patch for the status. `before` is None if the stored status is unknown.
 
     That is the case after a failed write or another client's write. The patch also removes conditions that no longer
     apply, and fields that a condition no longer has, such as its reason.
     """
     wanted = status.get("conditions") or []
+    patch: Object = {**status}
     for name in _ADDRESS_LISTS:
         # A merge would keep the address of an earlier sandbox, or one that another client wrote.
         if name in status and (before is None or before.get(name) not in (None, status[name])):
-            status = status | {name: [{"$patch": "replace"}, *status[name]]}
+            patch[name] = [{"$patch": "replace"}, *status[name]]
     if before is None:
         types = [*(condition["type"] for condition in wanted), *RESIZE_CONDITIONS]
         before = {"conditions": [{"type": type, "reason": "", "message": ""} for type in types]}
     known = {condition["type"]: condition for condition in before.get("conditions") or ()}
     conditions = [{**dict.fromkeys(known.pop(condition["type"], ())), **condition} for condition in wanted]
     removals = [{"$patch": "delete", "type": type} for type in RESIZE_CONDITIONS if type in known]
-    return {**status, "conditions": conditions + removals}
+    patch["conditions"] = [*conditions, *removals]
+    return patch

@@ -13,6 +13,7 @@ from typing import Literal, NamedTuple
 
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.pod_conditions import RESIZE_IN_PROGRESS, ConditionStatus
+from apiserver.objects import api
 from apiserver.objects.meta import Object, encode, format_quantity, parse_quantity, quantity_format
 from apiserver.objects.placement.quotas import add_usage
 from apiserver.objects.placement.resizing import RESIZE_PENDING, allocated_spec
@@ -37,7 +38,7 @@ class Resizing:
 
     __slots__ = ("_is_in_progress", "_pending", "error", "rejection")
 
-    def __init__(self, pod: Object) -> None:
+    def __init__(self, pod: api.Pod) -> None:
         known = {condition["type"]: condition for condition in (pod.get("status") or {}).get("conditions") or ()}
         pending = known.get(RESIZE_PENDING)
         self.rejection: ResizeRejection | None = None
@@ -45,7 +46,7 @@ class Resizing:
         self._pending = (pending.get("reason"), pending.get("message")) if pending else None
         self._is_in_progress = RESIZE_IN_PROGRESS in known
 
-    def update(self, pod: Object, rejection: ResizeRejection | None, *, is_done: bool) -> Iterator[ResizeEvent]:
+    def update(self, pod: api.Pod, rejection: ResizeRejection | None, *, is_done: bool) -> Iterator[ResizeEvent]:
         """Yields the events after a change of the pod or the node's free resources.
 
         `is_done` means that the resize has been applied.
@@ -65,7 +66,7 @@ class Resizing:
             yield ResizeEvent("Normal", "ResizeCompleted", _message("Pod resize completed", pod))
         self._is_in_progress = not is_done
 
-    def fail(self, pod: Object, error: str) -> ResizeEvent:
+    def fail(self, pod: api.Pod, error: str) -> ResizeEvent:
         """Records a failed resize, which will be retried, and returns the event."""
         self.error = error
         return ResizeEvent("Warning", "ResizeError", _message("Pod resize error", pod, error))
@@ -78,18 +79,19 @@ class Resizing:
         return {}
 
 
-def needs_restart(container: Object, current: Object) -> bool:
+def needs_restart(container: api.Container, current: api.ResourceRequirements) -> bool:
     """Returns whether the resizePolicy requires a restart to get from the `current` resources to those of the spec."""
     new = container.get("resources") or {}
+    fields: tuple[Literal["limits", "requests"], ...] = ("limits", "requests")
     return any(
         (new.get(field) or {}).get(policy["resourceName"]) != (current.get(field) or {}).get(policy["resourceName"])
         for policy in container.get("resizePolicy") or ()
         if policy["restartPolicy"] == "RestartContainer"
-        for field in ("limits", "requests")
+        for field in fields
     )
 
 
-def total_resources(spec: Object) -> Object:
+def total_resources(spec: api.PodSpec) -> api.PodStatus:
     """Returns the pod status fields `resources` and `allocatedResources`, the totals for all containers."""
     containers, overhead = spec["containers"], spec.get("overhead")
     if len(containers) == 1 and not (spec.get("resources") or spec.get("initContainers") or overhead):
@@ -99,19 +101,22 @@ def total_resources(spec: Object) -> Object:
         current["requests"] = add_usage(current["requests"], overhead or {})
         limited = {name: amount for name, amount in (overhead or {}).items() if name in current["limits"]}
         current["limits"] = add_usage(current["limits"], limited)
-    resources = {field: quantities for field, quantities in current.items() if quantities}
-    if not resources:
-        return {}
-    return {"resources": resources, **({"allocatedResources": current["requests"]} if current["requests"] else {})}
+    resources: api.ResourceRequirements = {}
+    for field in ("limits", "requests"):
+        if current[field]:
+            resources[field] = current[field]
+    if current["requests"]:
+        return {"resources": resources, "allocatedResources": current["requests"]}
+    return {"resources": resources} if resources else {}
 
 
-def reported_resources(pod: Object) -> Object:
+def reported_resources(pod: api.Pod) -> Object:
     """Returns the pod-level resources according to the status, minus the spec.overhead that the status includes."""
-    spec, status = pod["spec"], (pod.get("status") or {}).get("resources") or {}
+    spec, status = pod["spec"], pod.get("status") or {}
     overhead = spec.get("overhead") or {}
 
     def find(field: str, name: str, desired: str) -> str | None:
-        current = (status.get(field) or {}).get(name)
+        current = resource_list_of(status, field).get(name)
         extra = overhead.get(name)
         if current is None or extra is None:
             return current
@@ -119,12 +124,12 @@ def reported_resources(pod: Object) -> Object:
         return desired if rest == parse_quantity(desired) else format_quantity(rest, quantity_format(current))
 
     return {
-        field: {name: find(field, name, desired) for name, desired in quantities.items()}
-        for field, quantities in (spec.get("resources") or {}).items()
+        field: {name: find(field, name, desired) for name, desired in resource_list_of(spec, field).items()}
+        for field in spec.get("resources") or ()
     }
 
 
-def resize_rank(pod: Object) -> tuple[bool, int, bool, str]:
+def resize_rank(pod: api.Pod) -> tuple[bool, int, bool, str]:
     """Returns the sort key for deferred resizes: shrinking pods first, then by priority, QoS class and waiting time."""
     status, spec = pod.get("status") or {}, pod["spec"]
     desired, current = pod_requests(spec), pod_requests(allocated_spec(pod))
@@ -137,7 +142,7 @@ def resize_rank(pod: Object) -> tuple[bool, int, bool, str]:
     return grows, -(spec.get("priority") or 0), qos_class(spec) != "Guaranteed", since[0] if since else "9"
 
 
-def _message(title: str, pod: Object, error: str = "") -> str:
+def _message(title: str, pod: api.Pod, error: str = "") -> str:
     """Formats an event message: the title, followed by the resources of the pod's containers as JSON."""
     summary: Object = {
         field: [

@@ -6,7 +6,7 @@ Upstream: pkg/kubelet/status/generate.go.
 from __future__ import annotations
 
 from apiserver.nodes.reports.pod_conditions import ConditionStatus
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.restarts import can_restart_all
 
 FIRST_S = 10.0
@@ -21,7 +21,7 @@ RESTARTING_ALL_CODE = 137
 _CONDITION = "AllContainersRestarting"
 
 
-def restart_conditions(spec: Object, phase: str, *, is_restarting: bool) -> dict[str, ConditionStatus]:
+def restart_conditions(spec: api.PodSpec, phase: str, *, is_restarting: bool) -> dict[str, ConditionStatus]:
     """Builds the condition of a pod with a RestartAllContainers rule. `is_restarting` is true during such a restart."""
     if not can_restart_all(spec):
         return {}

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from io import BytesIO
 
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 
 MAX_FILE_BYTES = 4096
 MAX_LOG_BYTES = 2048
@@ -20,7 +20,7 @@ MAX_POD_BYTES = 12 * 1024
 
 
 def build_termination_message(
-    container: Object, exit_code: int, from_runtime: str, from_file: bytes, read_log: Callable[[], bytes]
+    container: api.Container, exit_code: int, from_runtime: str, from_file: bytes, read_log: Callable[[], bytes]
 ) -> str:
     """Returns the message of a container that has exited, or "".
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from difflib import get_close_matches
 
-from apiserver.client import Object
 from apiserver.nodes.simulated.annotations import (
     COMPLETE_AFTER,
     CPU_USAGE,
@@ -24,6 +23,7 @@ from apiserver.nodes.simulated.annotations import (
 from apiserver.nodes.simulated.containers.behaviors import SIMULATIONS
 from apiserver.nodes.simulated.containers.container_logs import container_names
 from apiserver.nodes.simulated.containers.node_images import LOADED_IMAGES
+from apiserver.objects import api
 from apiserver.objects.meta import milli_value
 from apiserver.protocols.kubelet_socket import HOST_ANNOTATION, SOCKET_ANNOTATION
 
@@ -34,7 +34,7 @@ POD_KEYS = (SIMULATE, TERMINATION_MESSAGE, LOGS, *_DURATIONS, *_EXIT_CODES, *_QU
 NODE_KEYS = (LOADED_IMAGES, SOCKET_ANNOTATION, HOST_ANNOTATION)
 
 
-def validate_pod_annotations(pod: Object) -> Iterator[str]:
+def validate_pod_annotations(pod: api.Pod) -> Iterator[str]:
     """Yields a message for each invalid annotation of a pod. An empty value is valid, and counts as missing."""
     for key, value in (pod["metadata"].get("annotations") or {}).items():
         if not _is_for_simulation(key, POD_KEYS):
@@ -62,7 +62,7 @@ def validate_pod_annotations(pod: Object) -> Iterator[str]:
             yield f"{key}: {value!r} is not a quantity, such as 250m or 64Mi"
 
 
-def validate_node_annotations(node: Object) -> Iterator[str]:
+def validate_node_annotations(node: api.Node) -> Iterator[str]:
     """Yields a message for each annotation of a simulated Node whose key is unknown."""
     for key in node["metadata"].get("annotations") or ():
         if key not in NODE_KEYS and _is_for_simulation(key, NODE_KEYS):
@@ -78,7 +78,7 @@ def _is_for_simulation(key: str, known: Collection[str]) -> bool:
 
 
 def _explain_unknown_key(key: str, known: Collection[str]) -> str:
-    names = [each.removeprefix(PREFIX) for each in known]
+    names = [known_key.removeprefix(PREFIX) for known_key in known]
     if nearest := get_close_matches(key.rpartition("/")[2], names, n=1):
         return f"{key}: the key is unknown; did you mean {PREFIX}{nearest[0]}?"
     return f"{key}: the key is unknown; valid names after {PREFIX}: {', '.join(names)}"

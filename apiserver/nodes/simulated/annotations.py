@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from apiserver.client import Object
+from apiserver.objects import api
 
 PREFIX = "nodes.kvcluster/"
 EXIT_CODE = "nodes.kvcluster/exit-code"
@@ -24,12 +24,12 @@ ASSUMING = f"{FROM_NODE}assuming that "
 """Starts a line in the log of a container whose exit is a guess, because no annotation or rule sets it."""
 
 
-def annotation_of(pod: Object, name: str) -> str:
+def annotation_of(pod: api.Pod, name: str) -> str:
     """Returns the annotation's value, or "" if it is missing."""
     return str((pod["metadata"].get("annotations") or {}).get(name) or "")
 
 
-def seconds_of(pod: Object, name: str) -> float | None:
+def seconds_of(pod: api.Pod, name: str) -> float | None:
     """Returns the seconds in an annotation, or None if it is missing or invalid."""
     with suppress(ValueError):
         seconds = float(annotation_of(pod, name))
@@ -37,7 +37,7 @@ def seconds_of(pod: Object, name: str) -> float | None:
     return None
 
 
-def exit_code_of(pod: Object, default: int = 0, name: str = EXIT_CODE) -> int:
+def exit_code_of(pod: api.Pod, default: int = 0, name: str = EXIT_CODE) -> int:
     """Returns the exit code in an annotation, or `default` if it is missing or invalid."""
     value = annotation_of(pod, name)
     return int(value) if is_exit_code(value) else default

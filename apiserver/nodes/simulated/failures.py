@@ -13,8 +13,9 @@ import traceback
 from collections.abc import Callable, Sequence
 from textwrap import indent
 
-from apiserver.client import Object, key_of
+from apiserver.client import key_of
 from apiserver.nodes.reports.assumptions import MAX_COMMAND_CHARACTERS
+from apiserver.objects import api
 from kvcluster.support.process.user_code import is_user_frame
 from kvcluster.support.terminal import sanitize, sanitize_line
 
@@ -26,11 +27,11 @@ MAX_FRAMES = 5
 """The innermost frames of a callback that a message shows, so that several failures fit on a screen. The log has all."""
 
 
-def name_container(pod: Object, container: str) -> str:
+def name_container(pod: api.Pod, container: str) -> str:
     return f"container {container} of pod {key_of(pod)}"
 
 
-def name_exec(pod: Object, container: str, command: Sequence[str]) -> str:
+def name_exec(pod: api.Pod, container: str, command: Sequence[str]) -> str:
     return f"exec of {quote_line(shlex.join(command))} in {name_container(pod, container)}"
 
 
@@ -40,7 +41,7 @@ def quote_line(line: str) -> str:
     return f"`{sanitize_line(line)}`"
 
 
-def explain_rejected_exec(pod: Object, container: str, command: Sequence[str], reason: str) -> str:
+def explain_rejected_exec(pod: api.Pod, container: str, command: Sequence[str], reason: str) -> str:
     rule = f'kube.pods(name="{pod["metadata"]["name"]}").on_exec(…)'
     return f"{name_exec(pod, container, command)} was rejected: {reason}; the rule `{rule}` would serve it"
 

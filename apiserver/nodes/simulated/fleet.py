@@ -22,19 +22,17 @@ from apiserver.client import (
     EventRecorder,
     InformerFactory,
     LoopClock,
-    Object,
+    ObjectT,
     TimerClock,
     find_condition,
     is_finished,
     is_mirror,
     key_of,
-    resource_name,
 )
 from apiserver.errors import ORDINARY_ERRORS
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from apiserver.nodes.pods import ActionFailure, Sources
-from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports.admit import find_forbidden_sysctl, find_rejection
 from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.nodes.reports.log_query import RejectedError
@@ -57,6 +55,7 @@ from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.pods.pod_run import RunContext
 from apiserver.nodes.simulated.pods.pod_runs import PodRuns
 from apiserver.nodes.simulated.pods.pod_sizes import PodSizes
+from apiserver.objects import api
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
 from kvcluster.support.faults.ledger import Ledger
@@ -68,7 +67,6 @@ from kvcluster.support.timing.steady_time import SteadyTime
 
 log = logging.getLogger(__name__)
 
-PODS = resource_name("pods")
 MAX_REQUESTS = 64
 """The maximum number of concurrent requests for pods.
 
@@ -145,8 +143,8 @@ class Fleet:
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self._skipper = skipper or Skipper()
         self._informers = InformerFactory(client, self._clock)
-        self._pods = self._informers.informer(PODS, field_selector="spec.nodeName!=")
-        nodes = self._informers.informer(NODES)
+        self._pods = self._informers.informer(api.PODS, field_selector="spec.nodeName!=")
+        nodes = self._informers.informer(api.NODES)
         self._nodes = SimulatedNodes(
             client, self._clock, self._informers, range(first, first + count), capacity, seed,
             devices or DeviceSource(), renew_leases, self._features, variant, self._skipper,
@@ -299,7 +297,9 @@ class Fleet:
         await self.registered.wait()
         self._check_running()
         # A test that has just seen a container start may be ahead of the informer.
-        listed, _ = await self._client.list_all(PODS, selection.namespace or None, label_selector=selection.selector)
+        listed, _ = await self._client.list_all(
+            api.PODS, selection.namespace or None, label_selector=selection.selector
+        )
         pods = [pod for pod in listed if selection.covers(pod) and not is_mirror(pod)]
         has_written = False
         with using_features(self._features):
@@ -316,7 +316,7 @@ class Fleet:
                 f"write_log for {selection}: no selected container is running on a simulated node ({reason})"
             )
 
-    def _find_pod(self, namespace: str, name: str) -> Object | None:
+    def _find_pod(self, namespace: str, name: str) -> api.Pod | None:
         pod = self._pods.get(name, namespace)
         node = None if pod is None else self._nodes.find_present(pod["spec"].get("nodeName") or "")
         if node is not None and node.failed:
@@ -333,25 +333,25 @@ class Fleet:
             self._ledger.record_failure(message)
 
     def _check_annotations(
-        self, obj: Object, old: Object | None, validate: Callable[[Object], Iterable[str]], description: str
+        self, new: ObjectT, old: ObjectT | None, validate: Callable[[ObjectT], Iterable[str]], description: str
     ) -> None:
         """Reports the invalid annotations of a pod or a Node, except for those that its version `old` had already."""
         known = set() if old is None else set(validate(old))
-        for message in validate(obj):
+        for message in validate(new):
             if message not in known:
-                self._recorder.event(obj, "Warning", "InvalidAnnotation", message)
+                self._recorder.event(new, "Warning", "InvalidAnnotation", message)
                 self._record_failure(f"{description} has an invalid annotation: {message}")
 
     # ------------------------------------------------------------------------------------------------ events
 
-    def _node_added(self, node: Object) -> None:
+    def _node_added(self, node: api.Node) -> None:
         """Resyncs the pods of a recreated Node, because their changes were ignored while the Node was missing."""
         for pod in self._pods_on(node["metadata"]["name"]):
             if self._is_on_own_node(pod):
                 self._check_new_pod(pod)
             self._pod_changed(pod)
 
-    def _node_updated(self, old: Object, node: Object) -> None:
+    def _node_updated(self, old: api.Node, node: api.Node) -> None:
         name = node["metadata"]["name"]
         if _have_annotations_changed(old, node) and self._nodes.find_present(name) is not None:
             self._check_annotations(node, old, validate_node_annotations, f"node {name}")
@@ -379,24 +379,24 @@ class Fleet:
                     if not is_finished(pod):
                         self._runs.restore(pod, node)
 
-    def _is_simulated(self, pod: Object) -> bool:
+    def _is_simulated(self, pod: api.Pod) -> bool:
         """Returns whether a working node of the fleet runs a pod."""
         return self._nodes.find(pod["spec"].get("nodeName") or "") is not None and not is_mirror(pod)
 
-    def _pods_on(self, node: str) -> list[Object]:
+    def _pods_on(self, node: str) -> list[api.Pod]:
         return self._pods.store.by_index(_NODE_INDEX, node)
 
-    def _find_behaviors(self, pod: Object, done: Container[object] = ()) -> dict[str, Behavior]:
+    def _find_behaviors(self, pod: api.Pod, done: Container[object] = ()) -> dict[str, Behavior]:
         return self.rules.find_behaviors(pod, done, self._inputs.find(pod))
 
-    def _inputs_changed(self, pod: Object) -> None:
+    def _inputs_changed(self, pod: api.Pod) -> None:
         self._logs.inputs_changed(pod)
         self._pod_changed(pod)
         node = self._nodes.find(pod["spec"]["nodeName"])
         if node is not None and not is_finished(pod):
             self._runs.restore(pod, node)  # The pod may look steady, although its liveness probe now fails.
 
-    def _find_rejection(self, pod: Object) -> ActionFailure | None:
+    def _find_rejection(self, pod: api.Pod) -> ActionFailure | None:
         """Kubelet admission. A pod that has been admitted stays so, even if the labels of its node change."""
         name = pod["spec"]["nodeName"]
         node = self._node_objects.get(name)
@@ -433,34 +433,34 @@ class Fleet:
             for pod in pods:
                 self._pod_changed(pod)
 
-    def _offer_rules(self, pod: Object) -> None:
+    def _offer_rules(self, pod: api.Pod) -> None:
         """Offers the rules to a pod, unless no working node will run it."""
         if self.rules.has_offers and self._is_simulated(pod) and self._find_rejection(pod) is None:
             self.rules.offer(pod)
 
-    def _pod_added(self, pod: Object) -> None:
+    def _pod_added(self, pod: api.Pod) -> None:
         self._sizes.adopt(pod)
         if self._is_on_own_node(pod):
             self._inputs.adopt(pod)
             self._check_new_pod(pod)
         self._pod_changed(pod)
 
-    def _check_new_pod(self, pod: Object) -> None:
+    def _check_new_pod(self, pod: api.Pod) -> None:
         if not (pod.get("status") or {}).get("startTime"):  # otherwise it was checked before a restore
             self._check_annotations(pod, None, validate_pod_annotations, f"pod {key_of(pod)}")
 
-    def _pod_updated(self, old: Object, pod: Object) -> None:
+    def _pod_updated(self, old: api.Pod, pod: api.Pod) -> None:
         if _have_annotations_changed(old, pod) and self._is_on_own_node(pod):
             self._check_annotations(pod, old, validate_pod_annotations, f"pod {key_of(pod)}")
         self._pod_changed(pod, old)
         if (old.get("status") or {}).get("phase") != (pod.get("status") or {}).get("phase"):
             self.rules.on_phase_changed(pod)
 
-    def _is_on_own_node(self, pod: Object) -> bool:
+    def _is_on_own_node(self, pod: api.Pod) -> bool:
         """Like `_is_simulated`, but the node may have failed."""
         return self._nodes.find_present(pod["spec"].get("nodeName") or "") is not None and not is_mirror(pod)
 
-    def _pod_changed(self, pod: Object, old: Object | None = None) -> None:
+    def _pod_changed(self, pod: api.Pod, old: api.Pod | None = None) -> None:
         node = self._nodes.find(pod["spec"].get("nodeName") or "")
         if node is None or is_mirror(pod):
             return
@@ -480,13 +480,13 @@ class Fleet:
         if not self._inputs.is_adopting(pod):
             self._runs.update(pod, node, old)
 
-    def _resume_resize(self, pod: Object) -> None:
+    def _resume_resize(self, pod: api.Pod) -> None:
         """Resumes the deferred resize of a pod."""
         node = self._nodes.find(pod["spec"]["nodeName"])
         if node is not None:
             self._runs.restore(pod, node)
 
-    def _pod_deleted(self, pod: Object) -> None:
+    def _pod_deleted(self, pod: api.Pod) -> None:
         self._logs.on_pod_deleted(pod)
         self._requests.on_pod_deleted(pod)
         self.rules.on_pod_ended(pod)
@@ -500,11 +500,11 @@ class Fleet:
         self.rules.on_phase_changed(pod)
 
 
-def _have_annotations_changed(old: Object, new: Object) -> bool:
+def _have_annotations_changed(old: api.PartialObjectMetadata, new: api.PartialObjectMetadata) -> bool:
     return bool(old["metadata"].get("annotations") != new["metadata"].get("annotations"))
 
 
-def _takes_precedence(other: Object, pod: Object) -> bool:
+def _takes_precedence(other: api.Pod, pod: api.Pod) -> bool:
     if other["metadata"]["uid"] == pod["metadata"]["uid"] or is_finished(other):
         return False
     first, second = ((rival["metadata"]["creationTimestamp"], rival["metadata"]["uid"]) for rival in (other, pod))

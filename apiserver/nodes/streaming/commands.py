@@ -17,7 +17,6 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Any
 
 from aiohttp import web
 
@@ -25,6 +24,7 @@ from apiserver.nodes.runtime import AttachedStreams, RuntimeFailure
 from apiserver.nodes.streaming.channels import V5, ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Stream, run_while_reading
+from apiserver.objects import api
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
 from kvcluster.support.process.tasks import Nursery, race, run_all
@@ -49,7 +49,6 @@ MB/s.
 """
 
 Start = Callable[[], Awaitable[AttachedStreams]]
-Status = dict[str, Any]
 
 
 async def serve_command(request: web.BaseRequest, start: Start) -> web.StreamResponse:
@@ -119,10 +118,10 @@ async def _accept_and_connect_streams(
 
 
 async def _connect(
-    streams: Mapping[str, Stream], start: Start, encode: Callable[[Status], bytes], command: list[str] | None
+    streams: Mapping[str, Stream], start: Start, encode: Callable[[api.Status], bytes], command: list[str] | None
 ) -> None:
     """Connects the streams to the process. `encode` serializes the result for the client."""
-    status: Status = {"metadata": {}, "status": "Success"}
+    status: api.Status = {"metadata": {}, "status": "Success"}
     try:
         process = await start()
         try:
@@ -197,16 +196,16 @@ async def _read_output(output: asyncio.StreamReader, stream: Stream | None) -> N
 # The result -----------------------------------------------------------------------------------------------------------
 
 
-def encode_status(status: Status) -> bytes:
+def encode_status(status: api.Status) -> bytes:
     return json.dumps(status).encode()
 
 
-def encode_message(status: Status) -> bytes:
+def encode_message(status: api.Status) -> bytes:
     """Encodes a status for clients of the older protocols, which get only the error message."""
     return str(status.get("message", "")).encode()
 
 
-def _error_status(cause: str) -> Status:
+def _error_status(cause: str) -> api.Status:
     return {
         "metadata": {},
         "status": "Failure",
@@ -217,7 +216,7 @@ def _error_status(cause: str) -> Status:
     }
 
 
-def _exit_status(command: list[str], code: int) -> Status:
+def _exit_status(command: list[str], code: int) -> api.Status:
     """The message has the words of containerd."""
     cause = f"error executing command [{' '.join(command)}], exit code {code}"
     return {

@@ -19,8 +19,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from apiserver.client import Client, Object, resource_name
+from apiserver.client import Client
 from apiserver.nodes.reports.device_claims import ClaimRejectedError, read_claims
+from apiserver.objects import api
 from apiserver.objects.placement.resource_claims import claim_devices, extended_resource_claim, pod_claims
 from apiserver.real_nodes.devices.drivers import DraDriver, Drivers
 from apiserver.real_nodes.devices.sockets import DriverError
@@ -30,7 +31,6 @@ from kvcluster.support.process.private_dir import write_private_file
 
 log = logging.getLogger(__name__)
 
-CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 STATE = "dra_manager_state"
 MAX_STATE_BYTES = 64 * 1024 * 1024
 """A larger checkpoint counts as corrupt.
@@ -88,7 +88,7 @@ class Claims:
 
     # ------------------------------------------------------------------------------------------------ pods
 
-    async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
+    async def prepare(self, pod: api.Pod, *, is_running: bool = False) -> None:
         """Prepares the pod's claims. Raises DriverError.
 
         `is_running` means that the pod's containers already have their devices.
@@ -144,7 +144,7 @@ class Claims:
         """Returns the UIDs of all pods with claims."""
         return {uid for claim in self._claims.values() for uid in claim.pods}
 
-    def devices(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
+    def devices(self, pod: api.Pod, container: api.Container) -> dict[str, list[PreparedDevice]]:
         """Returns the devices of a container, by claim name. Raises DriverError."""
         wanted: dict[str, list[str]] = {}
         names = {pod_claim.name: pod_claim.claim_name for pod_claim in pod_claims(pod)}
@@ -152,12 +152,12 @@ class Claims:
             if reference["name"] in names:
                 wanted.setdefault(names[reference["name"]], []).append(reference.get("request") or "")
         extended = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
-        for reference in extended.get("requestMappings") or ():
-            if reference["containerName"] == container["name"]:
-                wanted.setdefault(extended["resourceClaimName"], []).append(reference["requestName"])
+        for mapping in extended.get("requestMappings") or ():
+            if mapping["containerName"] == container["name"]:
+                wanted.setdefault(extended["resourceClaimName"], []).append(mapping["requestName"])
         return {name: self._select(pod, name, requests) for name, requests in wanted.items()}
 
-    def find(self, pod: Object, name: str, request: str) -> list[PreparedDevice]:
+    def find(self, pod: api.Pod, name: str, request: str) -> list[PreparedDevice]:
         """Returns the devices of one request of a claim, or of all requests if `request` is "".
 
         `name` is the claim's name in the pod's spec.
@@ -170,7 +170,7 @@ class Claims:
         """Returns the UIDs of the pods that use devices of this driver."""
         return {uid for claim in self._claims.values() if driver in claim.drivers for uid in claim.pods}
 
-    def _select(self, pod: Object, name: str, requests: Iterable[str]) -> list[PreparedDevice]:
+    def _select(self, pod: api.Pod, name: str, requests: Iterable[str]) -> list[PreparedDevice]:
         claim = self._claims.get((pod["metadata"]["namespace"], name))
         if claim is None:
             raise DriverError(f"unable to get claim info for ResourceClaim {name}")
@@ -185,11 +185,11 @@ class Claims:
 
     # ------------------------------------------------------------------------------------------------ claims
 
-    async def _read(self, pod: Object) -> list[Object]:
+    async def _read(self, pod: api.Pod) -> list[api.ResourceClaim]:
         """Fetches the pod's claims. Raises DriverError if the pod may not use a claim, or if a driver is missing."""
         claims = []
         try:
-            async for _, claim in read_claims(pod, partial(self._client.get, CLAIMS)):
+            async for _, claim in read_claims(pod, partial(self._client.get, api.RESOURCE_CLAIMS)):
                 for driver in _drivers_of(claim):
                     self._drivers.get(driver)
                 claims.append(claim)
@@ -197,7 +197,7 @@ class Claims:
             raise DriverError(str(rejection)) from None
         return claims
 
-    def _add_pod(self, claim: Object, pod: str) -> Claim:
+    def _add_pod(self, claim: api.ResourceClaim, pod: str) -> Claim:
         """Records that the pod with this UID uses the claim. Raises DriverError."""
         metadata = claim["metadata"]
         key, uid = (metadata["namespace"], metadata["name"]), metadata["uid"]
@@ -249,7 +249,7 @@ def _read_claim(entry: dict[str, Any]) -> Claim:
     return Claim(*identity, tuple(entry["drivers"]), devices, set(entry["pods"]))
 
 
-def _drivers_of(claim: Object) -> tuple[str, ...]:
+def _drivers_of(claim: api.ResourceClaim) -> tuple[str, ...]:
     return tuple(dict.fromkeys(device["driver"] for device in claim_devices(claim)))
 
 

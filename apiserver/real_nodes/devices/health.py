@@ -9,7 +9,8 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from apiserver.client import Object, TimerClock
+from apiserver.client import TimerClock
+from apiserver.objects import api
 from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
 
@@ -49,12 +50,12 @@ class DeviceHealth:
         self._on_change = on_change
         self._reports: dict[str, dict[tuple[str, str], _Health]] = {}
 
-    def get(self, driver: str, pool: str, device: str) -> Object:
+    def get(self, driver: str, pool: str, device: str) -> api.ResourceHealth:
         """Returns the fields `health` and `message` of a ResourceHealth."""
         health = self._reports.get(driver, {}).get((pool, device))
         if health is None or self._clock.now_s() > health.expires_s:
             return {"health": "Unknown"}
-        return {"health": health.state, **({"message": health.message} if health.message else {})}
+        return {"health": health.state, "message": health.message} if health.message else {"health": health.state}
 
     async def watch_driver(self, driver: str, socket: DriverSocket, versions: Sequence[str]) -> None:
         """Reads the reports of a driver until cancelled. Returns at once if it has no such service."""

@@ -14,12 +14,13 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import NamedTuple
 
-from apiserver.client import Client, Object, ServerUnreachableError, TimerClock
+from apiserver.client import Client, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.nodes.reports.device_claims import claim_statuses
 from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import DeviceNode, Mount, RuntimeFailure
+from apiserver.objects import api
 from apiserver.real_nodes.devices.cdi import CdiError, find_edits
 from apiserver.real_nodes.devices.claims import Claims
 from apiserver.real_nodes.devices.drivers import Drivers
@@ -79,7 +80,7 @@ class DeviceManager:
     """
 
     def __init__(
-        self, client: Client, clock: TimerClock, node: str, files: NodeFiles, pods: Callable[[], Iterable[Object]]
+        self, client: Client, clock: TimerClock, node: str, files: NodeFiles, pods: Callable[[], Iterable[api.Pod]]
     ) -> None:
         self.on_change: Callable[[set[str]], object] = lambda uids: None
         self._clock = clock
@@ -139,7 +140,7 @@ class DeviceManager:
 
     # ------------------------------------------------------------------------------------------------ pods
 
-    async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
+    async def prepare(self, pod: api.Pod, *, is_running: bool = False) -> None:
         """Allocates and prepares the pod's devices. Idempotent. `is_running` means that its containers have started.
 
         Raises PluginAllocationError if the pod must be rejected, and RuntimeFailure if the call can be retried.
@@ -151,7 +152,7 @@ class DeviceManager:
             message = f"Failed to prepare dynamic resources: prepare dynamic resources: {error}"
             raise RuntimeFailure("FailedPrepareDynamicResources", message) from error
 
-    async def start(self, pod: Object, container: Object) -> ContainerDevices:
+    async def start(self, pod: api.Pod, container: api.Container) -> ContainerDevices:
         """Returns the container's device configuration. Call it before each start. Raises RuntimeFailure."""
         try:
             allocated = await self.plugins.start(pod, container)
@@ -188,14 +189,14 @@ class DeviceManager:
             raise DriverError(format_os_error(error)) from error
         return Path(location.base, location.relative)
 
-    def with_health(self, pod: Object, containers: list[Object]) -> list[Object]:
+    def with_health(self, pod: api.Pod, containers: list[api.ContainerStatus]) -> list[api.ContainerStatus]:
         """Returns the pod's containerStatuses with the current health of their devices."""
         uid = pod["metadata"]["uid"]
         has_devices = pod["spec"].get("resourceClaims") or self.plugins.has_devices(uid)
         if not has_devices or not is_enabled("ResourceHealthStatus"):
             return containers
         specs = {container["name"]: container for container in pod["spec"]["containers"]}
-        statuses = []
+        statuses: list[api.ContainerStatus] = []
         for container_status in containers:
             devices = [
                 *claim_statuses(specs[container_status["name"]], partial(self._claim_device_health, pod)),
@@ -204,7 +205,7 @@ class DeviceManager:
             statuses.append({**container_status, "allocatedResourcesStatus": devices} if devices else container_status)
         return statuses
 
-    def _claim_device_health(self, pod: Object, claim: str, request: str) -> list[Object]:
+    def _claim_device_health(self, pod: api.Pod, claim: str, request: str) -> list[api.ResourceHealth]:
         return [
             {
                 "resourceID": device.cdi_ids[0] if device.cdi_ids else f"{device.driver}/{device.pool}/{device.name}",

@@ -20,7 +20,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
-from apiserver.client import Object, TimerClock
+from apiserver.client import TimerClock
+from apiserver.objects import api
 from apiserver.objects.meta import check_qualified_name, int_value
 from apiserver.objects.placement.resources import is_native
 from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket, PluginRequest, open_socket_dir, serve
@@ -205,7 +206,7 @@ class DevicePlugins:
 
     # ------------------------------------------------------------------------------------------------ pods
 
-    async def allocate(self, pod: Object, *, is_running: bool = False) -> None:
+    async def allocate(self, pod: api.Pod, *, is_running: bool = False) -> None:
         """Allocates devices to the pod's containers, once. With `is_running`, they already have them.
 
         Raises PluginAllocationError.
@@ -239,7 +240,7 @@ class DevicePlugins:
             raise
         self._write_state()
 
-    def _requested_devices(self, container: Object) -> Iterator[tuple[str, int]]:
+    def _requested_devices(self, container: api.Container) -> Iterator[tuple[str, int]]:
         limits = (container.get("resources") or {}).get("limits") or {}
         return (
             (name, int_value(limits[name])) for name in limits if name in self._resources and int_value(limits[name])
@@ -286,7 +287,7 @@ class DevicePlugins:
             raise DriverError("no containers return in allocation response")
         return response.container_responses[0]
 
-    async def start(self, pod: Object, container: Object) -> list[pb.AllocatedDevices]:
+    async def start(self, pod: api.Pod, container: api.Container) -> list[pb.AllocatedDevices]:
         """Returns the Allocate responses for the container. Call it before each start. Raises DriverError."""
         responses = []
         for name, (ids, needed) in self.devices(pod["metadata"]["uid"], container["name"]).items():
@@ -300,12 +301,14 @@ class DevicePlugins:
         """Returns the devices of a container, by resource."""
         return {name: devices for (owner, name), devices in self._pods.get(uid, {}).items() if owner == container}
 
-    def statuses(self, uid: str, container: str) -> list[Object]:
+    def statuses(self, uid: str, container: str) -> list[api.ResourceStatus]:
         """Returns the entries of a container's allocatedResourcesStatus."""
-        statuses = []
+        statuses: list[api.ResourceStatus] = []
         for name, (ids, _) in self.devices(uid, container).items():
             healthy = self._resources[name].healthy if name in self._resources else {}
-            devices = [{"resourceID": id, "health": "Healthy" if healthy.get(id, True) else "Unhealthy"} for id in ids]
+            devices: list[api.ResourceHealth] = [
+                {"resourceID": id, "health": "Healthy" if healthy.get(id, True) else "Unhealthy"} for id in ids
+            ]
             statuses.append({"name": name, "resources": devices})
         return statuses
 
@@ -368,5 +371,5 @@ async def _call(
     return await resource.plugin.call(_SERVICE + method, request, response_type, CALL_S)
 
 
-def _containers(pod: Object) -> list[Object]:
+def _containers(pod: api.Pod) -> list[api.Container]:
     return [*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]]

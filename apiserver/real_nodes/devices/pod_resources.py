@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from apiserver.client import Object
+from apiserver.objects import api
 from apiserver.real_nodes.devices.claims import Claims, PreparedDevice
 from apiserver.real_nodes.devices.plugins import DevicePlugins, ExtendedResource
 from apiserver.real_nodes.devices.sockets import DriverError
@@ -19,7 +19,7 @@ from kvcluster.wire import UNARY, Methods, RpcMethod, ServiceCall, codes
 class PodResources:
     """Serves the PodResources API. `pods` returns the running pods."""
 
-    def __init__(self, claims: Claims, plugins: DevicePlugins, pods: Callable[[], Iterable[Object]]) -> None:
+    def __init__(self, claims: Claims, plugins: DevicePlugins, pods: Callable[[], Iterable[api.Pod]]) -> None:
         self._claims = claims
         self._plugins = plugins
         self._pods = pods
@@ -51,7 +51,7 @@ class PodResources:
         ]
         call.respond(pb.AllocatableResources(devices=devices).SerializeToString())
 
-    def _describe(self, pod: Object) -> pb.PodResources:
+    def _describe(self, pod: api.Pod) -> pb.PodResources:
         sidecars = [
             container
             for container in pod["spec"].get("initContainers") or ()
@@ -62,7 +62,7 @@ class PodResources:
             name=pod["metadata"]["name"], namespace=pod["metadata"]["namespace"], containers=containers
         )
 
-    def _describe_container(self, pod: Object, container: Object) -> pb.ContainerResources:
+    def _describe_container(self, pod: api.Pod, container: api.Container) -> pb.ContainerResources:
         resources = {resource.name: resource for resource in self._plugins.resources()}
         allocated = self._plugins.devices(pod["metadata"]["uid"], container["name"])
         return pb.ContainerResources(
@@ -87,7 +87,7 @@ class PodResources:
             ],
         )
 
-    def _find_claim_devices(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
+    def _find_claim_devices(self, pod: api.Pod, container: api.Container) -> dict[str, list[PreparedDevice]]:
         with suppress(DriverError):  # The pod's claims are not prepared yet.
             return self._claims.devices(pod, container)
         return {}

@@ -8,11 +8,10 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Literal, cast
 
-from apiserver.client import Object
 from apiserver.nodes.pods import (
     IMAGE,
-    POD,
     RESOURCES,
     ActionFailure,
     ClusterDns,
@@ -21,6 +20,10 @@ from apiserver.nodes.pods import (
     hostname_of,
     max_expansion_of,
 )
+from apiserver.nodes.pods.container_fields import (
+    SPEC_FIELDS,
+)
+from apiserver.nodes.pods.pod_size import pod_level_of
 from apiserver.nodes.runtime import (
     ContainerConfig,
     DnsConfig,
@@ -31,11 +34,11 @@ from apiserver.nodes.runtime import (
     Security,
     SecurityProfile,
 )
+from apiserver.objects import api
 from apiserver.objects.meta import int_value, milli_value
 from apiserver.real_nodes.devices import ContainerDevices
 
 _OOM_SCORES = {"Guaranteed": -997, "BestEffort": 1000}
-_CONTAINERS = ("initContainers", "containers", "ephemeralContainers")
 DEFAULT_TERMINATION_PATH = "/dev/termination-log"
 SECCOMP_DIR = "/var/lib/kubelet/seccomp"
 """The host directory with the seccomp profiles of type Localhost."""
@@ -44,9 +47,9 @@ SECCOMP_DIR = "/var/lib/kubelet/seccomp"
 # Sandboxes ------------------------------------------------------------------------------------------------------------
 
 
-def sandbox_config(pod: Object, attempt: int, logs: Path, dns: ClusterDns, host_dns: DnsConfig) -> SandboxConfig:
+def sandbox_config(pod: api.Pod, attempt: int, logs: Path, dns: ClusterDns, host_dns: DnsConfig) -> SandboxConfig:
     metadata, spec = pod["metadata"], pod["spec"]
-    containers = [container for field in _CONTAINERS for container in spec.get(field) or ()]
+    containers = [container for field in SPEC_FIELDS for container in spec.get(field) or ()]
     sysctls = (spec.get("securityContext") or {}).get("sysctls") or ()
     return SandboxConfig(
         metadata["name"],
@@ -76,7 +79,7 @@ def sandbox_config(pod: Object, attempt: int, logs: Path, dns: ClusterDns, host_
     )
 
 
-def dns_config(pod: Object, cluster: ClusterDns, host: DnsConfig) -> DnsConfig:
+def dns_config(pod: api.Pod, cluster: ClusterDns, host: DnsConfig) -> DnsConfig:
     """Returns the pod's resolver configuration, from dnsPolicy, dnsConfig and the host's configuration."""
     spec, policy = pod["spec"], pod["spec"].get("dnsPolicy") or "ClusterFirst"
     if policy == "None":
@@ -105,8 +108,8 @@ def _merged(first: Sequence[str], second: Sequence[str] | None) -> list[str]:
 
 
 def container_config(
-    pod: Object,
-    container: Object,
+    pod: api.Pod,
+    container: api.Container,
     attempt: int,
     image: str,
     env: Mapping[str, str],
@@ -142,12 +145,13 @@ def container_config(
             IMAGE: container.get("image", ""),
             RESOURCES: json.dumps(container.get("resources") or {}),
         },
-        target=container.get("targetContainerName") or "",
+        # Only an ephemeral container has this field. Its others are those of every container.
+        target=cast("api.EphemeralContainer", container).get("targetContainerName") or "",
         oom_score=oom_score(pod, container, memory),
     )
 
 
-def oom_score(pod: Object, container: Object, memory: str) -> int:
+def oom_score(pod: api.Pod, container: api.Container, memory: str) -> int:
     """Returns the oom_score_adj: containers with small requests, relative to the node's `memory`, are killed first.
 
     Upstream: pkg/kubelet/qos/policy.go.
@@ -159,15 +163,15 @@ def oom_score(pod: Object, container: Object, memory: str) -> int:
     return min(max(1000 - 1000 * requested // max(int_value(memory), 1), 3), 999)
 
 
-def security_of(pod: Object, container: Object) -> Security:
+def security_of(pod: api.Pod, container: api.Container) -> Security:
     """Returns the container's effective securityContext, with defaults from the pod's."""
     shared, own = pod["spec"].get("securityContext") or {}, container.get("securityContext") or {}
-    both, capabilities = {**shared, **own}, own.get("capabilities") or {}
+    capabilities = own.get("capabilities") or {}
     groups = [*(shared.get("supplementalGroups") or ()), *([shared["fsGroup"]] if "fsGroup" in shared else ())]
     is_unmasked, defaults = own.get("procMount") == "Unmasked", Security()
     return Security(
-        user=both.get("runAsUser"),
-        group=both.get("runAsGroup"),
+        user=own.get("runAsUser", shared.get("runAsUser")),
+        group=own.get("runAsGroup", shared.get("runAsGroup")),
         groups=groups,
         is_privileged=bool(own.get("privileged")),
         has_read_only_root=bool(own.get("readOnlyRootFilesystem")),
@@ -176,19 +180,22 @@ def security_of(pod: Object, container: Object) -> Security:
         dropped_capabilities=capabilities.get("drop") or (),
         masked_paths=() if is_unmasked else defaults.masked_paths,
         read_only_paths=() if is_unmasked else defaults.read_only_paths,
-        seccomp=_profile(both.get("seccompProfile"), SECCOMP_DIR + "/") or defaults.seccomp,
-        apparmor=_profile(both.get("appArmorProfile")),
+        seccomp=_profile(own.get("seccompProfile", shared.get("seccompProfile")), SECCOMP_DIR + "/")
+        or defaults.seccomp,
+        apparmor=_profile(own.get("appArmorProfile", shared.get("appArmorProfile"))),
     )
 
 
-def _profile(profile: Object | None, directory: str = "") -> SecurityProfile | None:
+def _profile(profile: api.SeccompProfile | api.AppArmorProfile | None, directory: str = "") -> SecurityProfile | None:
     if profile is None:
         return None
     name = profile.get("localhostProfile")
-    return SecurityProfile(profile["type"], directory + name if name else "")
+    # The API server accepts only these types.
+    kind = cast('Literal["RuntimeDefault", "Unconfined", "Localhost"]', profile["type"])
+    return SecurityProfile(kind, directory + name if name else "")
 
 
-def find_unsupported(pod: Object) -> ActionFailure | None:
+def find_unsupported(pod: api.Pod) -> ActionFailure | None:
     """Returns why real nodes cannot run the pod as specified, or None."""
     policy = (pod["spec"].get("securityContext") or {}).get("supplementalGroupsPolicy")
     if policy == "Strict":
@@ -197,13 +204,13 @@ def find_unsupported(pod: Object) -> ActionFailure | None:
     return None
 
 
-def limits_of(resources: Object) -> Limits:
+def limits_of(resources: api.ResourceRequirements) -> Limits:
     """Returns a container's limits, with the pod-level limits as defaults.
 
     `resources` holds the container's requests and limits, and the pod-level resources under the key POD.
     """
     requests = resources.get("requests") or {}
-    shared = (resources.get(POD) or {}).get("limits") or {}
+    shared = pod_level_of(resources).get("limits") or {}
     limits = {**shared, **(resources.get("limits") or {})}
     return Limits(
         milli_value(limits.get("cpu") or 0),

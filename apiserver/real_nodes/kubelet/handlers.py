@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from apiserver.client import Object, TimerClock
+from apiserver.client import AnyObject, TimerClock
 from apiserver.features import current_features
 from apiserver.nodes.pods import (
     MAX_EXPANSION,
@@ -27,6 +27,7 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
+from apiserver.objects import api
 from apiserver.protocols.requesting import InvalidResponseError, send_request
 from kvcluster.support.process.tasks import run_all
 from kvcluster.support.security.trust import build_client_context
@@ -45,14 +46,14 @@ class HandlerTarget(NamedTuple):
     sandbox_id: str
     address: str
     id: str
-    container: Object
+    container: api.Container
     clock: TimerClock
     max_expansion: int = MAX_EXPANSION
     """The characters that references to variables may add to the command of a probe."""
 
 
 async def run_handler(
-    target: HandlerTarget, handler: Object, timeout_s: float, *, is_hook: bool = False
+    target: HandlerTarget, handler: AnyObject, timeout_s: float, *, is_hook: bool = False
 ) -> ActionFailure | None:
     """Runs a handler. Returns the failure, or None if it succeeds.
 
@@ -117,7 +118,7 @@ async def _read_limited(stream: asyncio.StreamReader) -> bytes:
     return kept
 
 
-async def _get(target: HandlerTarget, http: Object) -> ActionFailure | None:
+async def _get(target: HandlerTarget, http: api.HTTPGetAction) -> ActionFailure | None:
     port, host = find_port(target.container, http), http.get("host") or ""
     headers = {
         "Host": f"{host or target.address}:{port}",
@@ -141,7 +142,7 @@ async def _get(target: HandlerTarget, http: Object) -> ActionFailure | None:
     return None if 200 <= code < 400 else ActionFailure("", f"HTTP probe failed with statuscode: {code}")
 
 
-async def _check_grpc_health(target: HandlerTarget, grpc: Object) -> ActionFailure | None:
+async def _check_grpc_health(target: HandlerTarget, grpc: api.GRPCAction) -> ActionFailure | None:
     """Calls Health.Check. Field 1 of the request is the service's name, field 1 of the response its status."""
     from google.protobuf.wrappers_pb2 import StringValue  # noqa: PLC0415 - protobuf is slow to load
 
@@ -170,7 +171,7 @@ async def _check_grpc_health(target: HandlerTarget, grpc: Object) -> ActionFailu
     return ActionFailure("", f"error: health rpc probe failed: {outcome.details}")
 
 
-def _destination(target: HandlerTarget, handler: Object) -> str:
+def _destination(target: HandlerTarget, handler: AnyObject) -> str:
     """Returns the destination of a request, formatted as at the beginning of Go's error messages."""
     kind = next(kind for kind in ("httpGet", "tcpSocket", "grpc") if kind in handler)
     action = handler[kind]
@@ -180,5 +181,5 @@ def _destination(target: HandlerTarget, handler: Object) -> str:
     return f'Get "{(action.get("scheme") or "HTTP").lower()}://{address}{_path(action)}"'
 
 
-def _path(http: Object) -> str:
+def _path(http: api.HTTPGetAction) -> str:
     return "/" + (http.get("path") or "").removeprefix("/")

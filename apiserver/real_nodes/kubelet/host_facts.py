@@ -8,8 +8,8 @@ import shutil
 from pathlib import Path
 from uuid import NAMESPACE_DNS, uuid5
 
-from apiserver.client import Object
 from apiserver.nodes.runtime import ResourceUsage
+from apiserver.objects import api
 from apiserver.real_nodes.runtimes.host import architecture
 
 MAX_PODS = 110
@@ -38,7 +38,7 @@ def read_host_usage() -> ResourceUsage:
     return ResourceUsage(ticks * 10**9 // os.sysconf("SC_CLK_TCK"), total_memory_bytes() - int(available) * 1024)
 
 
-def read_node_info(name: str, runtime: str) -> Object:
+def read_node_info(name: str, runtime: str) -> api.NodeSystemInfo:
     """Builds status.nodeInfo. `runtime` is "NAME://VERSION". Nodes on one host differ only in systemUUID."""
     machine_id = _read("/etc/machine-id")
     return {

@@ -13,13 +13,14 @@ from fnmatch import fnmatchcase
 from apiserver.client import Object
 from apiserver.nodes.pods import Find, validate_image_name
 from apiserver.nodes.runtime import PullSecret, Runtime, RuntimeFailure, full_name
+from apiserver.objects import api
 from kvcluster.support.timing.clock import Clock
 
 RecordEvent = Callable[[str, str, str], object]
 """A callback that records an event about the container, given its type, reason and message."""
 
 
-def pull_policy(container: Object) -> str:
+def pull_policy(container: api.Container) -> str:
     """Returns the container's imagePullPolicy. The default is Always for the tag "latest", and IfNotPresent otherwise."""
     image, given = container.get("image", ""), container.get("imagePullPolicy")
     if given:
@@ -29,7 +30,7 @@ def pull_policy(container: Object) -> str:
 
 
 async def get_image(
-    runtime: Runtime, pod: Object, container: Object, find: Find, clock: Clock, record: RecordEvent
+    runtime: Runtime, pod: api.Pod, container: api.Container, find: Find, clock: Clock, record: RecordEvent
 ) -> str:
     """Pulls the image if necessary, and returns its ID. Raises RuntimeFailure with the reason for the status."""
     name, policy = container.get("image", ""), pull_policy(container)
@@ -61,11 +62,11 @@ async def get_image(
     return id
 
 
-async def pull_secrets(pod: Object, image: str, find: Find) -> Sequence[PullSecret]:
+async def pull_secrets(pod: api.Pod, image: str, find: Find) -> Sequence[PullSecret]:
     """Returns the pod's imagePullSecrets credentials for the image's registry. Skips missing and invalid Secrets."""
     secrets = []
     for reference in pod["spec"].get("imagePullSecrets") or ():
-        secret = await find("secrets", pod["metadata"]["namespace"], reference["name"])
+        secret = await find(api.SECRETS, pod["metadata"]["namespace"], reference["name"])
         secrets += [
             credential for registry, credential in _credentials(secret or {}).items() if _applies_to(registry, image)
         ]
@@ -91,7 +92,7 @@ def _applies_to(registry: str, image: str) -> bool:
     return (host == image_host or (is_same_host and port == image_port)) and image_path.startswith(path)
 
 
-def _credentials(secret: Object) -> dict[str, PullSecret]:
+def _credentials(secret: api.Secret) -> dict[str, PullSecret]:
     """Returns the credentials by registry from a dockerconfigjson or dockercfg Secret, or {} if it is invalid."""
     data = secret.get("data") or {}
     try:

@@ -24,7 +24,6 @@ from apiserver.client import (
     EventRecorder,
     InformerFactory,
     LoopClock,
-    Object,
     TimerClock,
     is_deleting,
     is_finished,
@@ -38,6 +37,7 @@ from apiserver.nodes.reports.admit import find_rejection, find_resize_rejection
 from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.nodes.reports.resizing import resize_rank
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
+from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.resizing import allocated_spec
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket, socket_annotations
@@ -93,7 +93,7 @@ class Kubelet:
         capacity: Mapping[str, str] | None = None,
         max_log_bytes: int = MAX_FILE_BYTES,
         assumptions: AssumptionRecord | None = None,
-        list_network_pods: Callable[[], Sequence[Object]] = tuple,
+        list_network_pods: Callable[[], Sequence[api.Pod]] = tuple,
     ) -> None:
         self.workers: dict[str, PodWorker] = {}  # by pod UID
         self.registered = asyncio.Event()  # set when the Node exists
@@ -108,7 +108,7 @@ class Kubelet:
         self._max_log_bytes = max_log_bytes
         self._assumptions = assumptions or AssumptionRecord()
         self._list_network_pods = list_network_pods
-        self._node: Object = {"metadata": {"name": identity.name, "labels": dict(identity.labels)}}  # as last seen
+        self._node: api.Node = {"metadata": {"name": identity.name, "labels": dict(identity.labels)}}  # as last seen
         self._contents: dict[str, PodContents] = {}
         self._mirrors: set[str] = set()  # The UIDs of mirror pods, which never run, even if they lose their annotation.
 
@@ -164,10 +164,10 @@ class Kubelet:
         await agent.register()
         self.registered.set()
         informers = InformerFactory(self._client, self._clock)
-        self._pods = informers.informer("pods", field_selector=f"spec.nodeName={self._identity.name}")
-        nodes = informers.informer("nodes", field_selector=f"metadata.name={self._identity.name}")
+        self._pods = informers.informer(api.PODS, field_selector=f"spec.nodeName={self._identity.name}")
+        nodes = informers.informer(api.NODES, field_selector=f"metadata.name={self._identity.name}")
         nodes.add_handler(on_change=self._node_changed)
-        services = informers.informer("services")
+        services = informers.informer(api.SERVICES)
         view = RuntimeView(self.runtime, self._clock, self._runtime_changed)
         runtime_name, _ = await self.runtime.version()
         async with (
@@ -204,10 +204,10 @@ class Kubelet:
 
     # ------------------------------------------------------------------------------------------------ changes
 
-    def _node_changed(self, node: Object) -> None:
+    def _node_changed(self, node: api.Node) -> None:
         self._node = node
 
-    def _pod_changed(self, pod: Object) -> None:
+    def _pod_changed(self, pod: api.Pod) -> None:
         uid = pod["metadata"]["uid"]
         worker = self.workers.get(uid)
         if worker is not None:
@@ -231,7 +231,7 @@ class Kubelet:
         self.workers[uid] = worker
         worker.on_runtime_change(self._contents.get(uid) or PodContents([], []))
 
-    def _warn_of_unmet_needs(self, pod: Object) -> None:
+    def _warn_of_unmet_needs(self, pod: api.Pod) -> None:
         for assumption in list_unmet_needs(pod, self._list_network_pods(), self._files.list_extra_mounts()):
             self._assumptions.add(assumption, pod["metadata"]["name"])
             message = f"Container {assumption.container} may not work: {assumption.detail}"
@@ -240,11 +240,11 @@ class Kubelet:
     def _allocatable(self) -> dict[str, str]:
         return {**self._context.allocatable, **self._context.devices.capacity()[1]}
 
-    def list_active_pods(self) -> list[Object]:
+    def list_active_pods(self) -> list[api.Pod]:
         """Returns the pods of the node that have not terminated."""
         return [worker.state_machine.pod for worker in self.workers.values() if not worker.state_machine.is_over]
 
-    def _other_pods(self, uid: str) -> list[Object]:
+    def _other_pods(self, uid: str) -> list[api.Pod]:
         """Returns the other pods that use resources of the node."""
         machines = [worker.state_machine for worker in self.workers.values() if worker.uid != uid]
         others = [machine.size.allocated_pod for machine in machines if not machine.is_over and not machine.is_deleted]
@@ -255,7 +255,7 @@ class Kubelet:
             others += [{**pod, "spec": allocated_spec(pod)} for pod in unclaimed]
         return others
 
-    def _check_resize(self, worker: PodWorker, pod: Object) -> None:
+    def _check_resize(self, worker: PodWorker, pod: api.Pod) -> None:
         """Admits, defers or rejects a pending resize of the pod."""
         size = worker.state_machine.size
         size.update(pod)
@@ -263,7 +263,7 @@ class Kubelet:
         if size.has_pending_resize:
             size.rejection = find_resize_rejection(pod, self._other_pods(worker.uid), self._allocatable())
 
-    def _pod_deleted(self, pod: Object) -> None:
+    def _pod_deleted(self, pod: api.Pod) -> None:
         self._mirrors.discard(pod["metadata"]["uid"])
         worker = self.workers.get(pod["metadata"]["uid"])
         if worker is not None:

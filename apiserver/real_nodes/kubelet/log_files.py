@@ -13,10 +13,11 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import BinaryIO
 
-from apiserver.client import Object, TimerClock
+from apiserver.client import TimerClock
 from apiserver.nodes.reports import termination_messages
 from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.nodes.runtime import Container
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 
 CHUNK_BYTES = 256 * 1024
@@ -129,7 +130,7 @@ def rotate(path: Path, now: str, max_bytes: int = MAX_FILE_BYTES) -> bool:
     return True
 
 
-def read_termination_message(path: Path, log_file: Path, spec: Object, exited: Container) -> str:
+def read_termination_message(path: Path, log_file: Path, spec: api.Container, exited: Container) -> str:
     """Returns the message of a container that has exited, or "". `path` is the file that was mounted for it."""
 
     def read_end_of_log() -> bytes:

@@ -9,8 +9,8 @@ import posixpath
 from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 
-from apiserver.client import Object
 from apiserver.nodes.reports.assumptions import Assumption, Outcome, build_assumption
+from apiserver.objects import api
 from apiserver.objects.placement.port_conflicts import have_conflict, host_ports
 
 MACHINE_PATHS = tuple(map(PurePosixPath, ("/proc", "/sys", "/var/log/pods", "/var/log/containers")))
@@ -18,7 +18,7 @@ MACHINE_PATHS = tuple(map(PurePosixPath, ("/proc", "/sys", "/var/log/pods", "/va
 
 
 def list_unmet_needs(
-    pod: Object, others: Sequence[Object], extra_mounts: Sequence[PurePosixPath]
+    pod: api.Pod, others: Sequence[api.Pod], extra_mounts: Sequence[PurePosixPath]
 ) -> Iterator[Assumption]:
     """Yields an assumption for each hostPath and each port of the pod that does not behave as on a machine.
 
@@ -33,7 +33,7 @@ def list_unmet_needs(
             yield build_assumption(pod, container, Outcome.NEEDS_NO_MACHINE)._replace(detail=detail)
 
 
-def _check_mounts(spec: Object, container: Object, extra_mounts: Sequence[PurePosixPath]) -> Iterator[str]:
+def _check_mounts(spec: api.PodSpec, container: api.Container, extra_mounts: Sequence[PurePosixPath]) -> Iterator[str]:
     sources = {volume["name"]: volume.get("hostPath") for volume in spec.get("volumes") or ()}
     for mount in container.get("volumeMounts") or ():
         source = sources.get(mount["name"])
@@ -55,7 +55,7 @@ def _check_mounts(spec: Object, container: Object, extra_mounts: Sequence[PurePo
             yield f"it mounts the hostPath {path}, but the node has nothing in {', '.join(missing)}"
 
 
-def _check_ports(spec: Object, container: Object, others: Sequence[Object]) -> Iterator[str]:
+def _check_ports(spec: api.PodSpec, container: api.Container, others: Sequence[api.Pod]) -> Iterator[str]:
     # With hostNetwork, the API server has made a hostPort of each containerPort.
     for port in host_ports({"containers": [container]}):
         for other in others:

@@ -24,6 +24,7 @@ from prometheus_client.registry import Collector
 from apiserver.client import Object
 from apiserver.nodes.reports.node_conditions import kubelet_version
 from apiserver.nodes.runtime import ResourceUsage, Runtime
+from apiserver.objects import api
 from apiserver.real_nodes.kubelet.host_facts import read_host_usage, total_memory_bytes
 from apiserver.real_nodes.kubelet.pod_worker import PodWorker
 
@@ -34,7 +35,7 @@ EndpointHandler = Callable[[], Awaitable[web.Response]]
 class MeasuredContainer(NamedTuple):
     """A running container and its usage."""
 
-    pod: Object
+    pod: api.Pod
     name: str
     id: str
     image: str
@@ -135,7 +136,7 @@ class Monitoring:
         return list(measured_containers(self._workers.values(), await self._runtime.stats()))
 
 
-def _pod_key(pod: Object) -> tuple[str, str]:
+def _pod_key(pod: api.Pod) -> tuple[str, str]:
     return pod["metadata"]["namespace"], pod["metadata"]["name"]
 
 

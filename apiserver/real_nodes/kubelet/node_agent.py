@@ -9,11 +9,12 @@ from contextlib import suppress
 from types import MappingProxyType
 from typing import NamedTuple
 
-from apiserver.client import Client, EventRecorder, Object, ServerUnreachableError, TimerClock
+from apiserver.client import Client, EventRecorder, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.registration import NODES, RENEW_INTERVAL_S, NodeRegistration
+from apiserver.nodes.registration import RENEW_INTERVAL_S, NodeRegistration
 from apiserver.nodes.reports.node_conditions import build_node_conditions, kubelet_version
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
+from apiserver.objects import api
 from apiserver.objects.placement.node_features import declared_features_status
 from apiserver.real_nodes.kubelet.host_facts import read_node_info
 from apiserver.real_nodes.runtimes.host import architecture
@@ -39,7 +40,7 @@ class NodeIdentity(NamedTuple):
     labels: Mapping[str, str] = MappingProxyType({})
     annotations: Mapping[str, str] = MappingProxyType({})
     # Taints are set only when the Node is created.
-    taints: tuple[Object, ...] = ()
+    taints: tuple[api.Taint, ...] = ()
 
 
 class NodeAgent:
@@ -77,7 +78,7 @@ class NodeAgent:
         self._registration = NodeRegistration(client, clock, identity.name)
         self._problems: list[str] = []
         self._version = ""
-        self._accepted: Object = {}  # the status in the response to the last write
+        self._accepted: api.NodeStatus = {}  # the status in the response to the last write
 
     async def register(self) -> None:
         """Creates or updates the Node. Raises as NodeRegistration.register does."""
@@ -107,7 +108,7 @@ class NodeAgent:
         problems = await self._find_problems()
         node = None
         with ignoring("NotFound"):
-            node = await self._client.get(NODES, self._identity.name)
+            node = await self._client.get(api.NODES, self._identity.name)
         if node is None:
             return  # a deleted Node is not registered again until the kubelet restarts
         await self._registration.renew(node)
@@ -118,11 +119,11 @@ class NodeAgent:
             node = await self._registration.report(node, await self._build_status())
             self._reported_devices, self._accepted = devices, node["status"]
 
-    async def _build_status(self) -> Object:
+    async def _build_status(self) -> api.NodeStatus:
         with suppress(RuntimeFailure):  # an unresponsive runtime is reported among the problems
             self._version = "://".join(await self._runtime.version())
         identity, devices = self._identity, self._devices()
-        status: Object = {
+        status: api.NodeStatus = {
             "capacity": {**self._capacity, **devices[0]},
             "allocatable": {**self._capacity, **devices[1]},
             "conditions": build_node_conditions(self._clock.now_s(), self._problems),
@@ -148,7 +149,7 @@ class NodeAgent:
         except (RuntimeFailure, TimeoutError) as error:
             return [f"container runtime is down: {error}"]
 
-    async def _images(self) -> list[Object]:
+    async def _images(self) -> list[api.ContainerImage]:
         try:
             return [
                 {"names": list(image.names), "sizeBytes": image.size_bytes}
@@ -157,7 +158,7 @@ class NodeAgent:
         except RuntimeFailure:
             return []
 
-    async def _build(self) -> Object:
+    async def _build(self) -> api.Node:
         """Builds the Node with its status."""
         self._problems = await self._find_problems()
         identity, arch = self._identity, architecture()

@@ -21,7 +21,6 @@ from apiserver.client import (
     Client,
     EventRecorder,
     Informer,
-    Object,
     ServerUnreachableError,
     TimerClock,
     TimerHandle,
@@ -46,8 +45,10 @@ from apiserver.nodes.pods import (
     hosts_file,
     max_expansion_of,
 )
+from apiserver.nodes.pods.probing import PROBE_FIELDS, hook_of
 from apiserver.nodes.reports.pod_conditions import format_os_error, preserve_timestamps
 from apiserver.nodes.runtime import Container, Limits, Mount, Runtime, RuntimeFailure
+from apiserver.objects import api
 from apiserver.real_nodes.devices import DeviceManager, PluginAllocationError
 from apiserver.real_nodes.kubelet.configs import (
     DEFAULT_TERMINATION_PATH,
@@ -79,7 +80,7 @@ class PodWorkerContext(NamedTuple):
     recorder: EventRecorder
     # The objects that environment variables and volumes refer to.
     sources: Sources
-    services: Informer
+    services: Informer[api.Service]
     view: RuntimeView
     # The directory for volumes and logs.
     root: Path
@@ -100,7 +101,7 @@ class PodWorker:
         on_end: Called after the pod was removed.
     """
 
-    def __init__(self, pod: Object, context: PodWorkerContext, on_end: Callable[[PodWorker], object]) -> None:
+    def __init__(self, pod: api.Pod, context: PodWorkerContext, on_end: Callable[[PodWorker], object]) -> None:
         metadata = pod["metadata"]
         self.uid: str = metadata["uid"]
         self.state_machine = PodStateMachine(pod, context.clock.now_s())
@@ -123,7 +124,7 @@ class PodWorker:
 
     # ------------------------------------------------------------------------------------------------ inputs
 
-    def update(self, pod: Object) -> None:
+    def update(self, pod: api.Pod) -> None:
         """Handles an update of the pod in the API."""
         before = self.state_machine.pod
         self.state_machine.update(pod)
@@ -264,11 +265,11 @@ class PodWorker:
             case "start":
                 await self._start(action)
             case "hook":
-                handler = self._spec(action)["lifecycle"][action.detail]
-                return await run_handler(self._target(action), handler, action.time_s, is_hook=True)
+                hook = hook_of(self._spec(action), action.detail)
+                return await run_handler(self._target(action), hook, action.time_s, is_hook=True)
             case "probe":
-                handler = self._spec(action)[f"{action.detail}Probe"]
-                return await run_handler(self._target(action), handler, action.time_s)
+                probe = self._spec(action)[PROBE_FIELDS[action.detail]]
+                return await run_handler(self._target(action), probe, action.time_s)
             case "resize":
                 await self._resize(action, limits_of(json.loads(action.detail)))
             case "stop":
@@ -291,13 +292,16 @@ class PodWorker:
         context, pod, container = self._context, self.state_machine.pod, self._spec(action)
         mounted = {mount["name"] for mount in container.get("volumeMounts") or ()}
 
-        async def get(source: Object) -> str:
+        async def get(source: api.Container) -> str:
             record = partial(self._record, container=action.name)
             return await get_image(context.runtime, pod, source, context.sources.find, context.clock, record)
 
         for volume in pod["spec"].get("volumes") or ():
             if "image" in volume and volume["name"] in mounted:
-                source = {"image": volume["image"]["reference"], "imagePullPolicy": volume["image"].get("pullPolicy")}
+                source: api.Container = {
+                    "image": volume["image"]["reference"],
+                    "imagePullPolicy": volume["image"].get("pullPolicy", ""),
+                }
                 self._volumes.images[volume["name"]] = await get(source)
         return await get(container)
 
@@ -363,7 +367,7 @@ class PodWorker:
                 raise RuntimeFailure("", f"cannot decrease memory limits: {message}")
         await self._context.runtime.resize_container(action.id, limits)
 
-    async def _mounts(self, spec: Object, attempt: int, env: Mapping[str, str]) -> list[Mount]:
+    async def _mounts(self, spec: api.Container, attempt: int, env: Mapping[str, str]) -> list[Mount]:
         """Returns the mounts of volumes, /etc/hosts and the termination message. Raises RuntimeFailure or OSError."""
         message_file = self._message_file(spec["name"], attempt)
         message_file.parent.mkdir(parents=True, exist_ok=True)
@@ -405,7 +409,7 @@ class PodWorker:
 
     # ------------------------------------------------------------------------------------------------ reporting
 
-    def _build_status(self) -> Object:
+    def _build_status(self) -> api.PodStatus:
         written = self._status.status
         if self.state_machine.has_final_status:
             return written
@@ -433,7 +437,7 @@ class PodWorker:
             self.state_machine.pod, address or host.address, host.address, self._context.allocatable
         )
 
-    def _spec(self, action: PodAction) -> Object:
+    def _spec(self, action: PodAction) -> api.Container:
         tracker = self.state_machine.trackers[action.name]
         return {**tracker.spec, "resources": self.state_machine.size.allocated_resources(tracker)}
 

@@ -17,7 +17,7 @@ import stat
 from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 
-from apiserver.client import Client, Object, TimerClock, TimerHandle
+from apiserver.client import Client, ObjectT, TimerClock, TimerHandle
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.nodes.pods import (
     FILE_KINDS,
@@ -32,6 +32,7 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import Mount, Runtime, RuntimeFailure
+from apiserver.objects import api
 from apiserver.objects.meta import int_value, parse_time
 from apiserver.real_nodes.node_files import NodeFiles
 from apiserver.sandbox.safe_open import make_dir, resolve_beneath
@@ -112,7 +113,7 @@ class Volumes:
             except (VolumeError, StatusError, ServerUnreachableError, RuntimeFailure, OSError) as error:
                 raise mount_failure(volume, error) from error
 
-    async def build_mounts(self, volume_mount: Object, sub_path: str) -> list[Mount]:
+    async def build_mounts(self, volume_mount: api.VolumeMount, sub_path: str) -> list[Mount]:
         """Returns the mounts for a container's volumeMount. A missing subPath is created as a directory.
 
         Raises RuntimeFailure or OSError.
@@ -176,15 +177,15 @@ class Volumes:
             self._renewal.cancel()
             self._renewal = None
 
-    async def _set_up(self, downward: DownwardApiSource, volume: Object) -> None:
+    async def _set_up(self, downward: DownwardApiSource, volume: api.Volume) -> None:
         if "hostPath" in volume:
-            self._set_up_on_node(volume["name"], volume["hostPath"])
+            self._set_up_on_node(volume["name"], volume["hostPath"]["path"], volume["hostPath"].get("type"))
         elif "persistentVolumeClaim" in volume or "ephemeral" in volume:
             await self._set_up_pvc(downward.pod, volume)
         else:
             self.paths[volume["name"]] = await self._set_up_in_pod_dir(downward, volume)
 
-    async def _set_up_in_pod_dir(self, downward: DownwardApiSource, volume: Object) -> Path:
+    async def _set_up_in_pod_dir(self, downward: DownwardApiSource, volume: api.Volume) -> Path:
         path = self._directory / volume["name"]
         group = (downward.pod["spec"].get("securityContext") or {}).get("fsGroup")
         path.mkdir(parents=True, exist_ok=True)
@@ -192,10 +193,10 @@ class Volumes:
             self._uid = downward.pod["metadata"]["uid"]
             self.updated.add(volume["name"])
 
-            async def find(resource: str, namespace: str, name: str) -> Object | None:
+            async def find(resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
                 return await self._sources.get_and_watch(self._uid, self._on_change, resource, namespace, name)
 
-            async def issue(source: Object) -> str:
+            async def issue(source: api.ServiceAccountTokenProjection) -> str:
                 return await self._token(downward.pod, source)
 
             has_group = group is not None and await self._runtime.set_group(str(path), group)
@@ -218,7 +219,7 @@ class Volumes:
             raise VolumeError(f"volumes of type {kind} are not supported")
         return path
 
-    async def _token(self, pod: Object, source: Object) -> str:
+    async def _token(self, pod: api.Pod, source: api.ServiceAccountTokenProjection) -> str:
         wanted = source.get("audience") or "", source.get("expirationSeconds") or TOKEN_S
         token, renew_s = self._tokens.get(wanted, ("", 0.0))
         now_s = self._clock.now_s()
@@ -236,10 +237,11 @@ class Volumes:
             self._renewal.cancel()
         self._renewal = self._clock.routine.call_later(delay_s, self._on_change)
 
-    async def _set_up_pvc(self, pod: Object, volume: Object) -> None:
+    async def _set_up_pvc(self, pod: api.Pod, volume: api.Volume) -> None:
         """Finds the directory of the PersistentVolume that is bound to the PVC."""
         persistent_volume = await find_bound_volume(pod, volume, self._sources.find)
-        source = persistent_volume["spec"].get("hostPath") or persistent_volume["spec"].get("local")
+        host_path = persistent_volume["spec"].get("hostPath") or {}
+        source = host_path or persistent_volume["spec"].get("local")
         if source is None:
             raise VolumeError(
                 f'persistentvolume "{persistent_volume["metadata"]["name"]}" is neither of type hostPath nor local'
@@ -249,20 +251,24 @@ class Volumes:
         if provisioned is not None:
             self.paths[volume["name"]] = provisioned
         else:
-            self._set_up_on_node(volume["name"], source)
+            self._set_up_on_node(volume["name"], source["path"], host_path.get("type"))
 
-    def _set_up_on_node(self, name: str, source: Object) -> None:
+    def _set_up_on_node(self, name: str, node_path: str, kind: str | None) -> None:
         """Creates or checks the path of a hostPath or local volume, as its type says. Upstream: pkg/volume/hostpath."""
-        path, kind = self._files.resolve(source["path"]), source.get("type") or ""
+        path = self._files.resolve(node_path)
         if self._files.read_mode(path) is None:
             if kind == "FileOrCreate":
                 self._files.create(path, "file")
-            elif kind in ("", "DirectoryOrCreate"):  # Without a type, it is the container runtime that creates it.
+            elif kind in (
+                None,
+                "",
+                "DirectoryOrCreate",
+            ):  # Without a type, it is the container runtime that creates it.
                 self._files.create(path, "directory", 0o755)
         if kind:
             has_type, description = _CHECKS[kind.removesuffix("OrCreate")]
             if not has_type(self._files.read_mode(path) or 0):
-                raise VolumeError(f"hostPath type check failed: {source['path']} is not a {description}")
+                raise VolumeError(f"hostPath type check failed: {node_path} is not a {description}")
         self._node_paths[name] = path
 
 
@@ -281,7 +287,7 @@ def _make_group_readable(files: Files, *, world_readable: bool) -> Files:
     return {name: file._replace(mode=file.mode | added) for name, file in files.items()}
 
 
-def _memory_size(downward: DownwardApiSource, source: Object) -> int:
+def _memory_size(downward: DownwardApiSource, source: api.EmptyDirVolumeSource) -> int:
     """Returns the size limit of a tmpfs volume in bytes. Upstream: pkg/volume/emptydir."""
     containers = downward.pod["spec"]["containers"]
     limits = [((container.get("resources") or {}).get("limits") or {}).get("memory") for container in containers]
@@ -290,7 +296,7 @@ def _memory_size(downward: DownwardApiSource, source: Object) -> int:
     return min([*known, sum(map(int_value, limits))] if all(limits) else known, default=0)
 
 
-def _has_files(volume: Object) -> bool:
+def _has_files(volume: api.Volume) -> bool:
     return any(kind in volume for kind in FILE_KINDS)
 
 

@@ -18,7 +18,6 @@ from math import inf
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from apiserver.client import Object
 from apiserver.nodes.pods import ActionFailure, validate_image_name
 from apiserver.nodes.reports.assumptions import Assumption, Outcome, name_program
 from apiserver.nodes.runtime import short_name
@@ -48,6 +47,7 @@ from apiserver.nodes.simulated.containers.command_outcomes import (
 from apiserver.nodes.simulated.containers.image_names import is_missing, not_found
 from apiserver.nodes.simulated.node.evictions import Eviction
 from apiserver.nodes.simulated.shell import SERVER_IMAGES
+from apiserver.objects import api
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 
 SUCCESS = Exit(0.0)
@@ -148,7 +148,7 @@ def fail_setup(reason: str, cause: str = "") -> Override:
     return Override({"setup_failure": ActionFailure(reason, cause or _SETUP_CAUSES[reason])})
 
 
-SIMULATIONS: dict[str, Callable[[Object], Override]] = {
+SIMULATIONS: dict[str, Callable[[api.Pod], Override]] = {
     "hold": lambda pod: HOLD,
     "keep-running": lambda pod: KEEP_RUNNING,
     "not-ready": lambda pod: NOT_READY,
@@ -162,7 +162,7 @@ SIMULATIONS: dict[str, Callable[[Object], Override]] = {
 
 
 def find_behaviors(
-    pod: Object,
+    pod: api.Pod,
     rules: Iterable[ScopedOverride],
     done: Container[object] = (),
     inputs: Mapping[str, Inputs] = MappingProxyType({}),
@@ -180,7 +180,7 @@ def find_behaviors(
     predictions = predict_pod(pod, inputs)
     behaviors: dict[str, Behavior] = {}
 
-    def add(container: Object, unknown_exit: Exit) -> None:
+    def add(container: api.Container, unknown_exit: Exit) -> None:
         name = container["name"]
         if name in predictions:
             behaviors[name] = _behavior_of(container, predictions[name], unknown_exit)
@@ -225,7 +225,7 @@ def find_behaviors(
     return behaviors
 
 
-def _list_awaited(spec: Object) -> list[str]:
+def _list_awaited(spec: api.PodSpec) -> list[str]:
     """Returns the names of the containers for whose exit the phase of their pod waits."""
     names = _names_without_servers(spec.get("initContainers") or ())
     if (spec.get("restartPolicy") or "Always") != "Always":
@@ -238,12 +238,12 @@ def _is_exit_stated(behavior: Behavior, predicted: Behavior) -> bool:
     return behavior.end is not predicted.end or behavior.assumed is not predicted.assumed
 
 
-def _names_without_servers(containers: Iterable[Object]) -> list[str]:
+def _names_without_servers(containers: Iterable[api.Container]) -> list[str]:
     """A container's own restartPolicy Always overrides that of its pod, and makes it a server or a sidecar."""
     return [container["name"] for container in containers if container.get("restartPolicy") != "Always"]
 
 
-def _ignore_inputs_in_checks(pod: Object, name: str, behavior: Behavior) -> Behavior:
+def _ignore_inputs_in_checks(pod: api.Pod, name: str, behavior: Behavior) -> Behavior:
     """Returns a behavior whose probes and hooks know only the pod's spec, and neither Services nor values of the cluster.
 
     A test that states what a container does need not also create the database that the container's probe asks for.
@@ -292,7 +292,7 @@ def _name_outcome(end: Exit) -> Outcome:
     return Outcome.FAILS if end.exit_code else Outcome.SUCCEEDS
 
 
-def _behavior_of(container: Object, predictions: Predictions, unknown: Exit) -> Behavior:
+def _behavior_of(container: api.Container, predictions: Predictions, unknown: Exit) -> Behavior:
     """Returns the behavior that follows from the image and the commands. `unknown` is the exit of an unknown program."""
     behavior = _behavior_of_image(container.get("image", ""), unknown)
     if COMMAND in predictions:
@@ -328,7 +328,7 @@ def _find_pull_failure(image: str) -> ActionFailure | None:
     return pull_failure
 
 
-def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> Behavior:
+def _apply_annotations(pod: api.Pod, behavior: Behavior, *, is_server: bool) -> Behavior:
     """Applies the pod's annotations to a behavior. `is_server` is true if the pod is meant to run forever."""
     end, on_term = behavior.end, behavior.on_term
     complete_s, term_s = seconds_of(pod, COMPLETE_AFTER), seconds_of(pod, TERMINATE_AFTER)
@@ -344,7 +344,7 @@ def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> B
     return behavior._replace(end=end, on_term=on_term, start_s=seconds_of(pod, START_AFTER) or 0.0)
 
 
-def _apply_own_exit_code(pod: Object, name: str, behavior: Behavior, *, is_server: bool) -> Behavior:
+def _apply_own_exit_code(pod: api.Pod, name: str, behavior: Behavior, *, is_server: bool) -> Behavior:
     """Applies the annotation with the exit code of one container. The time of its exit still follows from its command."""
     value = annotation_of(pod, f"{EXIT_CODE}.{name}")
     if not is_exit_code(value) or behavior.end == START_ERROR:
@@ -357,7 +357,7 @@ def _apply_own_exit_code(pod: Object, name: str, behavior: Behavior, *, is_serve
     return behavior._replace(end=end._replace(exit_code=int(value)), assumptions=(), assumed=None)
 
 
-def _annotation_overrides(pod: Object) -> Iterator[ScopedOverride]:
+def _annotation_overrides(pod: api.Pod) -> Iterator[ScopedOverride]:
     name = annotation_of(pod, SIMULATE)
     if name in SIMULATIONS:
         yield ScopedOverride((SIMULATE, name, exit_code_of(pod)), SIMULATIONS[name](pod))

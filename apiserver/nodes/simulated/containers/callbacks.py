@@ -10,12 +10,13 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
 from copy import deepcopy
-from typing import Any, TextIO, TypeVar
+from typing import Any, TextIO, TypeVar, cast
 
 from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.simulated.containers.run_log import RunLog, split_lines
 from apiserver.nodes.simulated.failures import RecordFailure, explain_callback_error, name_container
+from apiserver.objects import api
 from kvcluster.support.process.failed_checks import InvalidResultError, report_failed_check, will_fail_test
 from kvcluster.support.process.tasks import Tasks
 
@@ -39,6 +40,11 @@ writing, so nobody but the first request waits for its end.
 """
 MAX_UNHANDLED_ITEMS = 64
 """How far a generator may get ahead of the event loop. Then its thread waits, so an endless one cannot fill the memory."""
+
+
+def copy_for_callback(pod: api.Pod) -> Object:
+    """Returns a copy that a test's callback may change. Like all objects that tests see, it has no specific type."""
+    return cast("Object", deepcopy(pod))
 
 
 def call_in_thread(
@@ -105,10 +111,10 @@ class Relay:
         try:
             while not self._is_stopped:
                 try:
-                    item = next(items)
+                    output = next(items)
                 except StopIteration as end:
                     return end.value
-                converted = convert(item)
+                converted = convert(output)
                 self._room.acquire()
                 if not self._is_stopped:
                     self._loop.call_soon_threadsafe(self._receive, converted)
@@ -135,7 +141,7 @@ class LogCall:
     """
 
     def __init__(
-        self, callback: LogFunction, pod: Object, container: str, log: RunLog, clock: TimerClock,
+        self, callback: LogFunction, pod: api.Pod, container: str, log: RunLog, clock: TimerClock,
         record_failure: RecordFailure,
     ) -> None:  # fmt: skip
         self.callback = callback
@@ -168,12 +174,12 @@ class LogCall:
         if self._error is not None and not self._has_lines:
             raise RejectedError(500, f"the on_logs callback raised {self._error!r}")
 
-    async def _run(self, pod: Object, container: str) -> None:
+    async def _run(self, pod: api.Pod, container: str) -> None:
         def record(error: BaseException) -> None:
             self._record_failure(explain_callback_error("on_logs", f"log of {name_container(pod, container)}", error))
 
         log, had_exited = self._log, self._log.has_exited
-        calling = call_in_thread(self._call, deepcopy(pod), container, on_error=record)
+        calling = call_in_thread(self._call, copy_for_callback(pod), container, on_error=record)
         calling.add_done_callback(lambda _: log.wake())
         try:
             # The result of a function is always awaited: a virtual clock may let the container exit at any moment.

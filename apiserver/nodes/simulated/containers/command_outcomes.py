@@ -19,9 +19,8 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from math import inf
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
-from apiserver.client import Object
 from apiserver.nodes.pods import (
     CONFIG_ERROR,
     DownwardApiSource,
@@ -32,6 +31,7 @@ from apiserver.nodes.pods import (
     hostname_of,
     max_expansion_of,
 )
+from apiserver.nodes.pods.probing import PROBE_FIELDS
 from apiserver.nodes.runtime import RuntimeFailure, short_name
 from apiserver.nodes.simulated.shell import (
     MAX_COST,
@@ -48,6 +48,7 @@ from apiserver.nodes.simulated.shell import (
     only_latest,
     run_command,
 )
+from apiserver.objects import api
 
 MAX_ALTERNATIVES = 8
 """How many unknown conditions of a failing script are tried with the opposite status. Each try interprets the script."""
@@ -57,8 +58,8 @@ ROUNDING_S = 1e-6
 """More than the error of a float that holds the seconds since the epoch."""
 
 COMMAND = "command"
-PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
-HOOKS = ("postStart", "preStop")
+PROBES = tuple(PROBE_FIELDS.values())
+HOOKS: tuple[Literal["postStart", "preStop"], ...] = ("postStart", "preStop")
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _CONDITIONS = ("test ", "[", "((", "case ", "grep ", "pgrep ", "cmp ")
@@ -173,7 +174,7 @@ class _ContainerFacts(NamedTuple):
 # What the spec tells --------------------------------------------------------------------------------------------------
 
 
-def command_of(container: Object) -> tuple[str, ...]:
+def command_of(container: api.Container) -> tuple[str, ...]:
     """Returns a container's command and args, or () if it runs the entrypoint of its image."""
     command, arguments = container.get("command") or (), container.get("args") or ()
     if not command and arguments:
@@ -187,8 +188,8 @@ def command_of(container: Object) -> tuple[str, ...]:
 
 
 def environment_of(
-    pod: Object,
-    container: Object,
+    pod: api.Pod,
+    container: api.Container,
     started_s: float | None = None,
     inputs: Inputs = NO_INPUTS,
     command: Sequence[str] = (),
@@ -203,22 +204,26 @@ def environment_of(
     return _build_environment(facts._replace(commands=(*facts.commands, ("exec", tuple(command)))), started_s)
 
 
-def expand_command(pod: Object, container: Object, variables: Mapping[str, str]) -> list[str]:
+def expand_command(pod: api.Pod, container: api.Container, variables: Mapping[str, str]) -> list[str]:
     """Returns a container's command and args with `$(NAME)` replaced. Raises RuntimeFailure if they are too large."""
     return expand_words(command_of(container), variables, SizeLimit(max_expansion_of(pod)))
 
 
-def commands_of(container: Object) -> tuple[tuple[str, tuple[str, ...]], ...]:
+def commands_of(container: api.Container) -> tuple[tuple[str, tuple[str, ...]], ...]:
     """Returns the role and the words of each command that a container has."""
-    handlers = {role: container.get(role) for role in PROBES} | (container.get("lifecycle") or {})
+    lifecycle = container.get("lifecycle") or {}
+    handlers: dict[str, api.Probe | api.LifecycleHandler | None] = {role: container.get(role) for role in PROBES}
+    if lifecycle:
+        handlers |= {role: lifecycle.get(role) for role in HOOKS}
     commands = [(COMMAND, command_of(container))]
     for role in (*PROBES, *HOOKS):
-        action = (handlers.get(role) or {}).get("exec") or {}
+        handler = handlers.get(role)
+        action = (handler.get("exec") if handler else None) or {}
         commands.append((role, tuple(action.get("command") or ())))
     return tuple((role, words) for role, words in commands if words)
 
 
-def _read_facts(pod: Object, container: Object, inputs: Inputs) -> _ContainerFacts:
+def _read_facts(pod: api.Pod, container: api.Container, inputs: Inputs) -> _ContainerFacts:
     variables = []
     for variable in container.get("env") or ():
         name, source = variable["name"], variable.get("valueFrom") or {}
@@ -247,7 +252,7 @@ def _read_facts(pod: Object, container: Object, inputs: Inputs) -> _ContainerFac
     )
 
 
-def _find_working_dir(container: Object, image: str) -> str:
+def _find_working_dir(container: api.Container, image: str) -> str:
     path: str = container.get("workingDir") or ""
     if path.startswith("/"):
         return posixpath.normpath(path)
@@ -259,7 +264,7 @@ def _find_working_dir(container: Object, image: str) -> str:
     return UNKNOWN
 
 
-def _list_directories(pod: Object, container: Object) -> tuple[str, ...]:
+def _list_directories(pod: api.Pod, container: api.Container) -> tuple[str, ...]:
     """Returns the directories that a container has. The runtime creates its workingDir and its mount points."""
     host_paths = {volume["name"] for volume in pod["spec"].get("volumes") or () if "hostPath" in volume}
     directories = [*_STANDARD_DIRECTORIES, posixpath.normpath(container.get("workingDir") or "/")]
@@ -270,12 +275,15 @@ def _list_directories(pod: Object, container: Object) -> tuple[str, ...]:
     return tuple(directories)
 
 
-def _has_secrets(container: Object, inputs: Inputs) -> bool:
+def _has_secrets(container: api.Container, inputs: Inputs) -> bool:
     if any(files is not None and files.has_secrets for _, files in inputs.files):
         return True
     if inputs.variables is None:
         return False
-    sources = [*(container.get("envFrom") or ()), *(each.get("valueFrom") or {} for each in container.get("env") or ())]
+    sources = [
+        *(container.get("envFrom") or ()),
+        *(variable.get("valueFrom") or {} for variable in container.get("env") or ()),
+    ]
     return any("secretRef" in source or "secretKeyRef" in source for source in sources)
 
 
@@ -341,7 +349,9 @@ def _forget_unused_values(facts: _ContainerFacts) -> _ContainerFacts:
             for name in set(_NAME.findall(text)):
                 texts += unused.pop(name, ())
 
-    variables = [_Variable(each.name, UNKNOWN) if each.name in unused else each for each in facts.variables]
+    variables = [
+        _Variable(variable.name, UNKNOWN) if variable.name in unused else variable for variable in facts.variables
+    ]
     inputs = facts.inputs
     if inputs.variables is not None:
         resolved = tuple((name, UNKNOWN if name in unused else value) for name, value in inputs.variables)
@@ -352,7 +362,7 @@ def _forget_unused_values(facts: _ContainerFacts) -> _ContainerFacts:
 # Predictions ----------------------------------------------------------------------------------------------------------
 
 
-def predict_pod(pod: Object, inputs: Mapping[str, Inputs] = MappingProxyType({})) -> dict[str, Predictions]:
+def predict_pod(pod: api.Pod, inputs: Mapping[str, Inputs] = MappingProxyType({})) -> dict[str, Predictions]:
     """Predicts all commands of a pod. The keys are the names of containers; those without a command are left out."""
     spec = pod["spec"]
     predictions: dict[str, Predictions] = {}
@@ -397,7 +407,7 @@ def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: in
         # A probe and a preStop hook can start at any time, so they are predicted for the present.
         latest_hosts = {host: only_latest(history) for host, history in facts.inputs.hosts}
         at_present = _with_histories(since_start, only_latest(facts.inputs.files), latest_hosts)
-        predictions = {}
+        predictions: dict[str, Prediction] = {}
         limit_of_probes = SizeLimit(facts.max_expansion)
         # The rule is that of pods/variable_references.py, `variables_for_probes`.
         variables_of_probes: Mapping[str, str] = {
@@ -456,7 +466,7 @@ def predict(words: Sequence[str], environment: Environment, budget: Budget | Non
     return Prediction(end, assumptions, may_serve, failing, budget.spent, result.abandoned_s, hosts, writes_message)
 
 
-def find_probe_failure(container: Object, predictions: Predictions, kind: str) -> Exit | None:
+def find_probe_failure(container: api.Container, predictions: Predictions, kind: str) -> Exit | None:
     """Returns the exit of an exec probe that fails or times out without any assumption, or None for any other probe.
 
     `kind` is "startup", "readiness" or "liveness".
@@ -464,12 +474,12 @@ def find_probe_failure(container: Object, predictions: Predictions, kind: str) -
     prediction = predictions.get(f"{kind}Probe")
     if prediction is None or prediction.assumptions:
         return None
-    end, timeout_s = prediction.end, container[f"{kind}Probe"].get("timeoutSeconds") or 1
+    end, timeout_s = prediction.end, container[PROBE_FIELDS[kind]].get("timeoutSeconds") or 1
     return end if end.exit_code != 0 or end.after_s > timeout_s else None
 
 
 def predict_output(
-    pod: Object, container: Object, prediction: Prediction, inputs: Inputs, started_s: float, budget: Budget
+    pod: api.Pod, container: api.Container, prediction: Prediction, inputs: Inputs, started_s: float, budget: Budget
 ) -> tuple[list[Output], float]:
     """Returns what a container's command writes, and the time after its start from which that is unknown, or inf.
 
@@ -485,7 +495,7 @@ def predict_output(
 
 
 def predict_message(
-    pod: Object, container: Object, prediction: Prediction, inputs: Inputs, started_s: float, finished_s: float
+    pod: api.Pod, container: api.Container, prediction: Prediction, inputs: Inputs, started_s: float, finished_s: float
 ) -> str:
     """Returns what a container's command has written to its terminationMessagePath between these times."""
     try:

@@ -22,6 +22,10 @@ from math import inf
 from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock, is_finished
+from apiserver.nodes.pods.container_fields import (
+    SPEC_FIELDS,
+    STATUS_FIELDS,
+)
 from apiserver.nodes.pods.container_tracker import STATUS_UNKNOWN
 from apiserver.nodes.reports.assumptions import Outcome, build_assumption
 from apiserver.nodes.reports.log_query import (
@@ -39,6 +43,7 @@ from apiserver.nodes.simulated.containers.run_log import MAX_LINES, LogLine, Run
 from apiserver.nodes.simulated.failures import RecordFailure
 from apiserver.nodes.simulated.node.evictions import was_evicted
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 from kvcluster.support.gaps import Gap, LogGaps
 from kvcluster.support.process.tasks import cancel_tasks
@@ -46,12 +51,15 @@ from kvcluster.support.timing.steady_time import SteadyTime
 
 MAX_ASSUMPTIONS = 5
 """The assumptions in that line, which a person should still read. Further ones are counted."""
-CONTAINER_FIELDS = ("containers", "initContainers", "ephemeralContainers")
 MAX_LOGS = 1_000
 """The containers whose logs are kept, if they can be built again. Beyond it, the least recently used are dropped.
 
 A log that a client is reading, or to which a test has written, stays until its pod is deleted.
 """
+
+
+RunState = api.ContainerStateTerminated
+"""The state of one run of a container. While it is running, only `startedAt` is set."""
 
 
 class RunId(NamedTuple):
@@ -100,8 +108,8 @@ class ContainerLogs:
         self,
         clock: TimerClock,
         steady: SteadyTime,
-        find_behaviors: Callable[[Object], Mapping[str, Behavior]],
-        find_inputs: Callable[[Object], Mapping[str, Inputs]] = lambda pod: {},
+        find_behaviors: Callable[[api.Pod], Mapping[str, Behavior]],
+        find_inputs: Callable[[api.Pod], Mapping[str, Inputs]] = lambda pod: {},
         max_lines: int = MAX_LINES,
         record_failure: RecordFailure = lambda message: None,
     ) -> None:
@@ -127,7 +135,7 @@ class ContainerLogs:
     def restore(self, saved: WrittenLines) -> None:
         self._restored = dict(saved)
 
-    def pod_changed(self, pod: Object) -> None:
+    def pod_changed(self, pod: api.Pod) -> None:
         """Updates the logs that the pod has."""
         uid = pod["metadata"]["uid"]
         for name in container_names(pod):
@@ -135,7 +143,7 @@ class ContainerLogs:
             if container is not None:
                 self._update(container, pod, name)
 
-    def inputs_changed(self, pod: Object) -> None:
+    def inputs_changed(self, pod: api.Pod) -> None:
         """Replaces the lines that the pod's running containers have not written yet."""
         for name in container_names(pod):
             container = self._containers.get((pod["metadata"]["uid"], name))
@@ -146,7 +154,7 @@ class ContainerLogs:
                 if run is not None and not run.log.has_exited:
                     self._plan_run(run.log, pod, name, state)
 
-    def on_pod_deleted(self, pod: Object) -> None:
+    def on_pod_deleted(self, pod: api.Pod) -> None:
         """Drops the pod's logs, and finishes the requests that follow them."""
         for name in container_names(pod):
             container = self._containers.pop((pod["metadata"]["uid"], name), None)
@@ -160,7 +168,7 @@ class ContainerLogs:
         await cancel_tasks(call.task for run in runs for call in run.calls)
 
     def open(
-        self, pod: Object, container: str, *, previous: bool, find_callback: Callable[[], LogFunction | None]
+        self, pod: api.Pod, container: str, *, previous: bool, find_callback: Callable[[], LogFunction | None]
     ) -> tuple[RunLog, LogCall | None]:
         """Returns the log for a request, and the call of the container's callback, if it has one.
 
@@ -182,7 +190,7 @@ class ContainerLogs:
             run.calls.append(call)
         return run.log, call
 
-    def find_gap(self, pod: Object, container: str, *, previous: bool) -> LogGaps:
+    def find_gap(self, pod: api.Pod, container: str, *, previous: bool) -> LogGaps:
         """Returns the lines that are missing from a log which a request has just read."""
         known = self._containers.get((pod["metadata"]["uid"], container))
         run_id = _choose_run(pod, container, previous=previous)
@@ -190,7 +198,7 @@ class ContainerLogs:
             return LogGaps()
         return known.runs[run_id].log.find_gaps(self._clock.now_s())
 
-    def write(self, pod: Object, container: str, lines: Sequence[str]) -> bool:
+    def write(self, pod: api.Pod, container: str, lines: Sequence[str]) -> bool:
         """Appends lines to the log of a container if it is running. Returns whether it is."""
         run_id = find_running(pod, container)
         run = None if run_id is None else self._find_run(pod, container, run_id)
@@ -200,13 +208,13 @@ class ContainerLogs:
         run.log.write(lines, self._clock.now_s(), Writer.TEST)
         return True
 
-    def read_running(self, pod: Object, container: str) -> bytes:
+    def read_running(self, pod: api.Pod, container: str) -> bytes:
         """Returns what a running container has written so far. It calls no callback, because no client has asked."""
         run_id = find_running(pod, container)
         run = None if run_id is None else self._find_run(pod, container, run_id)
         return b"" if run is None else b"".join(line.encode(timestamps=False) for line in run.log.lines)
 
-    def _find_run(self, pod: Object, name: str, run_id: RunId) -> _Run | None:
+    def _find_run(self, pod: api.Pod, name: str, run_id: RunId) -> _Run | None:
         """Returns a run in the pod's status, and builds its log if necessary. None if a later status lacks the run."""
         key = (pod["metadata"]["uid"], name)
         container = self._containers.get(key)
@@ -223,7 +231,7 @@ class ContainerLogs:
             if oldest is not None:
                 del self._containers[oldest]
 
-    def _update(self, container: _Container, pod: Object, name: str, wanted: RunId | None = None) -> None:
+    def _update(self, container: _Container, pod: api.Pod, name: str, wanted: RunId | None = None) -> None:
         """Brings a container's logs up to date with its pod. Builds the log of the latest run, and that of `wanted`."""
         version = int(pod["metadata"]["resourceVersion"])
         states = _list_runs(pod, name)
@@ -256,7 +264,7 @@ class ContainerLogs:
                 self._copy_annotations(run, pod, name, now_s)
             previous_line_s = run.log.latest_s
 
-    def _build_run(self, pod: Object, name: str, run_id: RunId, state: Object, *, after_s: float) -> _Run:
+    def _build_run(self, pod: api.Pod, name: str, run_id: RunId, state: RunState, *, after_s: float) -> _Run:
         run = _Run(RunLog(self._steady, after_s, self._max_lines))
         self._plan_run(run.log, pod, name, state)
         self._copy_annotations(run, pod, name, parse_time(state["startedAt"]))
@@ -268,7 +276,7 @@ class ContainerLogs:
                 run.log.write([line.message], line.time_s, line.writer)
         return run
 
-    def _copy_annotations(self, run: _Run, pod: Object, name: str, time_s: float) -> None:
+    def _copy_annotations(self, run: _Run, pod: api.Pod, name: str, time_s: float) -> None:
         """Appends what was added to the annotations."""
         annotated = _log_from_annotations(pod, name)
         fresh = annotated.removeprefix(run.annotated)
@@ -276,7 +284,7 @@ class ContainerLogs:
         if fresh:
             run.log.write(fresh.removeprefix("\n").split("\n"), time_s)
 
-    def _plan_run(self, log: RunLog, pod: Object, name: str, state: Object) -> None:
+    def _plan_run(self, log: RunLog, pod: api.Pod, name: str, state: RunState) -> None:
         """Plans the lines of one run of a container in its log. Its `state` is that of `running` or `terminated`.
 
         The commands of the pod's containers share MAX_COST equally. But a command that is known to exit gets at least
@@ -329,7 +337,7 @@ def _split_into_lines(outputs: list[Output], started_s: float, end_s: float) -> 
         yield LogLine(time_s, "".join(unfinished), end="")
 
 
-def _end_of(state: Object) -> float:
+def _end_of(state: RunState) -> float:
     """Returns the latest time at which a run may have ended. A status has only whole seconds."""
     return parse_time(state["finishedAt"]) + 0.999 if state.get("finishedAt") else inf
 
@@ -339,18 +347,19 @@ def _join(assumptions: tuple[str, ...]) -> str:
     return "; ".join(assumptions[:MAX_ASSUMPTIONS]) + (f"; and {omitted} more" if omitted > 0 else "")
 
 
-def _list_runs(pod: Object, container: str) -> dict[RunId, Object]:
+def _list_runs(pod: api.Pod, container: str) -> dict[RunId, RunState]:
     """Returns the runs in a container's status, the latest last, each with its state `running` or `terminated`."""
     status = _find_status(pod, container) or {}
     state, last_state = status.get("state") or {}, status.get("lastState") or {}
+    running: RunState = {**(state.get("running") or {})}
     runs = {}
-    for run in (last_state.get("terminated"), state.get("terminated"), state.get("running")):
+    for run in (last_state.get("terminated"), state.get("terminated"), running):
         if run and run.get("startedAt"):
             runs[RunId(run.get("containerID") or status.get("containerID", ""), run["startedAt"])] = run
     return runs
 
 
-def _choose_run(pod: Object, container: str, *, previous: bool) -> RunId | None:
+def _choose_run(pod: api.Pod, container: str, *, previous: bool) -> RunId | None:
     """Returns the run whose log a request gets; None if the status does not identify it."""
     run_ids = list(_list_runs(pod, container))
     if not run_ids:
@@ -362,14 +371,14 @@ def _choose_run(pod: Object, container: str, *, previous: bool) -> RunId | None:
     return run_ids[0] if (last_state.get("terminated") or {}).get("startedAt") else None
 
 
-def find_running(pod: Object, container: str) -> RunId | None:
+def find_running(pod: api.Pod, container: str) -> RunId | None:
     """Returns the current run of a container, or None if it is not running."""
     status = _find_status(pod, container) or {}
     running = (status.get("state") or {}).get("running")
     return None if running is None else RunId(status.get("containerID", ""), running.get("startedAt", ""))
 
 
-def check_started(pod: Object, container: str, *, previous: bool) -> Object:
+def check_started(pod: api.Pod, container: str, *, previous: bool) -> api.ContainerStatus:
     """Returns the status of a container that has a log. Raises RejectedError."""
     status = _find_status(pod, container)
     if container not in container_names(pod):
@@ -393,27 +402,25 @@ def check_started(pod: Object, container: str, *, previous: bool) -> Object:
     return status
 
 
-def find_container(pod: Object, name: str) -> Object:
+def find_container(pod: api.Pod, name: str) -> api.Container:
     """Returns the spec of a container that exists."""
-    containers = (container for field in CONTAINER_FIELDS for container in pod["spec"].get(field) or ())
+    containers = (container for field in SPEC_FIELDS for container in pod["spec"].get(field) or ())
     return next(container for container in containers if container["name"] == name)
 
 
-def container_names(pod: Object) -> list[str]:
+def container_names(pod: api.Pod | Object) -> list[str]:
     """Returns the names of all containers, including init containers and ephemeral containers."""
     spec = pod.get("spec") or {}
-    return [container["name"] for field in CONTAINER_FIELDS for container in spec.get(field) or ()]
+    return [container["name"] for field in SPEC_FIELDS for container in spec.get(field) or ()]
 
 
-def _find_status(pod: Object, container: str) -> Object | None:
+def _find_status(pod: api.Pod, container: str) -> api.ContainerStatus | None:
     status = pod.get("status") or {}
-    known = [
-        container_status for field in CONTAINER_FIELDS for container_status in status.get(f"{field[:-1]}Statuses") or ()
-    ]
+    known = [container_status for field in STATUS_FIELDS for container_status in status.get(field) or ()]
     return next((container_status for container_status in known if container_status["name"] == container), None)
 
 
-def _log_from_annotations(pod: Object, container: str) -> str:
+def _log_from_annotations(pod: api.Pod, container: str) -> str:
     annotations = pod["metadata"].get("annotations") or {}
     values = (annotations.get(LOGS), annotations.get(f"{LOGS}.{container}"))
     return "\n".join(value.rstrip("\n") for value in values if value)

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from apiserver.client import Object
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
+from apiserver.objects import api
 from apiserver.objects.meta import int_value, milli_value
 from apiserver.protocols.pod_usage import ContainerUsage
 
 
-def list_measured(pod: Object) -> list[Object]:
+def list_measured(pod: api.Pod) -> list[api.Container]:
     """Returns the containers that run in a Running pod: the main ones and the sidecars."""
     init_containers = pod["spec"].get("initContainers") or ()
     sidecars = [container for container in init_containers if container.get("restartPolicy") == "Always"]
     return [*pod["spec"]["containers"], *sidecars]
 
 
-def find_own_usage(pod: Object, container: Object) -> ContainerUsage:
+def find_own_usage(pod: api.Pod, container: api.Container) -> ContainerUsage:
     """Returns the usage in the pod's annotations, or else the container's requests."""
     requests = (container.get("resources") or {}).get("requests") or {}
     cpu = annotation_of(pod, CPU_USAGE) or requests.get("cpu", "0")
@@ -26,7 +26,7 @@ def find_own_usage(pod: Object, container: Object) -> ContainerUsage:
         return ContainerUsage(0, 0)  # the annotation is not a quantity
 
 
-def find_memory_limit(pod: Object, container: Object) -> int | None:
+def find_memory_limit(pod: api.Pod, container: api.Container) -> int | None:
     """Returns the memory limit of a container in bytes, or else that of its pod. None means that there is no limit."""
     for owner in (container, pod["spec"]):
         limits = (owner.get("resources") or {}).get("limits") or {}

@@ -11,17 +11,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import Final
 
-from apiserver.client import Client, InformerFactory, Object, Objects, ResourceName, resource_name
+from apiserver.client import AnyObject, Client, InformerFactory, ObjectT
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.simulated.devices.device_presets import RESOURCE_V1
 from apiserver.nodes.simulated.devices.devices import NodeDevices
+from apiserver.objects import api
 
-CLASSES = resource_name(f"{RESOURCE_V1}/deviceclasses")
-SLICES = resource_name(f"{RESOURCE_V1}/resourceslices")
 MAX_DEVICES = 64
 """The maximum number of devices in a ResourceSlice if one of them has a taint."""
-COPIED_METADATA = ("name", "labels", "annotations")
+COPIED_METADATA: Final = ("name", "labels", "annotations")
 """The metadata fields that are copied from a DeviceClass, which may come from another cluster."""
 Pool = tuple[str, str]
 """The names of a driver and a pool."""
@@ -48,7 +48,7 @@ class DeviceDriver:
         self._on_slice_deleted = on_slice_deleted
         self._published: dict[str, tuple[str, Pool]] = {}  # The UID and pool of each slice, by slice name.
         # The stored slices by name. Only differences from them are written.
-        self._stored: dict[Pool, dict[str, Object]] = {}
+        self._stored: dict[Pool, dict[str, api.ResourceSlice]] = {}
         self._earlier: dict[str, set[Pool]] = {}  # pools from an earlier run, by node
         self._is_read = False
         self._classes: set[str] = set()  # names of the published DeviceClasses
@@ -62,7 +62,7 @@ class DeviceDriver:
         """
         if preserve_existing:
             self._classes.update(device_class["metadata"]["name"] for device_class in devices.classes)
-        pools: dict[Pool, Objects] = {}
+        pools: dict[Pool, list[api.ResourceSliceSpec]] = {}
         for spec in devices.slices():
             pools.setdefault((spec["driver"], spec["pool"]["name"]), []).extend(_split(spec))
         if pools or devices.classes:
@@ -71,15 +71,15 @@ class DeviceDriver:
         for key in self._earlier.get(node, set()) - pools.keys():
             await self._delete_pool(key)
         self._earlier.pop(node, None)
-        owner = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
+        owner: api.OwnerReference = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
         for key, specs in pools.items():
-            metadata = {"ownerReferences": [owner]} if "nodeName" in specs[0] else {}
+            metadata: api.ObjectMeta = {"ownerReferences": [owner]} if "nodeName" in specs[0] else {}
             await self._publish_pool(key, specs, metadata, preserve_existing=preserve_existing)
 
-    async def _initialize(self, classes: Objects) -> None:
+    async def _initialize(self, classes: list[api.DeviceClass]) -> None:
         """Lists the slices of an earlier run and publishes the DeviceClasses, once for all nodes."""
         if not self._is_read:
-            for resource_slice in (await self._client.list_all(SLICES))[0]:
+            for resource_slice in (await self._client.list_all(api.RESOURCE_SLICES))[0]:
                 name, spec = resource_slice["metadata"]["name"], resource_slice["spec"]
                 key = spec["driver"], spec["pool"]["name"]
                 self._stored.setdefault(key, {})[name] = resource_slice
@@ -89,22 +89,24 @@ class DeviceDriver:
                     self._earlier.setdefault(key[1], set()).add(key)
             self._is_read = True
             if self._informers is not None:
-                self._informers.informer(SLICES, metadata_only=True).add_handler(on_delete=self._slice_deleted)
-        for resource_slice in classes:
-            name = resource_slice["metadata"]["name"]
+                self._informers.informer(api.RESOURCE_SLICES, metadata_only=True).add_handler(
+                    on_delete=self._slice_deleted
+                )
+        for device_class in classes:
+            name = device_class["metadata"]["name"]
             if name not in self._classes:
                 metadata = {
-                    field: resource_slice["metadata"][field]
+                    field: device_class["metadata"][field]
                     for field in COPIED_METADATA
-                    if field in resource_slice["metadata"]
+                    if field in device_class["metadata"]
                 }
-                await self._write(CLASSES, {**resource_slice, "metadata": metadata})
+                await self._write(api.DEVICE_CLASSES, {**device_class, "metadata": metadata})
                 self._classes.add(name)
 
-    def _slice_deleted(self, slice: Object) -> None:
-        name = slice["metadata"]["name"]
+    def _slice_deleted(self, resource_slice: api.ResourceSlice) -> None:
+        name = resource_slice["metadata"]["name"]
         uid, key = self._published.get(name, ("", ("", "")))
-        if uid == slice["metadata"]["uid"]:
+        if uid == resource_slice["metadata"]["uid"]:
             del self._published[name]
             self._stored.get(key, {}).pop(name, None)
             if not self._stored.get(key):
@@ -121,7 +123,9 @@ class DeviceDriver:
             await self._delete(name)
         self._stored.pop(key, None)  # only now, so that a retry finds the slices that remain after a failure
 
-    async def _publish_pool(self, key: Pool, specs: Objects, metadata: Object, *, preserve_existing: bool) -> None:
+    async def _publish_pool(
+        self, key: Pool, specs: list[api.ResourceSliceSpec], metadata: api.ObjectMeta, *, preserve_existing: bool
+    ) -> None:
         driver, pool = key
         before = self._stored.get(key, {})
         names = [f"{pool}-{driver}-{number}" for number in range(len(specs))]
@@ -132,8 +136,8 @@ class DeviceDriver:
             _devices_of((before.get(name) or {}).get("spec")) for name in names
         ]:
             generation += 1
-        counted = {"name": pool, "generation": generation, "resourceSliceCount": len(specs)}
-        wanted = {
+        counted: api.ResourcePool = {"name": pool, "generation": generation, "resourceSliceCount": len(specs)}
+        wanted: dict[str, api.ResourceSlice] = {
             name: {"metadata": metadata, "spec": {**spec, "pool": counted}}
             for name, spec in zip(names, specs, strict=True)
         }
@@ -141,7 +145,8 @@ class DeviceDriver:
             if name not in before or not (preserve_existing or _contains(before[name], resource_slice)):
                 metadata = {"name": name, **resource_slice["metadata"]}
                 written = await self._write(
-                    SLICES, {"apiVersion": RESOURCE_V1, "kind": "ResourceSlice", **resource_slice, "metadata": metadata}
+                    api.RESOURCE_SLICES,
+                    {"apiVersion": RESOURCE_V1, "kind": "ResourceSlice", **resource_slice, "metadata": metadata},
                 )
                 self._published[name] = written["metadata"]["uid"], key
         for name in before.keys() - wanted.keys():
@@ -152,18 +157,18 @@ class DeviceDriver:
         self._published.pop(name, None)
         if not self._dry_run:
             with ignoring("NotFound"):
-                await self._client.delete(SLICES, name)
+                await self._client.delete(api.RESOURCE_SLICES, name)
 
-    async def _write(self, resource: ResourceName, obj: Object) -> Object:
+    async def _write(self, resource: api.Resource[ObjectT], wanted: AnyObject) -> ObjectT:
         try:
-            return await self._client.create(resource, obj, dry_run=self._dry_run)
+            return await self._client.create(resource, wanted, dry_run=self._dry_run)
         except StatusError as error:
             if error.reason != "AlreadyExists":
                 raise
             # Update instead of patching, because a patch would keep fields that the new object does not have.
-            metadata = (await self._client.get(resource, obj["metadata"]["name"]))["metadata"] | obj["metadata"]
+            metadata = (await self._client.get(resource, wanted["metadata"]["name"]))["metadata"] | wanted["metadata"]
             del metadata["resourceVersion"]
-            return await self._client.update(resource, {**obj, "metadata": metadata}, dry_run=self._dry_run)
+            return await self._client.update(resource, {**wanted, "metadata": metadata}, dry_run=self._dry_run)
 
 
 async def dry_run_devices(client: Client, devices: NodeDevices) -> None:
@@ -171,7 +176,7 @@ async def dry_run_devices(client: Client, devices: NodeDevices) -> None:
     await DeviceDriver(client).publish(devices, "node-0", "00000000-0000-0000-0000-000000000000")
 
 
-def _split(spec: Object) -> Objects:
+def _split(spec: api.ResourceSliceSpec) -> list[api.ResourceSliceSpec]:
     """Splits a ResourceSlice spec into specs with at most MAX_DEVICES devices each."""
     devices = spec.get("devices") or []
     starts = range(0, max(len(devices), 1), MAX_DEVICES)
@@ -180,11 +185,11 @@ def _split(spec: Object) -> Objects:
     )
 
 
-def _devices_of(spec: Object | None) -> list[str] | None:
+def _devices_of(spec: api.ResourceSliceSpec | None) -> list[str] | None:
     return None if spec is None else [device["name"] for device in spec.get("devices") or ()]
 
 
-def _contains(stored: Object, wanted: Object) -> bool:
+def _contains(stored: AnyObject, wanted: AnyObject) -> bool:
     """Returns whether the stored object has all fields of `wanted`. Lists must be equal."""
     return all(
         _contains(stored.get(field) or {}, value) if isinstance(value, dict) else stored.get(field) == value

@@ -12,7 +12,7 @@ from functools import partial
 from typing import NamedTuple
 from uuid import NAMESPACE_DNS, uuid5
 
-from apiserver.client import Object, Objects
+from apiserver.objects import api
 
 RESOURCE_V1 = "resource.k8s.io/v1"
 PCI_ROOTS = ("pci0000:10", "pci0000:80")
@@ -27,26 +27,31 @@ GPUS_PER_SLICE = 3
 """The GPUs per ResourceSlice. Each GPU has 19 devices, and a slice with counters holds at most 64."""
 
 
-def _string(value: str) -> Object:
+DeviceObject = api.DeviceClass | api.ResourceSlice | api.Node
+_Attributes = dict[str, api.DeviceAttribute]
+_Counters = dict[str, api.Counter]
+
+
+def _string(value: str) -> api.DeviceAttribute:
     return {"string": value}
 
 
-def _version(value: str) -> Object:
+def _version(value: str) -> api.DeviceAttribute:
     return {"version": value}
 
 
-def _device_class(name: str, selector: str, extended_resource: str = "") -> Object:
-    spec: Object = {"selectors": [{"cel": {"expression": selector}}]}
+def _device_class(name: str, selector: str, extended_resource: str = "") -> api.DeviceClass:
+    spec: api.DeviceClassSpec = {"selectors": [{"cel": {"expression": selector}}]}
     if extended_resource:
         spec["extendedResourceName"] = extended_resource
     return {"apiVersion": RESOURCE_V1, "kind": "DeviceClass", "metadata": {"name": name}, "spec": spec}
 
 
-def _slice(driver: str, **fields: Objects) -> Object:
+def _slice(driver: str, fields: api.ResourceSliceSpec) -> api.ResourceSlice:
     return {"apiVersion": RESOURCE_V1, "kind": "ResourceSlice", "spec": {"driver": driver, **fields}}
 
 
-def _node(labels: dict[str, str], capacity: dict[str, str]) -> Object:
+def _node(labels: dict[str, str], capacity: dict[str, str]) -> api.Node:
     return {"apiVersion": "v1", "kind": "Node", "metadata": {"labels": labels}, "status": {"capacity": capacity}}
 
 
@@ -99,7 +104,7 @@ A100 = Gpu(
 )  # fmt: skip
 
 
-def _gpu_node(model: Gpu, index: int, **capacity: str) -> Object:
+def _gpu_node(model: Gpu, index: int, **capacity: str) -> api.Node:
     domain = uuid5(NAMESPACE_DNS, f"domain-{index // NODES_PER_DOMAIN}")
     labels = {
         "nvidia.com/gpu.clique": f"{domain}.0",
@@ -112,7 +117,7 @@ def _gpu_node(model: Gpu, index: int, **capacity: str) -> Object:
     return _node(labels, {"cpu": "192", "memory": "2Ti", **capacity})
 
 
-def _gpu_attributes(model: Gpu, kind: str, number: int) -> Object:
+def _gpu_attributes(model: Gpu, kind: str, number: int) -> _Attributes:
     return {
         "type": _string(kind),
         "productName": _string(model.product),
@@ -125,17 +130,17 @@ def _gpu_attributes(model: Gpu, kind: str, number: int) -> Object:
     }
 
 
-def _gpu(model: Gpu, node: str, number: int) -> Object:
-    attributes = {
+def _gpu(model: Gpu, node: str, number: int) -> api.Device:
+    attributes: _Attributes = {
         **_gpu_attributes(model, "gpu", number),
         "uuid": _string(f"GPU-{uuid5(NAMESPACE_DNS, f'{node}-{number}')}"),
         "resource.kubernetes.io/pciBusID": _string(f"0000:{0x10 * (number + 1):02x}:00.0"),
     }
-    capacity = {"memory": {"value": f"{model.memory_mib}Mi"}}
+    capacity: dict[str, api.DeviceCapacity] = {"memory": {"value": f"{model.memory_mib}Mi"}}
     return {"name": f"gpu-{number}", "attributes": attributes, "capacity": capacity}
 
 
-def _gpu_classes() -> Objects:
+def _gpu_classes() -> list[api.DeviceClass]:
     matches_driver, kind = f"device.driver == '{GPU_DRIVER}'", f"device.attributes['{GPU_DRIVER}'].type"
     return [
         _device_class("gpu.nvidia.com", f"{matches_driver} && {kind} == 'gpu'", "nvidia.com/gpu"),
@@ -143,49 +148,58 @@ def _gpu_classes() -> Objects:
     ]
 
 
-def _whole_gpus(model: Gpu, node: str, index: int) -> Objects:
+def _whole_gpus(model: Gpu, node: str, index: int) -> list[DeviceObject]:
     gpus = [_gpu(model, node, number) for number in range(GPUS)]
-    return [_gpu_node(model, index), *_gpu_classes(), _slice(GPU_DRIVER, devices=gpus)]
+    return [_gpu_node(model, index), *_gpu_classes(), _slice(GPU_DRIVER, {"devices": gpus})]
 
 
-def _plugin_gpus(model: Gpu, node: str, index: int) -> Objects:
+def _plugin_gpus(model: Gpu, node: str, index: int) -> list[DeviceObject]:
     return [_gpu_node(model, index, **{"nvidia.com/gpu": str(GPUS)})]
 
 
-def _partitionable_gpus(model: Gpu, node: str, index: int) -> Objects:
-    counters = [{"name": f"gpu-{gpu}-counter-set", "counters": _all_counters(model)} for gpu in range(GPUS)]
+def _partitionable_gpus(model: Gpu, node: str, index: int) -> list[DeviceObject]:
+    counters: list[api.CounterSet] = [
+        {"name": f"gpu-{gpu}-counter-set", "counters": _all_counters(model)} for gpu in range(GPUS)
+    ]
     devices = [_with_partitions(model, node, number) for number in range(GPUS)]
     slices = [
-        _slice(GPU_DRIVER, devices=[device for gpu in devices[first : first + GPUS_PER_SLICE] for device in gpu])
+        _slice(GPU_DRIVER, {"devices": [device for gpu in devices[first : first + GPUS_PER_SLICE] for device in gpu]})
         for first in range(0, GPUS, GPUS_PER_SLICE)
     ]
-    return [_gpu_node(model, index), *_gpu_classes(), _slice(GPU_DRIVER, sharedCounters=counters), *slices]
+    return [_gpu_node(model, index), *_gpu_classes(), _slice(GPU_DRIVER, {"sharedCounters": counters}), *slices]
 
 
-def _counters(memory: str, sm_count: int, slices: range) -> Object:
-    values = {"memory": memory, "multiprocessors": str(sm_count), **{f"memory-slice-{n}": "1" for n in slices}}
+def _counters(memory: str, sm_count: int, slices: range) -> _Counters:
+    values = {
+        "memory": memory,
+        "multiprocessors": str(sm_count),
+        **{f"memory-slice-{number}": "1" for number in slices},
+    }
     return {name: {"value": value} for name, value in values.items()}
 
 
-def _all_counters(model: Gpu) -> Object:
+def _all_counters(model: Gpu) -> _Counters:
     return _counters(f"{model.memory_mib}Mi", model.sm_count, range(GPU_SLICES))
 
 
-def _with_partitions(model: Gpu, node: str, number: int) -> Objects:
+def _with_partitions(model: Gpu, node: str, number: int) -> list[api.Device]:
     """Returns a GPU and its possible MIG partitions."""
 
-    def consumed(counters: Object) -> Object:
+    def consumed(counters: _Counters) -> api.Device:
         return {"consumesCounters": [{"counterSet": f"gpu-{number}-counter-set", "counters": counters}]}
 
     whole = _gpu(model, node, number)
-    devices = [{**whole, **consumed(_all_counters(model))}]
+    devices: list[api.Device] = [{**whole, **consumed(_all_counters(model))}]
     for partition in model.partitions:
-        attributes = {
+        attributes: _Attributes = {
             **_gpu_attributes(model, "mig", number),
             "profile": _string(partition.profile),
             "parentUUID": whole["attributes"]["uuid"],
         }
-        capacity = {"memory": {"value": partition.memory}, "multiprocessors": {"value": str(partition.sm_count)}}
+        capacity: dict[str, api.DeviceCapacity] = {
+            "memory": {"value": partition.memory},
+            "multiprocessors": {"value": str(partition.sm_count)},
+        }
         for start in partition.starts:
             name = f"gpu-{number}-mig-{partition.profile.replace('.', '')}-{partition.number}-{start}"
             used = consumed(_counters(partition.memory, partition.sm_count, range(start, start + partition.size)))
@@ -196,8 +210,8 @@ def _with_partitions(model: Gpu, node: str, number: int) -> Objects:
 # Other drivers --------------------------------------------------------------------------------------------------------
 
 
-def _example(node: str, index: int) -> Objects:
-    devices = [
+def _example(node: str, index: int) -> list[DeviceObject]:
+    devices: list[api.Device] = [
         {
             "name": f"gpu-{number}",
             "attributes": {
@@ -211,16 +225,17 @@ def _example(node: str, index: int) -> Objects:
         for number in range(GPUS)
     ]
     selector = "device.driver == 'gpu.example.com'"
-    return [_device_class("gpu.example.com", selector), _slice("gpu.example.com", devices=devices)]
+    return [_device_class("gpu.example.com", selector), _slice("gpu.example.com", {"devices": devices})]
 
 
-def _sriov(node: str, index: int) -> Objects:
-    driver, functions = "sriovnetwork.k8snetworkplumbingwg.io", []
+def _sriov(node: str, index: int) -> list[DeviceObject]:
+    driver = "sriovnetwork.k8snetworkplumbingwg.io"
+    functions: list[api.Device] = []
     for card, root in enumerate(PCI_ROOTS):
         bus = f"0000:{0x18 + 0x70 * card:02x}"
         for function in range(8):
             address = f"{bus}:00.{function + 1}" if function < 7 else f"{bus}:01.0"
-            attributes = {
+            attributes: _Attributes = {
                 "vendor": _string("15b3"),
                 "deviceID": _string("101e"),
                 "pfDeviceID": _string("1021"),
@@ -236,16 +251,16 @@ def _sriov(node: str, index: int) -> Objects:
                 "resource.kubernetes.io/pcieRoot": _string(root),
             }
             functions.append({"name": address.replace(":", "-").replace(".", "-"), "attributes": attributes})
-    return [_device_class(driver, f"device.driver == '{driver}'"), _slice(driver, devices=functions)]
+    return [_device_class(driver, f"device.driver == '{driver}'"), _slice(driver, {"devices": functions})]
 
 
-def _tpu(node: str, index: int) -> Objects:
+def _tpu(node: str, index: int) -> list[DeviceObject]:
     labels = {
         "cloud.google.com/gke-accelerator-count": "4",
         "cloud.google.com/gke-tpu-accelerator": "tpu-v6e-slice",
         "cloud.google.com/gke-tpu-topology": "4x4",
     }
-    devices = [
+    devices: list[api.Device] = [
         {
             "name": str(number),
             "attributes": {
@@ -259,11 +274,11 @@ def _tpu(node: str, index: int) -> Objects:
     return [
         _node(labels, {"cpu": "180", "memory": "720Gi"}),
         _device_class("tpu.google.com", 'device.driver == "tpu.google.com"', "google.com/tpu"),
-        _slice("tpu.google.com", devices=devices),
+        _slice("tpu.google.com", {"devices": devices}),
     ]
 
 
-PRESETS: dict[str, Callable[[str, int], Objects]] = {
+PRESETS: dict[str, Callable[[str, int], list[DeviceObject]]] = {
     "h100": partial(_whole_gpus, H100),
     "h100-mig": partial(_partitionable_gpus, H100),
     "h100-plugin": partial(_plugin_gpus, H100),

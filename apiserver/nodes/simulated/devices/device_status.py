@@ -9,27 +9,25 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
+from typing import Literal
 
 from apiserver.client import (
     Client,
     InformerFactory,
-    Object,
-    Objects,
     ServerUnreachableError,
     TimerClock,
     TimerHandle,
-    resource_name,
 )
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated.devices.devices import Key
+from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.resource_claims import claim_devices
 from kvcluster.support.process.tasks import Tasks
 
 log = logging.getLogger(__name__)
 
-CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
-KEY = ("driver", "pool", "device", "shareID")
+KEY: tuple[Literal["driver", "pool", "device", "shareID"], ...] = ("driver", "pool", "device", "shareID")
 ATTEMPTS = 5
 """The number of attempts without backoff for a write that gets a conflict.
 
@@ -57,7 +55,7 @@ class DeviceStatus:
         client: Client,
         informers: InformerFactory,
         clock: TimerClock,
-        is_healthy: Callable[[Object], bool],
+        is_healthy: Callable[[api.DeviceRequestAllocationResult], bool],
         on_failure: Callable[[Exception], None],
     ) -> None:
         self._client = client
@@ -72,14 +70,14 @@ class DeviceStatus:
         """Starts watching ResourceClaims, to prepare the allocated devices that have binding conditions."""
         if not self._is_preparing:
             self._is_preparing = True
-            self._informers.informer(CLAIMS).add_handler(on_change=self._prepare)
+            self._informers.informer(api.RESOURCE_CLAIMS).add_handler(on_change=self._prepare)
 
     async def report(self, keys: Collection[Key], conditions: Mapping[str, str], reason: str, message: str) -> None:
         """Sets device conditions in all ResourceClaims that have the devices.
 
         `conditions` maps each type to its status.
         """
-        for claim in (await self._client.list_all(CLAIMS))[0]:
+        for claim in (await self._client.list_all(api.RESOURCE_CLAIMS))[0]:
             for device in claim_devices(claim):
                 if (device["driver"], device["pool"], device["device"]) in keys:
                     await self._write(claim, device, conditions, reason, message)
@@ -89,10 +87,10 @@ class DeviceStatus:
             timer.cancel()
         await self._tasks.stop()
 
-    def _prepare(self, claim: Object) -> None:
+    def _prepare(self, claim: api.ResourceClaim) -> None:
         for device in claim_devices(claim):
             is_healthy = self._is_healthy(device)
-            wanted = device.get("bindingConditions" if is_healthy else "bindingFailureConditions") or ()
+            wanted = (device.get("bindingConditions") if is_healthy else device.get("bindingFailureConditions")) or ()
             entry = _entry_of(claim, device)
             if device.get("bindingConditions") and {*wanted} - {
                 condition["type"] for condition in entry.get("conditions") or ()
@@ -103,7 +101,12 @@ class DeviceStatus:
                 )
 
     async def _write(
-        self, claim: Object, device: Object, conditions: Mapping[str, str], reason: str, message: str
+        self,
+        claim: api.ResourceClaim,
+        device: api.DeviceRequestAllocationResult,
+        conditions: Mapping[str, str],
+        reason: str,
+        message: str,
     ) -> None:
         """Writes the conditions of one device from the allocation result. Does nothing if the ResourceClaim is gone.
 
@@ -112,8 +115,12 @@ class DeviceStatus:
         key = (claim["metadata"]["uid"], *(device.get(field, "") for field in KEY))
         if key in self._delayed:
             self._delayed.pop(key).cancel()
-        common = {"reason": reason, "message": message, "lastTransitionTime": format_time(self._clock.now_s())}
-        entries = [{"type": type, "status": value, **common} for type, value in conditions.items()]
+        common: api.Condition = {
+            "reason": reason,
+            "message": message,
+            "lastTransitionTime": format_time(self._clock.now_s()),
+        }
+        entries: list[api.Condition] = [{"type": type, "status": value, **common} for type, value in conditions.items()]
         for _ in range(ATTEMPTS):
             try:
                 await self._set(claim["metadata"], device, entries)
@@ -133,21 +140,26 @@ class DeviceStatus:
 
         self._delayed[key] = self._clock.call_later(RETRY_S, retry)
 
-    async def _set(self, metadata: Object, device: Object, conditions: Objects) -> None:
+    async def _set(
+        self, metadata: api.ObjectMeta, device: api.DeviceRequestAllocationResult, conditions: list[api.Condition]
+    ) -> None:
         """Replaces the conditions of the same types in the ResourceClaim with this `metadata`."""
-        claim = await self._client.get(CLAIMS, metadata["name"], metadata["namespace"])
+        claim = await self._client.get(api.RESOURCE_CLAIMS, metadata["name"], metadata["namespace"])
         entry, types = _entry_of(claim, device), {condition["type"] for condition in conditions}
         kept = [condition for condition in entry.get("conditions") or () if condition["type"] not in types]
         status = claim.get("status") or {}
         others = [other for other in status.get("devices") or () if other != entry]
-        devices = [*others, {**entry, "conditions": [*kept, *conditions]}]
-        await self._client.update_status(CLAIMS, {**claim, "status": {**status, "devices": devices}})
+        devices: list[api.AllocatedDeviceStatus] = [*others, {**entry, "conditions": [*kept, *conditions]}]
+        await self._client.update_status(api.RESOURCE_CLAIMS, {**claim, "status": {**status, "devices": devices}})
 
 
-def _entry_of(claim: Object, device: Object) -> Object:
+def _entry_of(claim: api.ResourceClaim, device: api.DeviceRequestAllocationResult) -> api.AllocatedDeviceStatus:
     """Returns the device's entry in status.devices, or a new one if there is none."""
-    key = {field: device[field] for field in KEY if field in device}
+    key: api.AllocatedDeviceStatus = {}
+    for field in KEY:
+        if field in device:
+            key[field] = device[field]
     for entry in (claim.get("status") or {}).get("devices") or ():
         if {field: entry[field] for field in KEY if field in entry} == key:
-            return dict(entry)
+            return entry.copy()
     return key

@@ -16,14 +16,15 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
-from apiserver.client import ManifestError, Model, Object, Objects, is_model, load_manifests
+from apiserver.client import AnyObject, ManifestError, Model, Objects, is_model, load_manifests
 from apiserver.nodes.simulated.devices.device_presets import PRESETS, RESOURCE_V1
+from apiserver.objects import api
 
 KINDS = {"DeviceClass": RESOURCE_V1, "ResourceSlice": RESOURCE_V1, "Node": "v1"}
 """The supported kinds, with their apiVersion."""
-SHARED = ("allNodes", "nodeSelector", "perDeviceNodeSelection")
+SHARED: Final = ("allNodes", "nodeSelector", "perDeviceNodeSelection")
 """The fields that mark a ResourceSlice as not local to one node."""
 Devices = str | Path | Mapping[str, Any] | Model | Sequence[Any]
 """A preset name, a file, a YAML string, an object, or a sequence of these."""
@@ -61,10 +62,13 @@ class DeviceSource:
         self._first = self._first or name
         names = [None, name, *self._real_nodes[index : index + 1]]
 
-        def has(obj: Object) -> bool:
-            return _node_of(obj) in names and (name == self._first or not _is_shared(obj.get("spec") or {}))
+        def has(manifest: AnyObject) -> bool:
+            return _node_of(manifest) in names and (name == self._first or not _is_shared(manifest.get("spec") or {}))
 
-        objects = [*(obj for preset in self._presets for obj in preset(name, index)), *self._objects]
+        objects: list[AnyObject] = [
+            *(manifest for preset in self._presets for manifest in preset(name, index)),
+            *self._objects,
+        ]
         return NodeDevices(name, filter(has, objects))
 
 
@@ -78,22 +82,22 @@ def _load(source: Any) -> Objects:
                 f"devices {source!r}: neither a file nor a preset; available presets: {known}"
             ) from error
         raise
-    for obj in objects:
-        _check(obj)
+    for manifest in objects:
+        _check(manifest)
     return objects
 
 
-def _check(obj: Object) -> None:
+def _check(manifest: AnyObject) -> None:
     """Raises ManifestError for an object that the driver cannot read. The server validates everything else."""
-    kind, version = obj["kind"], obj["apiVersion"]
+    kind, version = manifest["kind"], manifest["apiVersion"]
     if kind not in KINDS:
         raise ManifestError(f"devices: {kind}: only {', '.join(KINDS)} are possible")
     if version != KINDS[kind]:
         raise ManifestError(f"devices: {kind}: apiVersion is {version}; only {KINDS[kind]} is possible")
-    if kind == "DeviceClass" and not (obj.get("metadata") or {}).get("name"):
+    if kind == "DeviceClass" and not (manifest.get("metadata") or {}).get("name"):
         raise ManifestError("devices: a DeviceClass needs metadata.name")
     if kind == "ResourceSlice":
-        spec = obj.get("spec")
+        spec = manifest.get("spec")
         if not isinstance(spec, Mapping) or not spec.get("driver"):
             raise ManifestError("devices: a ResourceSlice needs spec.driver")
         for field in ("devices", "sharedCounters"):
@@ -104,14 +108,14 @@ def _check(obj: Object) -> None:
                 raise ManifestError(f"devices: spec.{field} of a ResourceSlice must be a list of objects with a name")
 
 
-def _node_of(obj: Object) -> str | None:
+def _node_of(manifest: AnyObject) -> str | None:
     """Returns the name of the only node that the object applies to, or None if it applies to all."""
-    if obj["kind"] == "Node":
-        return (obj.get("metadata") or {}).get("name")
-    return obj["spec"].get("nodeName") if obj["kind"] == "ResourceSlice" else None
+    if manifest["kind"] == "Node":
+        return (manifest.get("metadata") or {}).get("name")
+    return manifest["spec"].get("nodeName") if manifest["kind"] == "ResourceSlice" else None
 
 
-def _is_shared(spec: Object) -> bool:
+def _is_shared(spec: api.ResourceSliceSpec) -> bool:
     """Returns whether the ResourceSlice with this spec is not local to one node."""
     return any(spec.get(field) for field in SHARED)
 
@@ -136,22 +140,26 @@ class NodeDevices:
         classes: The DeviceClasses.
     """
 
-    def __init__(self, node: str, objects: Iterable[Object] = ()) -> None:
-        by_kind: dict[str, Objects] = {kind: [] for kind in KINDS}
-        for obj in objects:
-            by_kind[obj["kind"]].append(obj)
+    def __init__(self, node: str, objects: Iterable[AnyObject] = ()) -> None:
+        by_kind: dict[str, list[AnyObject]] = {kind: [] for kind in KINDS}
+        for manifest in objects:
+            by_kind[manifest["kind"]].append(manifest)
+        # These may be a user's manifests, so only their `kind` tells their types.
+        templates = cast("list[api.Node]", by_kind["Node"])
+        slices = cast("list[api.ResourceSlice]", by_kind["ResourceSlice"])
+        classes = cast("list[api.DeviceClass]", by_kind["DeviceClass"])
         self.labels: dict[str, str] = {}
         self.capacity: dict[str, str] = {}
-        for template in by_kind["Node"]:
+        for template in templates:
             labels = (template.get("metadata") or {}).get("labels") or {}
             self.labels |= {key: value for key, value in labels.items() if key != HOSTNAME}
             self.capacity |= (template.get("status") or {}).get("capacity") or {}
-        self.classes = by_kind["DeviceClass"]
+        self.classes = classes
         self._node = node
-        self._specs = [_with_node_and_pool(resource_slice["spec"], node) for resource_slice in by_kind["ResourceSlice"]]
-        self._taints: dict[Key, Object] = {}
+        self._specs = [_with_node_and_pool(resource_slice["spec"], node) for resource_slice in slices]
+        self._taints: dict[Key, api.DeviceTaint] = {}
         self._removed: set[Key] = set()
-        self._health: dict[str, Object] = {}
+        self._health: dict[str, api.ResourceHealth] = {}
 
     @property
     def drivers(self) -> set[str]:
@@ -163,7 +171,7 @@ class NodeDevices:
         """Whether pods wait until a driver has prepared their devices."""
         return any(device.get("bindingConditions") for spec in self._specs for device in spec.get("devices") or ())
 
-    def slices(self) -> Objects:
+    def slices(self) -> list[api.ResourceSliceSpec]:
         """Returns the current specs of the ResourceSlices. Their `pool` has only a name."""
         return [self._current_spec(spec) for spec in self._specs]
 
@@ -197,7 +205,7 @@ class NodeDevices:
         whole = {name for name, quantities in consumed[key].items() if quantities == counters.get(name)}
         return frozenset([key, *(other for other, sets in consumed.items() if whole & sets.keys())])
 
-    def taint(self, keys: Iterable[Key], taint: Object) -> None:
+    def taint(self, keys: Iterable[Key], taint: api.DeviceTaint) -> None:
         """Adds a taint to devices. It replaces one that was added before."""
         self._taints = self._taints | dict.fromkeys(keys, taint)
 
@@ -223,7 +231,7 @@ class NodeDevices:
     def is_healthy(self, key: Key) -> bool:
         return str(key) not in self._health
 
-    def with_health(self, containers: Objects) -> Objects:
+    def with_health(self, containers: list[api.ContainerStatus]) -> list[api.ContainerStatus]:
         """Returns a pod's containerStatuses with the current health of their devices."""
         if not any("allocatedResourcesStatus" in container for container in containers):
             return containers
@@ -239,13 +247,15 @@ class NodeDevices:
             for container in containers
         ]
 
-    def _add_health(self, status: Object) -> Object:
+    def _add_health(self, status: api.ResourceStatus) -> api.ResourceStatus:
         """Adds the current health to the status of one ResourceClaim's devices."""
         names = [device["resourceID"] for device in status["resources"]]
-        devices = [{"resourceID": name, **self._health.get(name, {"health": "Healthy"})} for name in names]
+        devices: list[api.ResourceHealth] = [
+            {"resourceID": name, **self._health.get(name, {"health": "Healthy"})} for name in names
+        ]
         return {**status, "resources": devices}
 
-    def _current_spec(self, spec: Object) -> Object:
+    def _current_spec(self, spec: api.ResourceSliceSpec) -> api.ResourceSliceSpec:
         if not (self._taints or self._removed) or "devices" not in spec:
             return spec
         devices = []
@@ -258,11 +268,11 @@ class NodeDevices:
         return {**spec, "devices": devices}
 
 
-def _key(spec: Object, device: Object) -> Key:
+def _key(spec: api.ResourceSliceSpec, device: api.Device) -> Key:
     return Key(spec["driver"], spec["pool"]["name"], device["name"])
 
 
-def _with_node_and_pool(spec: Object, node: str) -> Object:
+def _with_node_and_pool(spec: api.ResourceSliceSpec, node: str) -> api.ResourceSliceSpec:
     """Returns the spec with its node name and pool name filled in."""
     if _is_shared(spec):
         return {**spec, "pool": {"name": (spec.get("pool") or {}).get("name") or "shared"}}

@@ -13,10 +13,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from apiserver.client import Object
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated.devices.devices import Key
 from apiserver.nodes.simulated.node.nodes import SimulatedNode, SimulatedNodes
+from apiserver.objects import api
 
 _READY = {"Healthy": "True", "Unhealthy": "False", "Unknown": "Unknown"}
 EFFECTS = ("NoExecute", "NoSchedule", "None")
@@ -115,10 +115,10 @@ class DeviceHandle:
             raise
 
 
-def _parse_taint(spec: str) -> Object:
+def _parse_taint(spec: str) -> api.DeviceTaint:
     """Parses KEY=VALUE:EFFECT or KEY:EFFECT. Raises ValueError."""
     name, _, effect = spec.rpartition(":")
     key, _, value = name.partition("=")
     if not key or effect not in EFFECTS:
         raise ValueError(f"taint {spec!r}: expected KEY=VALUE:EFFECT or KEY:EFFECT; effects are {', '.join(EFFECTS)}")
-    return {"key": key, **({"value": value} if value else {}), "effect": effect}
+    return {"key": key, "value": value, "effect": effect} if value else {"key": key, "effect": effect}

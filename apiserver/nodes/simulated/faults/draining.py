@@ -8,19 +8,18 @@ from __future__ import annotations
 
 import asyncio
 
-from apiserver.client import Client, Object, controller_of, is_finished, is_mirror, key_of
+from apiserver.client import Client, controller_of, is_finished, is_mirror, key_of
 from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
-from apiserver.nodes.registration import NODES
+from apiserver.objects import api
 from kvcluster.support.process.tasks import run_all
 
-PDBS = "policy/v1/poddisruptionbudgets"
 RETRY_S = 5
 """The interval at which `kubectl drain` retries an eviction that a PDB denies."""
 
 
 async def cordon(client: Client, node: str, *, is_cordoned: bool) -> None:
     """Sets spec.unschedulable. Raises StatusError NotFound."""
-    await client.patch(NODES, node, {"spec": {"unschedulable": is_cordoned or None}})
+    await client.patch(api.NODES, node, {"spec": {"unschedulable": is_cordoned or None}})
 
 
 async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> None:
@@ -30,7 +29,7 @@ async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> 
     remaining pods, and why they were not evicted.
     """
     await cordon(client, node, is_cordoned=True)
-    on_node, _ = await client.list_all("pods", field_selector=f"spec.nodeName={node}")
+    on_node, _ = await client.list_all(api.PODS, field_selector=f"spec.nodeName={node}")
     pods = [pod for pod in on_node if not _is_ignored(pod)]
     unmanaged = [key_of(pod) for pod in pods if controller_of(pod) is None and not is_finished(pod)]
     if unmanaged and not force:
@@ -45,18 +44,18 @@ async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> 
         raise TimeoutError(f"{node} is not drained after {timeout_s:g} s: {reasons}") from None
 
 
-def _is_ignored(pod: Object) -> bool:
+def _is_ignored(pod: api.Pod) -> bool:
     """Returns whether a drain skips the pod: static pods and DaemonSet pods would be recreated at once."""
     owner = controller_of(pod) or {}
     return is_mirror(pod) or (owner.get("kind") == "DaemonSet" and not is_finished(pod))
 
 
-async def _evict(client: Client, pod: Object, remaining: dict[str, str]) -> None:
+async def _evict(client: Client, pod: api.Pod, remaining: dict[str, str]) -> None:
     """Evicts the pod and waits until it is gone. Updates `remaining`, which maps pods to why they remain."""
     name, namespace, uid = (pod["metadata"][field] for field in ("name", "namespace", "uid"))
     with ignoring("NotFound"):
         while True:
-            _, version = await client.list_all(PDBS, namespace)
+            _, version = await client.list_all(api.POD_DISRUPTION_BUDGETS, namespace)
             try:
                 await client.evict(name, namespace)
                 break
@@ -64,11 +63,11 @@ async def _evict(client: Client, pod: Object, remaining: dict[str, str]) -> None
                 if error.code != 429:  # a PodDisruptionBudget forbids it now
                     raise
                 remaining[key_of(pod)] = error.message
-            await _next_change(client, PDBS, namespace, version)
+            await _next_change(client, api.POD_DISRUPTION_BUDGETS, namespace, version)
         remaining[key_of(pod)] = "it is terminating"
         while pod["metadata"]["uid"] == uid:
-            await _next_change(client, "pods", namespace, pod["metadata"]["resourceVersion"], f"metadata.name={name}")
-            pod = await client.get("pods", name, namespace)
+            await _next_change(client, api.PODS, namespace, pod["metadata"]["resourceVersion"], f"metadata.name={name}")
+            pod = await client.get(api.PODS, name, namespace)
     del remaining[key_of(pod)]
 
 

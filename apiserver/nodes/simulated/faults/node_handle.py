@@ -16,13 +16,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.client import Client, EventRecorder, TimerClock
-from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports.node_conditions import describe_transition
 from apiserver.nodes.simulated.devices.devices import Devices, DeviceSource
 from apiserver.nodes.simulated.faults.device_handle import DeviceHandle
 from apiserver.nodes.simulated.faults.draining import cordon, drain
 from apiserver.nodes.simulated.node.evictions import CONDITIONS, check_resource
 from apiserver.nodes.simulated.node.nodes import SimulatedNode, SimulatedNodes
+from apiserver.objects import api
 
 DETECTION_S = 60.0
 """The time within which the control plane detects a node failure (node-monitor-grace-period is 50 s)."""
@@ -124,4 +124,4 @@ class NodeHandle:
     async def remove(self) -> None:
         """Deletes the Node object. The pod garbage collector then deletes the node's pods."""
         self._check()
-        await self._client.delete(NODES, self.name)
+        await self._client.delete(api.NODES, self.name)

@@ -67,6 +67,7 @@ from apiserver.nodes.simulated.faults.rule_effects import (
     has_chance,
 )
 from apiserver.nodes.simulated.node.evictions import HARD_GRACE_S, Eviction, check_resource, is_critical
+from apiserver.objects import api
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import MAX_NEAREST, check_count
@@ -184,7 +185,7 @@ class PodRule:
                 )
         return "\n".join(lines)
 
-    def _describe(self, pod: Object) -> str:
+    def _describe(self, pod: api.Pod) -> str:
         if not self.owner.is_simulated(pod):
             return f"no working simulated node runs it (it is on {pod['spec']['nodeName']})"
         if self.method == "evict" and is_critical(pod):
@@ -241,7 +242,7 @@ class PodSelection:
     def __str__(self) -> str:
         return f"pods with {self._description}" if self._description else "all pods"
 
-    def covers(self, pod: Object) -> bool:
+    def covers(self, pod: api.Pod | Object) -> bool:
         metadata = pod["metadata"]
         return (
             self.namespace in ("", metadata["namespace"])
@@ -399,8 +400,8 @@ class PodRules:
         self,
         on_change: Callable[[PodRule], None],
         check: Callable[[], None],
-        list_pods: Callable[[], Iterable[Object]],
-        is_simulated: Callable[[Object], bool],
+        list_pods: Callable[[], Iterable[api.Pod]],
+        is_simulated: Callable[[api.Pod], bool],
         write_log: Callable[[PodSelection, Sequence[str]], Awaitable[None]],
         ledger: Ledger,
         *,
@@ -477,7 +478,7 @@ class PodRules:
         """Whether any rule waits for `offer`."""
         return bool(self._unproven) or any(map(self._has_room, self._takers))
 
-    def offer(self, pod: Object) -> None:
+    def offer(self, pod: api.Pod) -> None:
         """Lets a pod on a working node take the rules that can still act on it. Call it for each change."""
         for rule in reversed(self._takers):  # the newest first, because it may hide an older one
             if self._may_take(rule, pod) and _can_act_on(rule, pod):
@@ -487,12 +488,12 @@ class PodRules:
                 del self._unproven[rule]
                 self._record_hit(rule)
 
-    def _is_proven_by(self, rule: PodRule, pod: Object) -> bool:
+    def _is_proven_by(self, rule: PodRule, pod: api.Pod) -> bool:
         if rule.need.proof is Proof.MATCH:
             return _matches(rule, pod)
         return self.applies(rule, pod) and _can_act_on(rule, pod) and not self._note_if_hidden(rule, pod)
 
-    def offer_on_demand(self, method: str, pod: Object, container: str) -> bool:
+    def offer_on_demand(self, method: str, pod: api.Pod, container: str) -> bool:
         """Lets a pod take a rule with `times`, because a container needs a rule of this method. Returns whether it has."""
         assert NEEDS[method].chance is Chance.ON_DEMAND
         for rule in reversed(self._takers):
@@ -502,23 +503,23 @@ class PodRules:
                     return True
         return False
 
-    def has_taken(self, rule: PodRule, pod: Object) -> bool:
+    def has_taken(self, rule: PodRule, pod: api.Pod) -> bool:
         """Returns whether a pod has taken an active rule with `times`."""
         return pod["metadata"]["uid"] in self._takers.get(rule, ())
 
     def _has_room(self, rule: PodRule) -> bool:
         return rule.times is not None and len(self._takers[rule]) < rule.times
 
-    def _may_take(self, rule: PodRule, pod: Object) -> bool:
+    def _may_take(self, rule: PodRule, pod: api.Pod) -> bool:
         return self._has_room(rule) and not self.has_taken(rule, pod) and _matches(rule, pod)
 
-    def _take(self, rule: PodRule, pod: Object) -> None:
+    def _take(self, rule: PodRule, pod: api.Pod) -> None:
         """Gives a rule to a pod, unless newer rules hide it there. Two rules with times=1 thus go to two pods."""
         if not self._note_if_hidden(rule, pod):
             self._takers[rule].add(pod["metadata"]["uid"])
             rule.last_match = key_of(pod)
 
-    def _note_if_hidden(self, rule: PodRule, pod: Object) -> bool:
+    def _note_if_hidden(self, rule: PodRule, pod: api.Pod) -> bool:
         """Returns whether newer rules decide all that a rule would for this pod. If so, it sets `hidden_by`."""
         visible = _list_subjects(rule, pod)
         rules = self._list_of(rule)
@@ -552,7 +553,7 @@ class PodRules:
             victims = (pod for pod in self.list_pods() if self.applies(rule, pod) and not is_finished(pod))
             self._victims[rule] = {victim["metadata"]["uid"] for victim in victims}
 
-    def on_pod_ended(self, pod: Object) -> None:
+    def on_pod_ended(self, pod: api.Pod) -> None:
         """Notes that a pod has a terminal phase, or is gone.
 
         Until then, its rule must last: no status shows an eviction in progress, so a node that recovers must begin it again.
@@ -562,7 +563,7 @@ class PodRules:
             if not victims:
                 asyncio.get_running_loop().call_soon(rule.stop)  # the end updates the fleet that has called us
 
-    def applies(self, rule: PodRule, pod: Object) -> bool:
+    def applies(self, rule: PodRule, pod: api.Pod) -> bool:
         """Returns whether an active rule is for this pod. A newer rule may still hide it."""
         if not _matches(rule, pod):
             return False
@@ -601,7 +602,7 @@ class PodRules:
         for rule in self.active:
             rule.is_over = True
 
-    def find_callback(self, method: str, pod: Object, container: str) -> Callable[..., Any] | None:
+    def find_callback(self, method: str, pod: api.Pod, container: str) -> Callable[..., Any] | None:
         """Returns the callback of the newest rule that `method` added for the container, or None.
 
         The rule counts as used from then on, so the caller must call the callback.
@@ -610,7 +611,9 @@ class PodRules:
         rules = self._find_for_request(method, pod, container)
         return self._choose_newest(rules).action if rules else None
 
-    def find_usage(self, resource: Literal["cpu_nanos", "memory_bytes"], pod: Object, container: str) -> PodRule | None:
+    def find_usage(
+        self, resource: Literal["cpu_nanos", "memory_bytes"], pod: api.Pod, container: str
+    ) -> PodRule | None:
         """Returns the newest rule `use` that sets this resource for the container, or None.
 
         The rule counts as used from then on, so the caller must report its value.
@@ -627,14 +630,14 @@ class PodRules:
         containers = (container for pod in running if self.applies(rule, pod) for container in list_measured(pod))
         return max(1, sum(rule.pods.container in ("", container["name"]) for container in containers))
 
-    def on_phase_changed(self, pod: Object) -> None:
+    def on_phase_changed(self, pod: api.Pod) -> None:
         """Notes that a pod has a new phase, or is gone. The other pods may now exceed their limits, or no longer."""
         for rule, load in list(self._loads.items()):
             # Revisiting all pods after each change would make a rollout quadratic.
             if rule.pods.covers(pod) and load.split_anew(self.count_shares(rule)):
                 self._on_change(rule)
 
-    def _list_out_of_memory(self, pod: Object) -> Iterator[ScopedOverride]:
+    def _list_out_of_memory(self, pod: api.Pod) -> Iterator[ScopedOverride]:
         """Yields an override for each container whose usage exceeds its memory limit."""
         is_annotated = bool(annotation_of(pod, MEMORY_USAGE))
         if not (is_annotated or self._callbacks):
@@ -664,7 +667,7 @@ class PodRules:
             self._loads[rule] = SharedLoad(memory_bytes, self.count_shares(rule))
         return self._loads[rule].exceeds(limit_bytes)
 
-    def _find_for_request(self, method: str, pod: Object, container: str) -> list[PodRule]:
+    def _find_for_request(self, method: str, pod: api.Pod, container: str) -> list[PodRule]:
         return [
             rule
             for rule in self._callbacks
@@ -678,7 +681,9 @@ class PodRules:
         self._record_hit(newest)
         return newest
 
-    def find_behaviors(self, pod: Object, done: Container[object], inputs: Mapping[str, Inputs]) -> dict[str, Behavior]:
+    def find_behaviors(
+        self, pod: api.Pod, done: Container[object], inputs: Mapping[str, Inputs]
+    ) -> dict[str, Behavior]:
         """Returns the behavior of each container by name. See `behaviors.find_behaviors` for the arguments."""
         rules = [rule for rule in self._rules if self.applies(rule, pod)]
         overrides = [ScopedOverride(rule, rule.action, rule.pods.container) for rule in rules]
@@ -690,11 +695,11 @@ class PodRules:
         return behaviors
 
 
-def _matches(rule: PodRule, pod: Object) -> bool:
+def _matches(rule: PodRule, pod: api.Pod) -> bool:
     return rule.pods.covers(pod) and (rule.method != "evict" or not is_critical(pod))
 
 
-def _can_act_on(rule: PodRule, pod: Object) -> bool:
+def _can_act_on(rule: PodRule, pod: api.Pod) -> bool:
     """Returns whether a rule can still have an effect on a matching pod."""
     if rule.need is SETUP_FAILURE:
         reason = rule.action.fields[SETUP_FAILURE.field].reason
@@ -703,7 +708,7 @@ def _can_act_on(rule: PodRule, pod: Object) -> bool:
     return has_chance(rule.need.chance, pod, rule.pods.container)
 
 
-def _list_selected(rule: PodRule, pod: Object) -> list[str]:
+def _list_selected(rule: PodRule, pod: api.Pod) -> list[str]:
     """Returns the names of the containers of a matching pod that a rule is for."""
     if rule.pods.container:
         return [rule.pods.container]
@@ -712,7 +717,7 @@ def _list_selected(rule: PodRule, pod: Object) -> list[str]:
     return container_names(pod)
 
 
-def _list_subjects(rule: PodRule, pod: Object) -> set[tuple[str, str]]:
+def _list_subjects(rule: PodRule, pod: api.Pod) -> set[tuple[str, str]]:
     """Returns what a rule decides for a matching pod, as pairs of a container and a property."""
     if isinstance(rule.action, Override):
         properties = list(rule.action.fields)
@@ -723,7 +728,7 @@ def _list_subjects(rule: PodRule, pod: Object) -> set[tuple[str, str]]:
     return set(product(_list_selected(rule, pod), properties))
 
 
-def _note_match(rule: PodRule, pod: Object, behaviors: Mapping[str, Behavior]) -> None:
+def _note_match(rule: PodRule, pod: api.Pod, behaviors: Mapping[str, Behavior]) -> None:
     """Keeps what `explain` needs, because the pod and the newer rules may be gone when the rule is checked."""
     rule.last_match = key_of(pod)
     for behavior in behaviors.values():

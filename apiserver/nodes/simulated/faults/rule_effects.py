@@ -12,7 +12,9 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from apiserver.client import Object, is_deleting, is_finished
+from apiserver.client import is_deleting, is_finished
+from apiserver.nodes.pods.container_fields import STATUS_FIELD_OF
+from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement.restarts import should_restart
 
@@ -134,14 +136,14 @@ HELD_PULL = SLOW_PULL._replace(description="a pod in which this container is sti
 """The need of `hold` for one container."""
 
 
-def has_chance(chance: Chance, pod: Object, container: str) -> bool:
+def has_chance(chance: Chance, pod: api.Pod, container: str) -> bool:
     """Returns whether a pod's state lets it take a rule for this container, or with "" for its main containers."""
     if chance is Chance.ON_DEMAND or is_finished(pod) or is_deleting(pod):
         return False
     if chance is Chance.BEFORE_SANDBOX:
         return not is_condition_true(pod, "PodReadyToStartContainers")
-    for field in ("initContainers", "containers", "ephemeralContainers"):
-        statuses = {each["name"]: each for each in (pod.get("status") or {}).get(f"{field[:-1]}Statuses") or ()}
+    for field, status_field in STATUS_FIELD_OF.items():
+        statuses = {status["name"]: status for status in (pod.get("status") or {}).get(status_field) or ()}
         for spec in pod["spec"].get(field) or ():
             is_selected = spec["name"] == container if container else field == "containers"
             if not is_selected:
@@ -154,7 +156,7 @@ def has_chance(chance: Chance, pod: Object, container: str) -> bool:
     return False
 
 
-def _has_ended(pod: Object, field: str, spec: Object, status: Object) -> bool:
+def _has_ended(pod: api.Pod, field: str, spec: api.Container, status: api.ContainerStatus) -> bool:
     """Returns whether a container has exited and will not be restarted. `field` is its list in the pod's spec."""
     terminated = (status.get("state") or {}).get("terminated")
     if terminated is None:
@@ -168,21 +170,24 @@ def _has_ended(pod: Object, field: str, spec: Object, status: Object) -> bool:
     return not should_restart(spec, exit_code, policy)
 
 
-def describe_containers(pod: Object, only: str) -> str:
+def describe_containers(pod: api.Pod, only: str) -> str:
     """Returns the phase of a pod and the states of its containers, or of the container with the name `only`."""
     status = pod.get("status") or {}
     phase = status.get("phase")
     if status.get("reason"):
         phase = f"{phase} ({status['reason']})"
     clauses = [f"it is {phase}"]
-    for field, kind in (("initContainerStatuses", "init container"), ("containerStatuses", "container")):
-        for container in status.get(field) or ():
+    for kind, statuses in (
+        ("init container", status.get("initContainerStatuses")),
+        ("container", status.get("containerStatuses")),
+    ):
+        for container in statuses or ():
             if only in ("", container["name"]):
                 clauses.append(f"{kind} {container['name']} {_describe_state(container.get('state') or {})}")
     return ", ".join(clauses)
 
 
-def _describe_state(state: Object) -> str:
+def _describe_state(state: api.ContainerState) -> str:
     if "running" in state:
         return f"has been running since {state['running'].get('startedAt')}"
     if "terminated" in state:

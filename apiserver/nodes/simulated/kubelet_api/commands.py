@@ -18,7 +18,6 @@ import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
-from copy import deepcopy
 from math import inf
 from typing import Any, NamedTuple, cast
 
@@ -34,6 +33,7 @@ from apiserver.nodes.simulated.containers.callbacks import (
     ExecFunction,
     Relay,
     call_in_thread,
+    copy_for_callback,
     reject_awaitable,
 )
 from apiserver.nodes.simulated.containers.command_outcomes import is_command_line
@@ -49,6 +49,7 @@ from apiserver.nodes.simulated.failures import (
 )
 from apiserver.nodes.simulated.kubelet_api.processes import MAX_STDIN_BYTES, Program, SimulatedProcess, Stdin
 from apiserver.nodes.streaming import is_stream_request, serve_command
+from apiserver.objects import api
 from kvcluster.support.predicates import is_generator_function
 from kvcluster.support.process.failed_checks import InvalidResultError
 
@@ -67,14 +68,14 @@ _UNKNOWN_DIRECTORY = "a simulated pod knows only its workingDir, its mounts and 
 _SCRIPT_WORD = re.compile(r"""[^\s;|&()<>`"']+""")
 _IMAGES_WITHOUT_PROGRAMS = re.compile(r"(?:^|/)pause(?:[:@]|$)|distroless/(?!.*debug)")
 
-BuildEnvironment = Callable[[Object, Object, list[str], bool], Awaitable[shell.Environment]]
+BuildEnvironment = Callable[[api.Pod, api.Container, list[str], bool], Awaitable[shell.Environment]]
 """Returns what a command knows, given the pod, the container's spec, the command, and whether it has an input."""
 
 
 class ExecRequest(NamedTuple):
     """A command for a container, and the record for the failures of its simulation."""
 
-    pod: Object
+    pod: api.Pod
     container: str
     command: list[str]
     record_failure: RecordFailure
@@ -104,7 +105,7 @@ class ExecRequest(NamedTuple):
 
 async def run_command(
     request: web.BaseRequest,
-    pod: Object,
+    pod: api.Pod,
     container: str,
     callback: ExecFunction | None,
     clock: TimerClock,
@@ -188,7 +189,7 @@ def _find_unknown_program(result: shell.Result) -> str:
     return next(iter(result.guesses), "").partition(" ")[0]
 
 
-def is_running(pod: Object, container: str) -> bool:
+def is_running(pod: api.Pod, container: str) -> bool:
     try:
         return "running" in (check_started(pod, container, previous=False).get("state") or {})
     except RejectedError:
@@ -286,7 +287,9 @@ class CallbackCommand:
             request.record_failure(explain_rejection(str(request), reason))
             raise RuntimeFailure("", reason)
         stdin = process.stdin.data.decode("utf-8", "surrogateescape")
-        calling = call_in_thread(self._call, deepcopy(request.pod), stdin, on_error=request.record_callback_error)
+        calling = call_in_thread(
+            self._call, copy_for_callback(request.pod), stdin, on_error=request.record_callback_error
+        )
         with _reporting_errors(request.pod):
             code, out, err = await calling
         process.send(out.encode("utf-8", "surrogateescape"))
@@ -322,7 +325,7 @@ class Dialogue:
     async def run(self, process: SimulatedProcess) -> int:
         """Returns the exit code. Raises RuntimeFailure if the callback raises, or yields or returns an invalid value."""
         pipe = _Pipe(process.stdin)
-        calling = call_in_thread(self._call, deepcopy(self._request.pod), pipe, on_error=self._record_error)
+        calling = call_in_thread(self._call, copy_for_callback(self._request.pod), pipe, on_error=self._record_error)
         calling.add_done_callback(lambda _: self._outputs.put_nowait(None))
         try:
             while (output := await self._outputs.get()) is not None:
@@ -383,7 +386,7 @@ class _Pipe(io.RawIOBase):
 
 
 @contextmanager
-def _reporting_errors(pod: Object) -> Iterator[None]:
+def _reporting_errors(pod: api.Pod) -> Iterator[None]:
     """Turns an error of the callback into a RuntimeFailure, which the client gets."""
     try:
         yield

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from apiserver.client import Object
 from apiserver.nodes.simulated.containers.container_logs import find_running
+from apiserver.objects import api
 
 
 class KubeletRequest:
@@ -21,7 +21,7 @@ class KubeletRequest:
         node_recovery: Done when the node has recovered from that failure.
     """
 
-    def __init__(self, pod: Object, container: str) -> None:
+    def __init__(self, pod: api.Pod, container: str) -> None:
         loop = asyncio.get_running_loop()
         self.container = container
         self.run = find_running(pod, container)
@@ -38,7 +38,7 @@ class KubeletRequests:
         self._by_node: dict[str, list[KubeletRequest]] = {}
 
     @contextmanager
-    def track(self, pod: Object, container: str) -> Iterator[KubeletRequest]:
+    def track(self, pod: api.Pod, container: str) -> Iterator[KubeletRequest]:
         request = KubeletRequest(pod, container)
         indexes = ((self._by_pod, pod["metadata"]["uid"]), (self._by_node, pod["spec"]["nodeName"]))
         for index, key in indexes:
@@ -51,12 +51,12 @@ class KubeletRequests:
                 if not index[key]:
                     del index[key]
 
-    def pod_changed(self, pod: Object) -> None:
+    def pod_changed(self, pod: api.Pod) -> None:
         for request in self._by_pod.get(pod["metadata"]["uid"], ()):
             if find_running(pod, request.container) != request.run:
                 _signal(request.container_exit)
 
-    def on_pod_deleted(self, pod: Object) -> None:
+    def on_pod_deleted(self, pod: api.Pod) -> None:
         for request in self._by_pod.get(pod["metadata"]["uid"], ()):
             _signal(request.container_exit)
 

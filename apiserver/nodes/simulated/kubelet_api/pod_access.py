@@ -12,7 +12,7 @@ from typing import Any
 
 from aiohttp import web
 
-from apiserver.client import Informer, Object, TimerClock, key_of
+from apiserver.client import Informer, TimerClock, key_of
 from apiserver.nodes.reports.log_query import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.containers.container_logs import ContainerLogs, container_names
@@ -23,6 +23,7 @@ from apiserver.nodes.simulated.faults.pod_rules import PodRules
 from apiserver.nodes.simulated.kubelet_api.commands import BuildEnvironment, is_running, run_command
 from apiserver.nodes.simulated.kubelet_api.kubelet_requests import KubeletRequest, KubeletRequests
 from apiserver.nodes.streaming import is_stream_request, send_text
+from apiserver.objects import api
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
 from kvcluster.support.process.tasks import Nursery
 
@@ -53,7 +54,7 @@ class SimulatedPods:
 
     def __init__(
         self,
-        pods: Informer,
+        pods: Informer[api.Pod],
         rules: PodRules,
         logs: ContainerLogs,
         requests: KubeletRequests,
@@ -74,7 +75,7 @@ class SimulatedPods:
         self._log_followers = log_followers
         self._follower_ids = itertools.count()
 
-    async def send_log(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
+    async def send_log(self, request: web.BaseRequest, pod: api.Pod, container: str) -> web.StreamResponse:
         query = read_log_query(request.query, self._clock.now_s())
         if query.previous:
             query = query._replace(follow=False)
@@ -100,7 +101,7 @@ class SimulatedPods:
         finally:
             log.readers -= 1
 
-    async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
+    async def exec(self, request: web.BaseRequest, pod: api.Pod, container: str) -> web.StreamResponse:
         callback = self._rules.find_callback("on_exec", pod, container) if is_running(pod, container) else None
         with self._requests.track(pod, container) as tracked:
             running = run_command(
@@ -109,7 +110,7 @@ class SimulatedPods:
             )  # fmt: skip
             return await _serve_while_node_works(tracked, running)
 
-    async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
+    async def attach(self, request: web.BaseRequest, pod: api.Pod, container: str) -> web.StreamResponse:
         if not is_running(pod, container):
             raise RejectedError(500, f'container not found ("{container}")')
         reason = "simulated pods have no containers to attach to"
@@ -139,7 +140,7 @@ class SimulatedPods:
                 usage[pod["metadata"]["namespace"], pod["metadata"]["name"]] = containers
         return usage
 
-    async def forward_ports(self, request: web.BaseRequest, pod: Object) -> web.StreamResponse:
+    async def forward_ports(self, request: web.BaseRequest, pod: api.Pod) -> web.StreamResponse:
         """Rejects a port-forward, or a connection of the API server itself, such as that for a proxy request."""
         reason = "simulated pods have no ports"
         upgrade = request.headers.get("Upgrade", "").lower()

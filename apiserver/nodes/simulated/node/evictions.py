@@ -11,9 +11,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from apiserver.client import Object, find_condition, is_finished, is_mirror
+from apiserver.client import find_condition, is_finished, is_mirror
 from apiserver.nodes.pods.state_machine import EVICTED
 from apiserver.nodes.reports.admit import Rejection
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import tolerates
 from apiserver.objects.placement.resources import qos_class
 
@@ -28,7 +29,7 @@ CONDITIONS = {
     "pids": "PIDPressure",
 }
 """The node condition for each resource, by the name that the resource has in the kubelet's message."""
-_MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
+_MEMORY_TAINT: api.Taint = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
 
 
 class Eviction(NamedTuple):
@@ -44,7 +45,7 @@ class Eviction(NamedTuple):
         return f"The node was low on resource: {self.resource}. "
 
 
-def is_critical(pod: Object) -> bool:
+def is_critical(pod: api.Pod) -> bool:
     """Returns whether a kubelet would never evict the pod."""
     return is_mirror(pod) or (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
 
@@ -55,13 +56,13 @@ def check_resource(resource: str) -> None:
         raise ValueError(f"resource {resource!r}: it must be one of {', '.join(CONDITIONS)}")
 
 
-def was_evicted(pod: Object) -> bool:
+def was_evicted(pod: api.Pod) -> bool:
     """Returns whether the kubelet has evicted the pod, and so has removed its containers with their logs."""
     disruption = find_condition(pod, "DisruptionTarget") or {}
     return is_finished(pod) and disruption.get("reason") == "TerminationByKubelet"
 
 
-def find_pressure_rejection(pod: Object, pressure: Collection[str]) -> Rejection | None:
+def find_pressure_rejection(pod: api.Pod, pressure: Collection[str]) -> Rejection | None:
     """Returns why a node with these pressure conditions rejects a new pod, or None."""
     if not pressure or is_critical(pod):
         return None

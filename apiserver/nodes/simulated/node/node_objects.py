@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from apiserver.client import Object
 from apiserver.nodes.reports.node_conditions import build_node_conditions, kubelet_version
+from apiserver.objects import api
 from apiserver.objects.placement.node_features import declared_features_status
 
 CAPACITY = {
@@ -23,7 +23,7 @@ ARCHITECTURE = "amd64"
 ZONES = ("zone-a", "zone-b", "zone-c")
 
 
-def build_node(name: str, index: int, labels: Mapping[str, str], pod_cidr: str) -> Object:
+def build_node(name: str, index: int, labels: Mapping[str, str], pod_cidr: str) -> api.Node:
     """Builds the Node to register, without its status. `labels` are added to the default labels."""
     return {
         "apiVersion": "v1",
@@ -47,14 +47,14 @@ def build_node(name: str, index: int, labels: Mapping[str, str], pod_cidr: str) 
     }
 
 
-def build_addresses(name: str, address: str) -> list[Object]:
+def build_addresses(name: str, address: str) -> list[api.NodeAddress]:
     return [{"type": "InternalIP", "address": address}, {"type": "Hostname", "address": name}]
 
 
-def build_status(name: str, index: int, capacity: Mapping[str, str], address: str, now_s: float) -> Object:
+def build_status(name: str, index: int, capacity: Mapping[str, str], address: str, now_s: float) -> api.NodeStatus:
     """Builds the Node's status. `capacity` overrides and extends CAPACITY."""
     resources = {**CAPACITY, **capacity}
-    handler = {"features": {"recursiveReadOnlyMounts": True, "userNamespaces": True}}
+    handler: api.NodeRuntimeHandler = {"features": {"recursiveReadOnlyMounts": True, "userNamespaces": True}}
     # The IDs are derived from the node's index, so that they are the same in each run.
     identity = f"{index:032x}"
     return {

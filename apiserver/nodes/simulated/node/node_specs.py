@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from random import Random
 
-from apiserver.client import Object
 from apiserver.nodes.registration import RENEW_INTERVAL_S
 from apiserver.nodes.simulated.devices.devices import NodeDevices
 from apiserver.nodes.simulated.node.addresses import node_address, pod_network
 from apiserver.nodes.simulated.node.node_objects import build_node, build_status
+from apiserver.objects import api
 from apiserver.protocols.kubelet_socket import socket_annotations
 
 GROUP_INTERVAL_S = 1.0
@@ -35,7 +35,7 @@ class NodeSpec:
     pressure: tuple[str, ...] = ()
 
 
-def build_registered_node(spec: NodeSpec, capacity: Mapping[str, str], socket: str, now_s: float) -> Object:
+def build_registered_node(spec: NodeSpec, capacity: Mapping[str, str], socket: str, now_s: float) -> api.Node:
     """Builds the Node with its status. `capacity` is that of all nodes, and `socket` the path of the kubelet API."""
     built = build_node(spec.name, spec.index, {**spec.devices.labels, **spec.labels}, pod_network(spec.index))
     built["metadata"]["annotations"] |= socket_annotations(socket)

@@ -32,7 +32,6 @@ from typing import NamedTuple
 from apiserver.client import (
     Client,
     InformerFactory,
-    Object,
     ServerUnreachableError,
     TimerClock,
     TimerHandle,
@@ -44,8 +43,6 @@ from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.registration import (
     LEASE_NAMESPACE,
-    LEASES,
-    NODES,
     RENEW_INTERVAL_S,
     REPORT_INTERVAL_S,
     NodeRegistration,
@@ -62,6 +59,7 @@ from apiserver.nodes.simulated.node.node_specs import (
     build_registered_node,
     draw_renewal_delay_s,
 )
+from apiserver.objects import api
 from apiserver.objects.meta import format_micro_time
 from apiserver.protocols.kubelet_socket import socket_annotations
 from kvcluster.support.process.failed_checks import report_bug
@@ -190,7 +188,7 @@ class SimulatedNodes:
         self._client = client
         self._variant = variant
         self._clock = clock
-        self._informer = informers.informer(NODES)
+        self._informer = informers.informer(api.NODES)
         self._capacity = capacity
         self._devices = devices
         self._renew = renew
@@ -271,7 +269,7 @@ class SimulatedNodes:
             raise ValueError(f"{name!r} is not a simulated node; available nodes: {', '.join(names[:MAX_NAMED])}{more}")
         return node
 
-    def allocatable_of(self, name: str) -> Object:
+    def allocatable_of(self, name: str) -> dict[str, str]:
         """Returns the node's allocatable resources, as quantities by name."""
         stored = self._informer.get(name) or {}
         return (stored.get("status") or {}).get("allocatable") or {}
@@ -319,7 +317,7 @@ class SimulatedNodes:
                 stored = None
                 if node.failed or self._may_be_registered:
                     with ignoring("NotFound"):
-                        stored = await self._client.get(NODES, node.name)
+                        stored = await self._client.get(api.NODES, node.name)
                 if node.failed:
                     if stored is not None:
                         node.uid, node.present = stored["metadata"]["uid"], True
@@ -340,16 +338,16 @@ class SimulatedNodes:
         """A registration would wait for the server to create it again, which never happens while the clock stands still."""
         with suppress(StatusError, ServerUnreachableError):  # the registration retries, or reports the problem
             with ignoring("NotFound"):
-                await self._client.get("namespaces", LEASE_NAMESPACE)
+                await self._client.get(api.NAMESPACES, LEASE_NAMESPACE)
                 return
-            await self._client.create("namespaces", {"metadata": {"name": LEASE_NAMESPACE}})
+            await self._client.create(api.NAMESPACES, {"metadata": {"name": LEASE_NAMESPACE}})
 
-    async def _take_over(self, node: SimulatedNode, stored: Object) -> None:
+    async def _take_over(self, node: SimulatedNode, stored: api.Node) -> None:
         """Continues a node of an earlier fleet. A new registration would undo what users have changed in its objects."""
         node.uid, node.present = stored["metadata"]["uid"], True
         annotations = socket_annotations(self.socket)
         if annotations.items() - (stored["metadata"].get("annotations") or {}).items():
-            stored = await self._client.patch(NODES, node.name, {"metadata": {"annotations": annotations}})
+            stored = await self._client.patch(api.NODES, node.name, {"metadata": {"annotations": annotations}})
         node.registration.reported_s = self._clock.monotonic_s()
         with ignoring("NotFound"):  # a user has deleted the namespace of the Leases; the next heartbeat tries again
             await node.registration.renew(stored)
@@ -392,9 +390,9 @@ class SimulatedNodes:
                 await self.publish_devices(node)
         self._schedule_next(node)
 
-    async def _report(self, node: SimulatedNode, stored: Object, at_s: float) -> None:
+    async def _report(self, node: SimulatedNode, stored: api.Node, at_s: float) -> None:
         conditions = build_node_conditions(at_s, pressure=node.pressure)
-        status = {"conditions": conditions, "addresses": build_addresses(node.name, node.address)}
+        status: api.NodeStatus = {"conditions": conditions, "addresses": build_addresses(node.name, node.address)}
         await node.registration.report(stored, status)
 
     def set_pressure(self, node: SimulatedNode, pressure: tuple[str, ...]) -> None:
@@ -406,12 +404,12 @@ class SimulatedNodes:
     # -- skipping -------------------------------------------------------------------------------------------------------
 
     def _describe_renewal(self, node: SimulatedNode) -> PeriodicWork:
-        collection, lease = path_of(LEASES, LEASE_NAMESPACE), path_of(LEASES, LEASE_NAMESPACE, node.name)
+        collection, lease = path_of(api.LEASES, LEASE_NAMESPACE), path_of(api.LEASES, LEASE_NAMESPACE, node.name)
         requests = ("PUT", lease), ("GET", lease), ("POST", collection), ("PATCH", lease)
         return PeriodicWork(RENEW_INTERVAL_S, self._client.user_agent, requests)
 
     def _describe_report(self, node: SimulatedNode) -> PeriodicWork:
-        requests = (("PATCH", path_of(NODES, None, node.name, "status")),)
+        requests = (("PATCH", path_of(api.NODES, None, node.name, "status")),)
         return PeriodicWork(REPORT_INTERVAL_S, self._client.user_agent, requests)
 
     def _can_omit(self, work: PeriodicWork) -> bool:
@@ -458,14 +456,14 @@ class SimulatedNodes:
                 # Unlike a renewal, a patch does not create a deleted Lease before its time.
                 node.registration.invalidate_lease()
                 await self._client.patch(
-                    LEASES, name, {"spec": {"renewTime": format_micro_time(at_s)}}, LEASE_NAMESPACE
+                    api.LEASES, name, {"spec": {"renewTime": format_micro_time(at_s)}}, LEASE_NAMESPACE
                 )
             if node.registration.is_report_due and not self._skipper.is_observed(self._describe_report(node)):
                 await self._report(node, stored, at_s)
 
     # -- changes of nodes, and groups -------------------------------------------------------------------------------------
 
-    def _node_changed(self, stored: Object) -> None:
+    def _node_changed(self, stored: api.Node) -> None:
         node = self._nodes.get(stored["metadata"]["name"])
         if node is None:
             return
@@ -482,7 +480,7 @@ class SimulatedNodes:
         if is_new or node.name in self._overwritten:
             self.queue.add(node.name)
 
-    def _node_deleted(self, stored: Object) -> None:
+    def _node_deleted(self, stored: api.Node) -> None:
         node = self._nodes.get(stored["metadata"]["name"])
         if node is not None and node.uid == stored["metadata"]["uid"]:
             node.present = False
@@ -555,7 +553,7 @@ class SimulatedNodes:
         is_running = node.present and not node.failed
         return is_running and node.published == node.uid and node.name not in self._overwritten
 
-    def _is_healthy(self, device: Object) -> bool:
+    def _is_healthy(self, device: api.DeviceRequestAllocationResult) -> bool:
         """Returns whether a device in the allocation result of a ResourceClaim is healthy."""
         key = Key(device["driver"], device["pool"], device["device"])
         return all(node.devices.is_healthy(key) for node in self._nodes_of(key.pool))
@@ -592,11 +590,13 @@ class SimulatedNodes:
         built = await self._build(node)
         labels = {**dict.fromkeys(before["metadata"]["labels"]), **built["metadata"]["labels"]}
         capacity = {**dict.fromkeys(before["status"]["capacity"]), **built["status"]["capacity"]}
-        await self._client.patch(NODES, node.name, {"metadata": {"labels": labels}})
-        await self._client.patch_status(NODES, node.name, {"status": {"capacity": capacity, "allocatable": capacity}})
+        await self._client.patch(api.NODES, node.name, {"metadata": {"labels": labels}})
+        await self._client.patch_status(
+            api.NODES, node.name, {"status": {"capacity": capacity, "allocatable": capacity}}
+        )
         await self.publish_devices(node)
 
-    async def _build(self, node: SimulatedNode) -> Object:
+    async def _build(self, node: SimulatedNode) -> api.Node:
         """Builds the Node with its status."""
         spec = NodeSpec(node.name, node.index, node.labels, node.capacity, node.devices)
         with using_features(self.features):  # a handle calls this in the task of a test

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from apiserver.client import Informer, Object, Objects, is_finished
+from apiserver.client import Informer, is_finished
 from apiserver.nodes.pods import Find
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement.volumes import (
     LOCAL_PROVISIONER,
@@ -24,11 +25,10 @@ from apiserver.objects.placement.volumes import (
 
 UNATTACHED_SOURCES = frozenset(("hostPath", "local", "nfs", "azureFile", "cephfs", "glusterfs"))
 """The sources that are mounted without an attachment. Kubernetes does not enforce their access modes."""
-DRIVERS = "storage.k8s.io/v1/csidrivers"
 _CLAIM_INDEX = "claim"
 
 
-async def is_exclusive(volume: Object, find: Find) -> bool:
+async def is_exclusive(volume: api.PersistentVolume, find: Find) -> bool:
     """Returns whether a PV can be attached to only one node.
 
     A volume of the default StorageClass stands for a cloud's disk, although its source is a hostPath.
@@ -37,7 +37,7 @@ async def is_exclusive(volume: Object, find: Find) -> bool:
     if not is_for_one_node(volume):
         return False
     if "csi" in spec:
-        driver = await find(DRIVERS, "", spec["csi"]["driver"])
+        driver = await find(api.CSI_DRIVERS, "", spec["csi"]["driver"])
         return driver is None or driver["spec"].get("attachRequired") is not False
     return annotations.get(PROVISIONED_BY) == LOCAL_PROVISIONER or UNATTACHED_SOURCES.isdisjoint(spec)
 
@@ -45,12 +45,12 @@ async def is_exclusive(volume: Object, find: Find) -> bool:
 class Attachments:
     """The exclusive volumes of a fleet. `pods` has all pods that are bound to a node."""
 
-    def __init__(self, pods: Informer) -> None:
+    def __init__(self, pods: Informer[api.Pod]) -> None:
         self._pods = pods
         self._attached: set[str] = set()  # The UIDs of pods that got their volumes; their status shows it only later.
         self._waiting: dict[str, dict[str, Callable[[], object]]] = {}  # The callbacks, by PVC and by the pod's UID.
 
-    def attach(self, pod: Object, volume_names: Mapping[str, str], on_release: Callable[[], object]) -> None:
+    def attach(self, pod: api.Pod, volume_names: Mapping[str, str], on_release: Callable[[], object]) -> None:
         """Attaches all of a pod's exclusive volumes to its node, or none.
 
         `volume_names` has the name of each PV by the key of its PVC. Raises RuntimeFailure if another node has one of
@@ -64,14 +64,14 @@ class Attachments:
         if self._pods.get(pod["metadata"]["name"], pod["metadata"]["namespace"]) is not None:
             self._attached.add(uid)
 
-    def release(self, pod: Object) -> None:
+    def release(self, pod: api.Pod) -> None:
         """Handles a pod that is finished or deleted."""
         self._attached.discard(pod["metadata"]["uid"])
         for claim_key in claims_of(pod) if self._waiting else ():
             for on_release in self._waiting.pop(claim_key, {}).values():
                 on_release()
 
-    def _find_users_elsewhere(self, claim_key: str, node_name: str) -> Objects:
+    def _find_users_elsewhere(self, claim_key: str, node_name: str) -> list[api.Pod]:
         self._pods.store.add_index(_CLAIM_INDEX, claims_of)  # not earlier, because most fleets have no volumes
         return [
             pod

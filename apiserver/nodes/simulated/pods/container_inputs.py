@@ -20,7 +20,7 @@ from functools import partial
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
-from apiserver.client import Informer, InformerFactory, Object, ServerUnreachableError, key_of
+from apiserver.client import Informer, InformerFactory, ObjectT, ServerUnreachableError, key_of
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.nodes.pods import DownwardApiSource, Sources
 from apiserver.nodes.runtime import RuntimeFailure
@@ -36,6 +36,7 @@ from apiserver.nodes.simulated.containers.command_outcomes import (
 from apiserver.nodes.simulated.pods.mounted_files import Volumes, list_file_mounts, place_files, read_volumes
 from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.pods.service_hosts import ServiceHosts, ServiceName, parse_service_name
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
@@ -79,7 +80,7 @@ class _Run:
     """
 
     downward: DownwardApiSource
-    container: Object
+    container: api.Container
     started_s: float | None = None
     inputs: Inputs = field(default_factory=Inputs)
     services: dict[str, ServiceName] = field(default_factory=dict)
@@ -105,8 +106,8 @@ class ContainerInputs:
     """
 
     def __init__(
-        self, informers: InformerFactory, pods: Informer, sources: Sources, references: PodReferenceChecker,
-        steady: SteadyTime, find_allocatable: Callable[[str], Object], on_change: Callable[[Object], object],
+        self, informers: InformerFactory, pods: Informer[api.Pod], sources: Sources, references: PodReferenceChecker,
+        steady: SteadyTime, find_allocatable: Callable[[str], Mapping[str,str]], on_change: Callable[[api.Pod], object],
         on_failure: Callable[[Exception], None],
     ) -> None:  # fmt: skip
         self._pods = pods
@@ -123,11 +124,11 @@ class ContainerInputs:
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # By the pod's UID.
         self._tasks = Tasks(on_failure)
 
-    def find(self, pod: Object) -> Mapping[str, Inputs]:
+    def find(self, pod: api.Pod) -> Mapping[str, Inputs]:
         """Returns the Inputs of a pod's containers by name."""
         return {name: run.inputs for name, run in self._runs.get(pod["metadata"]["uid"], {}).items()}
 
-    def are_needed(self, pod: Object, container: Object, predictions: Predictions) -> bool:
+    def are_needed(self, pod: api.Pod, container: api.Container, predictions: Predictions) -> bool:
         """Returns whether a container with these predictions refers to anything that `load` reads."""
         if self._references.has_env_references(container):
             return True
@@ -141,7 +142,7 @@ class ContainerInputs:
     async def load(
         self,
         downward: DownwardApiSource,
-        container: Object,
+        container: api.Container,
         retry: Callable[[], object],
         started_s: float | None = None,
     ) -> None:
@@ -186,13 +187,13 @@ class ContainerInputs:
         if run.has_stale_files:
             self._mark_stale(run)
 
-    def stop(self, pod: Object, container_name: str) -> None:
+    def stop(self, pod: api.Pod, container_name: str) -> None:
         """Handles the exit of a container. Its Inputs no longer change."""
         run = self._runs.get(pod["metadata"]["uid"], {}).get(container_name)
         if run is not None:
             self._unwatch(run)
 
-    def remove(self, pod: Object) -> None:
+    def remove(self, pod: api.Pod) -> None:
         """Drops all state of a deleted pod."""
         for run in self._runs.pop(pod["metadata"]["uid"], {}).values():
             self._unwatch(run)
@@ -208,16 +209,16 @@ class ContainerInputs:
         run.services, run.volumes, run.has_stale_files = {}, None, False
         self._stale.pop(run, None)
 
-    def _downward_of(self, pod: Object) -> DownwardApiSource:
+    def _downward_of(self, pod: api.Pod) -> DownwardApiSource:
         status, allocatable = pod["status"], self._find_allocatable(pod["spec"]["nodeName"])
         return DownwardApiSource(pod, status.get("podIP") or "", status.get("hostIP") or "", allocatable)
 
-    def _find_pod(self, run: _Run) -> Object | None:
+    def _find_pod(self, run: _Run) -> api.Pod | None:
         pod = self._pods.store.find(key_of(run.downward.pod))
         return pod if pod is not None and pod["metadata"]["uid"] == run.downward.pod["metadata"]["uid"] else None
 
     async def _read_files(self, run: _Run) -> shell.Files:
-        async def find(resource: str, namespace: str, name: str) -> Object | None:
+        async def find(resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
             await self._sources.get_and_watch(
                 run.watch_key, partial(self._files_changed, run), resource, namespace, name
             )
@@ -243,21 +244,23 @@ class ContainerInputs:
             cost += sum(
                 prediction.cost for of_container in predictions.values() for prediction in of_container.values()
             )
-            found = [pair for pair in _find_services(pod, predictions[name]).items() if pair[0] not in run.services]
-            del found[MAX_HOSTS - len(run.services) :]
-            if not found:
+            new_services = [
+                pair for pair in _find_services(pod, predictions[name]).items() if pair[0] not in run.services
+            ]
+            del new_services[MAX_HOSTS - len(run.services) :]
+            if not new_services:
                 return
             await self._hosts.start()
             # No command has reached these hosts before now, so their past does not matter.
-            added = tuple((host, ((0.0, self._hosts.find(service)),)) for host, service in found)
+            added = tuple((host, ((0.0, self._hosts.find(service)),)) for host, service in new_services)
             run.inputs = run.inputs._replace(hosts=run.inputs.hosts + added)
-            for host, service in found:
+            for host, service in new_services:
                 run.services[host] = service
                 self._hosts.watch(service, run)
 
     # ------------------------------------------------------------------------------------------------ changes
 
-    def pod_changed(self, pod: Object) -> None:
+    def pod_changed(self, pod: api.Pod) -> None:
         """Updates the files of the downward API, which show the pod's labels and annotations."""
         for run in self._runs.get(pod["metadata"]["uid"], {}).values():
             before, now = run.downward.pod["metadata"], pod["metadata"]
@@ -314,11 +317,15 @@ class ContainerInputs:
 
     # ------------------------------------------------------------------------------------------------ earlier fleets
 
-    def adopt(self, pod: Object) -> None:
+    def adopt(self, pod: api.Pod) -> None:
         """Loads the Inputs of containers that an earlier fleet has started, and calls `on_change` if there are any."""
         status = pod.get("status") or {}
         statuses = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
-        starts = {each["name"]: each["state"]["running"] for each in statuses if "running" in (each.get("state") or {})}
+        starts = {
+            container["name"]: container["state"]["running"]
+            for container in statuses
+            if "running" in (container.get("state") or {})
+        }
         if not starts:
             return
         predictions = predict_pod(pod)
@@ -334,11 +341,16 @@ class ContainerInputs:
                 partial(self._adopt, self._downward_of(pod), containers, starts), "adoption of a pod"
             )
 
-    def is_adopting(self, pod: Object) -> bool:
+    def is_adopting(self, pod: api.Pod) -> bool:
         """Returns whether the pod's simulation must wait, because a loop would end if its Service were unknown."""
         return pod["metadata"]["uid"] in self._adopting
 
-    async def _adopt(self, downward: DownwardApiSource, containers: Sequence[Object], starts: Object) -> None:
+    async def _adopt(
+        self,
+        downward: DownwardApiSource,
+        containers: Sequence[api.Container],
+        starts: Mapping[str, api.ContainerStateRunning],
+    ) -> None:
         pod, uid = downward.pod, downward.pod["metadata"]["uid"]
         for container in containers:
             name = container["name"]
@@ -357,7 +369,7 @@ class ContainerInputs:
     # ------------------------------------------------------------------------------------------------ exec
 
     async def build_exec_environment(
-        self, pod: Object, container: Object, command: Sequence[str], has_stdin: bool
+        self, pod: api.Pod, container: api.Container, command: Sequence[str], has_stdin: bool
     ) -> shell.Environment:
         """Returns the environment of a command that starts now: the variables of the container, and today's files.
 
@@ -394,13 +406,13 @@ def _append(history: shell.History[T], after_s: float, value: T | None) -> shell
     return (*history, (max(after_s, history[-1][0]), value if len(history) < MAX_CHANGES else None))
 
 
-def _find_services(pod: Object, predictions: Predictions) -> dict[str, ServiceName]:
+def _find_services(pod: api.Pod, predictions: Predictions) -> dict[str, ServiceName]:
     """Returns the Service for each host that a container's commands contact, unless it may be another host."""
     hosts = dict.fromkeys(host for prediction in predictions.values() for host in prediction.hosts)
     return {host: service for host in hosts if (service := parse_service_name(pod, host)) is not None}
 
 
-def _names_a_mount(pod: Object, container: Object, values: Sequence[str]) -> bool:
+def _names_a_mount(pod: api.Pod, container: api.Container, values: Sequence[str]) -> bool:
     """Returns whether the commands of a container, or the `values` of its variables, name a mount of known files."""
     words = [word for _, command in commands_of(container) for word in command]
     if not words:

@@ -6,9 +6,9 @@ import posixpath
 import stat
 import sys
 
-from apiserver.client import Object
 from apiserver.nodes.pods import FILE_KINDS, DownwardApiSource, File, Find, VolumeError, build_files
 from apiserver.nodes.simulated.shell import UNKNOWN, Files
+from apiserver.objects import api
 
 MAX_FILE_BYTES = 32 * 1024
 """The content of a larger file is unknown. It is the size of the longest script that the shell interprets."""
@@ -21,7 +21,7 @@ _TOKEN = "\0"
 """Stands for a ServiceAccount token. As a binary file, it is unknown."""
 
 
-def list_file_mounts(pod: Object, container: Object) -> list[tuple[Object, Object]]:
+def list_file_mounts(pod: api.Pod, container: api.Container) -> list[tuple[api.VolumeMount, api.Volume]]:
     """Returns each volumeMount whose files the cluster holds, with its volume."""
     volumes = {volume["name"]: volume for volume in pod["spec"].get("volumes") or ()}
     return [
@@ -31,14 +31,16 @@ def list_file_mounts(pod: Object, container: Object) -> list[tuple[Object, Objec
     ]
 
 
-async def read_volumes(downward: DownwardApiSource, container: Object, find: Find, earlier: Volumes | None) -> Volumes:
+async def read_volumes(
+    downward: DownwardApiSource, container: api.Container, find: Find, earlier: Volumes | None
+) -> Volumes:
     """Reads the container's mounts. `earlier` is the last result for the same run of the container, or None.
 
     As with a kubelet, a mount keeps its earlier files if it has a subPath, or if its source no longer exists.
     Raises StatusError and ServerUnreachableError.
     """
 
-    async def issue_token(source: Object) -> str:
+    async def issue_token(source: api.ServiceAccountTokenProjection) -> str:
         return _TOKEN
 
     volumes: Volumes = {}
@@ -61,7 +63,7 @@ async def read_volumes(downward: DownwardApiSource, container: Object, find: Fin
     return volumes
 
 
-def place_files(pod: Object, container: Object, volumes: Volumes) -> Files:
+def place_files(pod: api.Pod, container: api.Container, volumes: Volumes) -> Files:
     """Returns the files of `volumes` at their paths in the container."""
     mount_paths = [_absolute(mount["mountPath"]) for mount in container.get("volumeMounts") or ()]
     texts: dict[str, str] = {}
@@ -73,8 +75,8 @@ def place_files(pod: Object, container: Object, volumes: Volumes) -> Files:
         inner_mounts = [path for path in mount_paths if path.startswith(f"{root}/")]  # They hide the files below them.
         if sub_path == "." and not inner_mounts:
             directories.append(f"{root}/")
-        sources = (volume.get("projected") or {}).get("sources") or [volume]
-        has_secrets = has_secrets or any("secret" in source for source in sources)
+        sources = (volume.get("projected") or {}).get("sources") or ()
+        has_secrets = has_secrets or "secret" in volume or any("secret" in source for source in sources)
         for name, file in volumes[mount["mountPath"]].items():
             relative_path = posixpath.relpath(f"/{name}", f"/{sub_path}")
             path = _absolute(f"{root}/{relative_path}")

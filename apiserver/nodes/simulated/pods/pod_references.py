@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from apiserver.client import Client, Object, Objects, resource_name
+from apiserver.client import Client, ObjectT
 from apiserver.errors import ServerUnreachableError, StatusError, not_found
 from apiserver.nodes.pods import (
     FILE_KINDS,
@@ -26,13 +26,12 @@ from apiserver.nodes.pods import (
 from apiserver.nodes.reports.device_claims import ClaimRejectedError, claim_statuses, read_claims
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.containers.command_outcomes import expand_command
-from apiserver.nodes.simulated.devices.device_driver import SLICES
 from apiserver.nodes.simulated.node.nodes import SimulatedNode
-from apiserver.nodes.simulated.pods.attachments import DRIVERS, Attachments, is_exclusive
+from apiserver.nodes.simulated.pods.attachments import Attachments, is_exclusive
 from apiserver.nodes.simulated.shell import UNKNOWN
+from apiserver.objects import api
 from apiserver.objects.placement.resource_claims import claim_devices
 
-CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 TOKEN_VOLUME_PREFIX = "kube-api-access-"
 """The name prefix of the service account token volume that is added to every pod. Its sources always exist."""
 PVC_SOURCES = ("persistentVolumeClaim", "ephemeral")
@@ -52,7 +51,7 @@ class PodReferenceChecker:
 
     # ------------------------------------------------------------------------------------------------ environment
 
-    def has_env_references(self, container: Object) -> bool:
+    def has_env_references(self, container: api.Container) -> bool:
         """Returns whether the container's environment refers to other objects, or its mounts use subPathExpr."""
         return (
             bool(container.get("envFrom"))
@@ -61,7 +60,7 @@ class PodReferenceChecker:
         )
 
     async def resolve_variables(
-        self, downward: DownwardApiSource, container: Object, on_change: Callable[[], object]
+        self, downward: DownwardApiSource, container: api.Container, on_change: Callable[[], object]
     ) -> dict[str, str]:
         """Returns the environment variables of a container.
 
@@ -70,7 +69,7 @@ class PodReferenceChecker:
         """
         pod = downward.pod
         mounts = [mount for mount in container.get("volumeMounts") or () if "subPathExpr" in mount]
-        services = (await self._client.list_all("services"))[0] if mounts else ()
+        services = (await self._client.list_all(api.SERVICES))[0] if mounts else ()
         env = [_stub_file_key_ref(variable) for variable in container.get("env") or ()]
         find = self._finder(pod, on_change)
         variables = await build_environment(downward, {**container, "env": env}, services, find)
@@ -81,35 +80,35 @@ class PodReferenceChecker:
 
     # ------------------------------------------------------------------------------------------------ volumes and devices
 
-    def has_volumes(self, pod: Object) -> bool:
+    def has_volumes(self, pod: api.Pod) -> bool:
         """Returns whether the pod has devices, or volumes whose contents come from other objects."""
         if pod["spec"].get("resourceClaims") or "extendedResourceClaimStatus" in (pod.get("status") or {}):
             return True
         return any(_is_checked(volume) for volume in pod["spec"].get("volumes") or ())
 
     async def check_volumes(
-        self, pod: Object, node: SimulatedNode, on_change: Callable[[], object]
-    ) -> Mapping[str, Objects]:
+        self, pod: api.Pod, node: SimulatedNode, on_change: Callable[[], object]
+    ) -> Mapping[str, list[api.ResourceStatus]]:
         """Returns the devices of each container, as in allocatedResourcesStatus. Raises as `resolve_variables` does."""
         exclusive = await self._read_volumes(pod, on_change)
         if exclusive:
             self._attachments.attach(pod, exclusive, on_change)
         return await self._prepare_devices(pod, node)
 
-    async def check_references(self, pod: Object, on_change: Callable[[], object]) -> None:
+    async def check_references(self, pod: api.Pod, on_change: Callable[[], object]) -> None:
         """Checks the volumes and the variables of all containers, but attaches nothing. Raises as `resolve_variables` does."""
         await self._read_volumes(pod, on_change)
         for container in (*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]):
             if self.has_env_references(container):
                 await self.resolve_variables(_downward_source(pod), container, on_change)
 
-    async def _read_volumes(self, pod: Object, on_change: Callable[[], object]) -> dict[str, str]:
+    async def _read_volumes(self, pod: api.Pod, on_change: Callable[[], object]) -> dict[str, str]:
         """Checks the sources of the volumes. Returns the exclusive PersistentVolumes by their claims."""
         find = self._finder(pod, on_change)
 
-        async def issue(source: Object) -> str:
+        async def issue(source: api.ServiceAccountTokenProjection) -> str:
             name, namespace = pod["spec"].get("serviceAccountName") or "default", pod["metadata"]["namespace"]
-            if await find("serviceaccounts", namespace, name) is None:
+            if await find(api.SERVICE_ACCOUNTS, namespace, name) is None:
                 raise not_found("", "serviceaccounts", name)
             return ""
 
@@ -129,7 +128,7 @@ class PodReferenceChecker:
                 raise mount_failure(volume, error) from error
         return exclusive
 
-    async def _prepare_devices(self, pod: Object, node: SimulatedNode) -> Mapping[str, Objects]:
+    async def _prepare_devices(self, pod: api.Pod, node: SimulatedNode) -> Mapping[str, list[api.ResourceStatus]]:
         """Simulates the preparation of the pod's ResourceClaims.
 
         A driver counts as registered if it has a ResourceSlice.
@@ -138,10 +137,10 @@ class PodReferenceChecker:
         """
         devices = {}
         try:
-            async for name, claim in read_claims(pod, partial(self._client.get, CLAIMS)):
+            async for name, claim in read_claims(pod, partial(self._client.get, api.RESOURCE_CLAIMS)):
                 devices[name] = claim_devices(claim)
                 for driver in {device["driver"] for device in devices[name]} - node.devices.drivers:
-                    slices, _ = await self._client.list_all(SLICES, field_selector=f"spec.driver={driver}")
+                    slices, _ = await self._client.list_all(api.RESOURCE_SLICES, field_selector=f"spec.driver={driver}")
                     if not slices:
                         raise ClaimRejectedError(f"DRA driver {driver} is not registered")
         except ClaimRejectedError as rejection:
@@ -153,33 +152,33 @@ class PodReferenceChecker:
             else {}
         )
 
-    def _finder(self, pod: Object, on_change: Callable[[], object]) -> Find:
+    def _finder(self, pod: api.Pod, on_change: Callable[[], object]) -> Find:
         uid = pod["metadata"]["uid"]
 
-        async def find(resource: str, namespace: str, name: str) -> Object | None:
+        async def find(resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
             cached = await self._sources.find(resource, namespace, name)
             return cached or await self._sources.get_and_watch(uid, on_change, resource, namespace, name)
 
         return find
 
 
-def _downward_source(pod: Object) -> DownwardApiSource:
+def _downward_source(pod: api.Pod) -> DownwardApiSource:
     return DownwardApiSource(pod, "", "", {})
 
 
-def _stub_file_key_ref(variable: Object) -> Object:
+def _stub_file_key_ref(variable: api.EnvVar) -> api.EnvVar:
     """Replaces a fileKeyRef with an unknown value, because the file is written by a container."""
     is_from_file = "fileKeyRef" in (variable.get("valueFrom") or {})
     return {"name": variable["name"], "value": UNKNOWN} if is_from_file else variable
 
 
-def _is_checked(volume: Object) -> bool:
+def _is_checked(volume: api.Volume) -> bool:
     if volume["name"].startswith(TOKEN_VOLUME_PREFIX):
         return False
     return any(kind in volume for kind in (*FILE_KINDS, *PVC_SOURCES, "csi"))
 
 
-async def _check_inline_driver(pod: Object, volume: Object, find: Find) -> None:
+async def _check_inline_driver(pod: api.Pod, volume: api.Volume, find: Find) -> None:
     """Raises VolumeError unless the driver of an inline CSI volume can mount it. A CSIDriver stands for its plugin.
 
     Upstream: pkg/volume/csi/csi_mounter.go.
@@ -189,7 +188,7 @@ async def _check_inline_driver(pod: Object, volume: Object, find: Find) -> None:
     if volume["name"] not in mounted:
         return  # The kubelet skips such a volume.
     name = volume["csi"]["driver"]
-    driver = await find(DRIVERS, "", name)
+    driver = await find(api.CSI_DRIVERS, "", name)
     if driver is None:
         cause = f"driver name {name} not found in the list of registered CSI drivers"
         raise VolumeError(f"kubernetes.io/csi: mounter.SetUpAt failed to get CSI client: {cause}")
@@ -198,10 +197,12 @@ async def _check_inline_driver(pod: Object, volume: Object, find: Find) -> None:
         raise VolumeError(f"kubernetes.io/csi: mounter.SetupAt failed to check volume lifecycle mode: {cause}")
 
 
-def _describe(container: Object, devices: Mapping[str, Objects]) -> Objects:
+def _describe(
+    container: api.Container, devices: Mapping[str, list[api.DeviceRequestAllocationResult]]
+) -> list[api.ResourceStatus]:
     """Builds a container's allocatedResourcesStatus. `devices` is keyed by the names in spec.resourceClaims."""
 
-    def find(claim: str, request: str) -> Objects:
+    def find(claim: str, request: str) -> list[api.ResourceHealth]:
         return [
             {"resourceID": f"{device['driver']}/{device['pool']}/{device['device']}", "health": "Healthy"}
             for device in devices.get(claim, ())

@@ -17,14 +17,12 @@ import json
 from collections.abc import Callable, Coroutine, Hashable, Iterator, Mapping
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from apiserver.client import (
     Client,
     EventRecorder,
     Informer,
-    Object,
-    Objects,
     ServerUnreachableError,
     TimerClock,
     TimerHandle,
@@ -49,6 +47,10 @@ from apiserver.nodes.pods import (
     is_finished_early,
     mount_failure,
 )
+from apiserver.nodes.pods.container_fields import (
+    STATUS_FIELDS,
+)
+from apiserver.nodes.pods.probing import PROBE_FIELDS, hook_of
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.assumptions import (
     Assumption,
@@ -87,6 +89,7 @@ from apiserver.nodes.simulated.node.nodes import SimulatedNode
 from apiserver.nodes.simulated.pods.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.pods.pacing import Pace, Stage, exits_before_ready, plan_stages
 from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
+from apiserver.objects import api
 from apiserver.objects.meta import format_time, is_condition_true, parse_time
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
 from kvcluster.support.configuration.settings import format_duration
@@ -94,7 +97,6 @@ from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.steady_time import SteadyTime
 
 RUNTIME = "simulated"
-STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
 EXIT_VISIBLE_S = 0.1
 """How long a container's exit is visible at least, before the container is restarted."""
 SHORT_S = 1.0
@@ -122,23 +124,23 @@ class RunContext(NamedTuple):
     # Limits the number of concurrent requests.
     requests: asyncio.Semaphore
     # Returns why a pod cannot be resized now.
-    find_resize_rejection: Callable[[Object], ResizeRejection | None]
+    find_resize_rejection: Callable[[api.Pod], ResizeRejection | None]
     # Returns why the node rejects a pod.
-    find_rejection: Callable[[Object], ActionFailure | None]
+    find_rejection: Callable[[api.Pod], ActionFailure | None]
     delays: DelayTable
     assumptions: AssumptionRecord
-    nodes: Informer
+    nodes: Informer[api.Node]
     inputs: ContainerInputs
     # Returns the log of a running container, given its pod and its name.
-    read_log: Callable[[Object, str], bytes]
+    read_log: Callable[[api.Pod, str], bytes]
     # Called when something that a rule may have caused happens to a container with this behavior.
     on_effect: Callable[[Effect, Behavior], None]
     # Called with a pod and the name of a container that is about to get SIGTERM. Returns whether its behavior has changed.
-    before_sigterm: Callable[[Object, str], bool]
+    before_sigterm: Callable[[api.Pod, str], bool]
     gate: StateGate | None = None
 
 
-RELEVANT_METADATA = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
+RELEVANT_METADATA: Final = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
 """The metadata fields whose change makes a pod update relevant to its node."""
 
 
@@ -170,7 +172,7 @@ class PodRun:
     """
 
     def __init__(
-        self, pod: Object, node: SimulatedNode, context: RunContext, find_behaviors: Callable[[Object], Mapping[str, Behavior]],
+        self, pod: api.Pod, node: SimulatedNode, context: RunContext, find_behaviors: Callable[[api.Pod], Mapping[str, Behavior]],
         done: set[object], on_written: Callable[[PodRun], None], jitter_s: Callable[[], float],
     ) -> None:  # fmt: skip
         now_s = context.steady.now_s()
@@ -196,7 +198,7 @@ class PodRun:
         self._are_references_found = False  # whether that check has found them all
         self._pace = Pace()
         self._stages: dict[str, list[Stage]] = {}  # the current and the remaining stages of containers, by ID
-        self._devices: Mapping[str, Objects] = {}
+        self._devices: Mapping[str, list[api.ResourceStatus]] = {}
         self._tasks: set[asyncio.Task[None]] = set()  # the actions whose requests are in flight
         self._timers: list[TimerHandle] = []
         self._is_closed = False
@@ -210,14 +212,14 @@ class PodRun:
         else:
             self._begin(pod)
 
-    def _begin(self, pod: Object) -> None:
+    def _begin(self, pod: api.Pod) -> None:
         rejection = self._context.find_rejection(pod)
         if rejection is not None:
             self.state_machine.reject(rejection)
         may_fail = self._context.references.has_volumes(pod) or self._find_setup_failure(FAILED_MOUNT)
         self.state_machine.has_volumes = not (self._start_delay_s or may_fail)
 
-    def _restore(self, pod: Object) -> None:
+    def _restore(self, pod: api.Pod) -> None:
         """Restores the containers from the status that an earlier run has written."""
         metadata, status = pod["metadata"], pod["status"]
         uid, address = metadata["uid"], status.get("podIP") or ""
@@ -246,7 +248,7 @@ class PodRun:
 
     # ------------------------------------------------------------------------------------------------ for PodRuns
 
-    def update(self, pod: Object) -> None:
+    def update(self, pod: api.Pod) -> None:
         """Handles a change of the pod or the rules."""
         before = self.state_machine.pod["metadata"]
         metadata = pod["metadata"]
@@ -457,7 +459,11 @@ class PodRun:
         The cluster's usual delay is left out, so that a verdict does not depend on `delays`.
         """
         delay_s = max(behavior.start_s for behavior in self._behaviors.values())
-        waiting = [each for each in self._behaviors.values() if each.start_s == delay_s and "start_s" in each.set_by]
+        waiting = [
+            behavior
+            for behavior in self._behaviors.values()
+            if behavior.start_s == delay_s and "start_s" in behavior.set_by
+        ]
         if not waiting or delay_s == 0:
             return
 
@@ -769,7 +775,7 @@ class PodRun:
             await self._status.finish()
             # The informer may not have the last status yet.
             pod = self.state_machine.pod
-            metadata = {**pod["metadata"], "resourceVersion": str(self._status.version)}
+            metadata: api.ObjectMeta = {**pod["metadata"], "resourceVersion": str(self._status.version)}
             pod = {**pod, "metadata": metadata, "status": self._status.accepted}
             released = asyncio.Event()
             if self._context.gate("pod", pod, released.set):
@@ -821,7 +827,7 @@ class PodRun:
         self._context.on_effect(Effect.SETUP_FAILS, behavior)
         return behavior.setup_failure.message
 
-    async def _load_inputs(self, container: Object) -> None:
+    async def _load_inputs(self, container: api.Container) -> None:
         """Reads what the cluster holds for a container that is about to start. Raises as `ContainerInputs.load` does."""
         status = (self._context.nodes.get(self._node.name) or {}).get("status") or {}
         address, allocatable = self._sandboxes[-1].ip, status.get("allocatable") or {}
@@ -938,7 +944,7 @@ class PodRun:
         """Whether Pulled, Created and Started are recorded. A cluster without delays saves these three writes."""
         return self._context.delays.pod_start_s > 0
 
-    def _report_image(self, container: Object) -> None:
+    def _report_image(self, container: api.Container) -> None:
         """Records the events for the image of a container that is about to start."""
         name, image = container["name"], container.get("image", "")
         if name in self._announced:
@@ -980,7 +986,7 @@ class PodRun:
         once.
         """
         container = self.state_machine.trackers[action.name].spec
-        handler, end = container["lifecycle"][action.detail], SUCCESS
+        handler, end = hook_of(container, action.detail), SUCCESS
         if prediction := self._behaviors[action.name].predictions.get(action.detail):
             end = prediction.end
         if "sleep" in handler:
@@ -1053,7 +1059,7 @@ class PodRun:
             return False
         return self.state_machine.trackers[self._slow_pull.action.name].role != "ephemeral"
 
-    def _build_status(self) -> Object:
+    def _build_status(self) -> api.PodStatus:
         written = self._status.status
         if self.state_machine.has_final_status:
             return written
@@ -1064,7 +1070,7 @@ class PodRun:
         host = HostInfo(self._node.address, RUNTIME)
         status = build_status(self.state_machine, host, self._now_s, partial(_write_time, self._context.steady))
         if self._devices and "containerStatuses" in status and is_enabled("ResourceHealthStatus"):
-            statuses = [
+            statuses: list[api.ContainerStatus] = [
                 {**container_status, "allocatedResourcesStatus": self._devices[container_status["name"]]}
                 if self._devices.get(container_status["name"])
                 else container_status
@@ -1092,7 +1098,7 @@ class PodRun:
         prediction = self._behaviors[name].predictions.get("postStart")
         if prediction is not None and prediction.assumptions:
             pod, spec = self.state_machine.pod, self.state_machine.trackers[name].spec
-            hook = {**spec, "command": spec["lifecycle"]["postStart"]["exec"]["command"], "args": None}
+            hook: api.Container = {**spec, "command": spec["lifecycle"]["postStart"]["exec"]["command"], "args": []}
             self._context.assumptions.add(build_assumption(pod, hook, Outcome.FAILS), pod["metadata"]["name"])
 
     def _record_assumption(self, name: str, outcome: Outcome) -> Assumption:
@@ -1121,24 +1127,24 @@ def _describe_pull(image: str, seconds: float) -> str:
     return f'Successfully pulled image "{image}" in {took} ({took} including waiting). Image size: 0 bytes.'
 
 
-def _check_expansion(pod: Object, container: Object) -> None:
+def _check_expansion(pod: api.Pod, container: api.Container) -> None:
     """Raises RuntimeFailure if `$(NAME)` makes the container's variables or its command too large, as on a real node."""
     if container.get("env") or container.get("command") or container.get("args"):
         expand_command(pod, container, environment_of(pod, container).variables)
 
 
-def _find_probe_failure(container: Object, predictions: Predictions, kind: str) -> ActionFailure | None:
+def _find_probe_failure(container: api.Container, predictions: Predictions, kind: str) -> ActionFailure | None:
     """Returns the failure of a probe that cannot succeed, whatever the image contains, or None."""
     return _find_unknown_port(container, kind) or _find_exec_failure(container, predictions, kind)
 
 
-def _find_exec_failure(container: Object, predictions: Predictions, kind: str) -> ActionFailure | None:
+def _find_exec_failure(container: api.Container, predictions: Predictions, kind: str) -> ActionFailure | None:
     """Returns the failure of a probe whose command is known to fail, or None."""
     end = find_probe_failure(container, predictions, kind)
     if end is None:
         return None
     if end == START_ERROR:
-        return ActionFailure(PROBE_ERROR, _describe_missing_program(container[f"{kind}Probe"]["exec"]["command"]))
+        return ActionFailure(PROBE_ERROR, _describe_missing_program(container[PROBE_FIELDS[kind]]["exec"]["command"]))
     return ActionFailure("", f"command exited with code {end.exit_code}" if end.exit_code else "command timed out")
 
 
@@ -1146,9 +1152,9 @@ def _describe_missing_program(command: list[str]) -> str:
     return f'exec: "{command[0]}": executable file not found in $PATH'
 
 
-def _find_unknown_port(container: Object, kind: str) -> ActionFailure | None:
+def _find_unknown_port(container: api.Container, kind: str) -> ActionFailure | None:
     """Returns the failure of a probe that names an unknown port, or None."""
-    probe = container.get(f"{kind}Probe") or {}
+    probe = container.get(PROBE_FIELDS[kind]) or {}
     try:
         for action in (probe.get("httpGet"), probe.get("tcpSocket")):
             if action is not None:

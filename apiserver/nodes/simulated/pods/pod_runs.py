@@ -5,18 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from math import inf
 
-from apiserver.client import Object, Objects, TimerClock, TimerHandle, controller_of, is_deleting, is_finished, key_of
+from apiserver.client import TimerClock, TimerHandle, controller_of, is_deleting, is_finished, key_of
 from apiserver.nodes.pods import is_finished_early
+from apiserver.nodes.pods.container_fields import (
+    STATUS_FIELDS,
+)
 from apiserver.nodes.reports.assumptions import Outcome
 from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
 from apiserver.nodes.simulated.containers.behaviors import Behavior
 from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.node.nodes import SimulatedNode
-from apiserver.nodes.simulated.pods.pod_run import STATUS_FIELDS, PodRun, RunContext
+from apiserver.nodes.simulated.pods.pod_run import PodRun, RunContext
+from apiserver.objects import api
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
 
-FindBehaviors = Callable[[Object, Container[object]], Mapping[str, Behavior]]
+FindBehaviors = Callable[[api.Pod, Container[object]], Mapping[str, Behavior]]
 """A callback that returns the behavior of each container by name.
 
 It takes the pod and `done`, the one-time rules that were already applied. See `find_behaviors` in behaviors.py.
@@ -43,19 +47,19 @@ class PodRuns:
         context: RunContext,
         random: Callable[[], float],
         find_behaviors: FindBehaviors,
-        owned_by: Callable[[str], Objects],
+        owned_by: Callable[[str], list[api.Pod]],
         on_failure: Callable[[Exception], None],
     ) -> None:
         self._owned_by = owned_by
         self._context = context
         self._random = random
         self._find_behaviors = find_behaviors
-        self._new: dict[str, tuple[Object, TimerHandle]] = {}  # The pods that are about to start, by UID.
+        self._new: dict[str, tuple[api.Pod, TimerHandle]] = {}  # The pods that are about to start, by UID.
         self._runs: dict[str, PodRun] = {}
         self._done: dict[str, set[object]] = {}  # the one-time rules that were applied, by pod
         self._closing = Tasks(on_failure)
 
-    def update(self, pod: Object, node: SimulatedNode, old: Object | None = None) -> None:
+    def update(self, pod: api.Pod, node: SimulatedNode, old: api.Pod | None = None) -> None:
         """Handles a change of the pod or the rules. `old` is the previous version of the pod."""
         uid = pod["metadata"]["uid"]
         if uid in self._runs:
@@ -74,7 +78,7 @@ class PodRuns:
         elif not self._keep_steady(pod):
             self.restore(pod, node)
 
-    def _clock_for_rejection(self, pod: Object) -> TimerClock:
+    def _clock_for_rejection(self, pod: api.Pod) -> TimerClock:
         """A controller replaces its rejected pods forever. So a virtual clock skips ahead only to the first rejection."""
         controller = controller_of(pod)
         if controller is not None and any(
@@ -87,7 +91,7 @@ class PodRuns:
         pod, _ = self._new.pop(uid)
         self.restore(pod, node)
 
-    def restore(self, pod: Object, node: SimulatedNode) -> None:
+    def restore(self, pod: api.Pod, node: SimulatedNode) -> None:
         """Resumes a pod whose status may have changed while its node was down, or whose node has more free resources."""
         uid = pod["metadata"]["uid"]
         if uid in self._new:
@@ -95,20 +99,20 @@ class PodRuns:
         run = self._runs.get(uid) or self._open(pod, node)
         self._step(run, pod, lambda pod: run.settle())
 
-    def retry_pulls(self, pod: Object) -> None:
+    def retry_pulls(self, pod: api.Pod) -> None:
         """Handles a change of the images on the pod's node."""
         run = self._runs.get(pod["metadata"]["uid"])
         if run is not None:
             self._step(run, pod, lambda pod: run.retry_pulls())
 
-    def _open(self, pod: Object, node: SimulatedNode) -> PodRun:
+    def _open(self, pod: api.Pod, node: SimulatedNode) -> PodRun:
         uid = pod["metadata"]["uid"]
         done = self._done.setdefault(uid, set())
         find_behaviors = lambda pod: self._find_behaviors(pod, done)  # noqa: E731
         run = self._runs[uid] = PodRun(pod, node, self._context, find_behaviors, done, self._check_idle, self._jitter_s)
         return run
 
-    def stop(self, pod: Object, *, is_gone: bool = False) -> None:
+    def stop(self, pod: api.Pod, *, is_gone: bool = False) -> None:
         """Stops the simulation of a pod that is idle or deleted, or whose node has failed."""
         uid = pod["metadata"]["uid"]
         if uid in self._new:
@@ -122,7 +126,7 @@ class PodRuns:
         if run.is_sending:
             self._closing.start(run.close(is_gone=is_gone), "last requests of a pod")
 
-    def remove(self, pod: Object) -> None:
+    def remove(self, pod: api.Pod) -> None:
         """Drops all state of a deleted pod."""
         self._done.pop(pod["metadata"]["uid"], None)
         self.stop(pod, is_gone=True)
@@ -135,7 +139,7 @@ class PodRuns:
     def _jitter_s(self) -> float:
         return self._random() * min((len(self._new) + len(self._runs)) * JITTER_S, MAX_JITTER_S)
 
-    def _step(self, run: PodRun, pod: Object, act: Callable[[Object], None]) -> None:
+    def _step(self, run: PodRun, pod: api.Pod, act: Callable[[api.Pod], None]) -> None:
         try:
             act(pod)
         except Exception as error:
@@ -147,7 +151,7 @@ class PodRuns:
         if run.is_idle:
             self.stop(run.state_machine.pod)
 
-    def _keep_steady(self, pod: Object) -> bool:
+    def _keep_steady(self, pod: api.Pod) -> bool:
         """Returns whether the pod is in a steady state, in which it does not change on its own, and reports its effects."""
         status, spec = pod.get("status") or {}, pod["spec"]
         if is_deleting(pod) or is_finished(pod):
@@ -175,5 +179,5 @@ class PodRuns:
         return True
 
 
-def _has_started(pod: Object) -> bool:
+def _has_started(pod: api.Pod) -> bool:
     return (pod.get("status") or {}).get("startTime") is not None

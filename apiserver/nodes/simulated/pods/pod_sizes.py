@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from apiserver.client import Object, Objects, find_condition, is_finished
+from apiserver.client import find_condition, is_finished
 from apiserver.nodes.reports.admit import ResizeRejection, find_resize_rejection
 from apiserver.nodes.reports.resizing import resize_rank
+from apiserver.objects import api
 from apiserver.objects.placement.resizing import DEFERRED, RESIZE_PENDING, allocated_spec
 
 
@@ -27,17 +28,17 @@ class PodSizes:
 
     def __init__(
         self,
-        pods_on: Callable[[str], Objects],
+        pods_on: Callable[[str], list[api.Pod]],
         allocatable: Callable[[str], Mapping[str, str]],
-        resume: Callable[[Object], object],
+        resume: Callable[[api.Pod], object],
     ) -> None:
         self._pods_on = pods_on
         self._allocatable = allocatable
         self._resume = resume
-        self._granted: dict[str, Object] = {}  # The pods by UID, with their last allocated resources.
+        self._granted: dict[str, api.Pod] = {}  # The pods by UID, with their last allocated resources.
         self._waiting: dict[str, ResizeRejection] = {}
 
-    def find_rejection(self, pod: Object) -> ResizeRejection | None:
+    def find_rejection(self, pod: api.Pod) -> ResizeRejection | None:
         """Returns why the resize is not admitted, or None if it is.
 
         After an admission, the node's deferred resizes are retried.
@@ -47,7 +48,7 @@ class PodSizes:
             self.retry(pod["spec"]["nodeName"])
         return rejection
 
-    def _try_admit_resize(self, pod: Object) -> ResizeRejection | None:
+    def _try_admit_resize(self, pod: api.Pod) -> ResizeRejection | None:
         uid, node = pod["metadata"]["uid"], pod["spec"]["nodeName"]
         others = [other for other in self._pods_on(node) if other["metadata"]["uid"] != uid and not is_finished(other)]
         rejection = find_resize_rejection(pod, map(self._allocated, others), self._allocatable(node))
@@ -58,12 +59,12 @@ class PodSizes:
             self._waiting[uid] = rejection
         return rejection
 
-    def adopt(self, pod: Object) -> None:
+    def adopt(self, pod: api.Pod) -> None:
         """Records the deferred resize of a pod that already existed, if it has one."""
         if (find_condition(pod, RESIZE_PENDING) or {}).get("reason") == DEFERRED:
             self._waiting[pod["metadata"]["uid"]] = ResizeRejection(DEFERRED, "", "")
 
-    def remove(self, pod: Object) -> None:
+    def remove(self, pod: api.Pod) -> None:
         """Frees the resources of a pod that has terminated or was deleted."""
         self._granted.pop(pod["metadata"]["uid"], None)
         self._waiting.pop(pod["metadata"]["uid"], None)
@@ -79,5 +80,5 @@ class PodSizes:
             if self._try_admit_resize(pod) != before:
                 self._resume(pod)
 
-    def _allocated(self, pod: Object) -> Object:
+    def _allocated(self, pod: api.Pod) -> api.Pod:
         return self._granted.get(pod["metadata"]["uid"]) or {**pod, "spec": allocated_spec(pod)}

@@ -15,12 +15,12 @@ import re
 from collections.abc import Callable, Hashable, Iterator
 from typing import NamedTuple
 
-from apiserver.client import Informer, InformerFactory, Object, key_of
+from apiserver.client import Informer, InformerFactory, key_of
 from apiserver.nodes.pods import hostname_of
 from apiserver.nodes.simulated.shell import Host
+from apiserver.objects import api
 from apiserver.objects.placement.services import is_endpoint_ready, is_headless, service_key_of
 
-SLICES = "discovery.k8s.io/v1/endpointslices"
 API_SERVER = "default/kubernetes"
 _SERVICE_INDEX = "service"
 _SHORT_NAME = re.compile(r"(?![0-9]+\Z)[a-z0-9_-]+")
@@ -37,7 +37,7 @@ class ServiceName(NamedTuple):
     endpoint: str = ""
 
 
-def parse_service_name(pod: Object, host: str) -> ServiceName | None:
+def parse_service_name(pod: api.Pod, host: str) -> ServiceName | None:
     """Returns the Service that a lower-case host name stands for in a pod, or None if it may be anything else."""
     spec = pod["spec"]
     policy = spec.get("dnsPolicy") or "ClusterFirst"
@@ -70,14 +70,17 @@ class ServiceHosts:
     def __init__(self, informers: InformerFactory, on_change: Callable[[Hashable], object]) -> None:
         self._informers = informers
         self._on_change = on_change
-        self._caches: tuple[Informer, Informer] | None = None
+        self._caches: tuple[Informer[api.Service], Informer[api.EndpointSlice]] | None = None
         self._hosts: dict[str, dict[ServiceName, Host | None]] = {}  # The watched names, by the key of their Service.
         self._watchers: dict[ServiceName, dict[Hashable, None]] = {}  # The inner dict serves as an ordered set.
 
     async def start(self) -> None:
         """Waits until the other methods can be called."""
         if self._caches is None:
-            services, slices = self._caches = self._informers.informer("services"), self._informers.informer(SLICES)
+            services, slices = self._caches = (
+                self._informers.informer(api.SERVICES),
+                self._informers.informer(api.ENDPOINT_SLICES),
+            )
             slices.store.add_index(_SERVICE_INDEX, lambda endpoint_slice: (service_key_of(endpoint_slice),))
             services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
             slices.add_handler(
@@ -107,10 +110,10 @@ class ServiceHosts:
             if not self._hosts[name.service_key]:
                 del self._hosts[name.service_key]
 
-    def _service_changed(self, service: Object) -> None:
+    def _service_changed(self, service: api.Service) -> None:
         self._refresh(key_of(service))
 
-    def _slices_changed(self, *versions: Object) -> None:
+    def _slices_changed(self, *versions: api.EndpointSlice) -> None:
         for service_key in dict.fromkeys(map(service_key_of, versions)):
             self._refresh(service_key)
 
@@ -136,7 +139,7 @@ class ServiceHosts:
 
         # These names lead to a pod directly, so the ports of the Service do not matter.
         if name.endpoint or is_headless(spec):
-            hostnames = (hostname for each in own_slices for hostname in _ready_hostnames(each))
+            hostnames = (hostname for endpoint_slice in own_slices for hostname in _ready_hostnames(endpoint_slice))
             is_found = any(name.endpoint in ("", hostname) for hostname in hostnames)
             return Host(resolves=True, ports=None) if is_found else Host(resolves=False)
 
@@ -158,13 +161,13 @@ class ServiceHosts:
         return Host(resolves=True, ports=ports)
 
 
-def _receives_traffic(endpoint: Object) -> bool:
+def _receives_traffic(endpoint: api.Endpoint) -> bool:
     """Without a ready endpoint, kube-proxy uses those that are terminating and still serving."""
     conditions = endpoint.get("conditions") or {}
     return is_endpoint_ready(endpoint) or bool(conditions.get("serving") and conditions.get("terminating"))
 
 
-def _ready_hostnames(endpoint_slice: Object) -> Iterator[str]:
+def _ready_hostnames(endpoint_slice: api.EndpointSlice) -> Iterator[str]:
     """Yields the DNS label of each ready endpoint. Without a hostname, the label is the address with dashes."""
     for endpoint in endpoint_slice.get("endpoints") or ():
         if is_endpoint_ready(endpoint):

@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping, Sequence
+from typing import Final, cast
 
 from apiserver.client import Object, Objects, is_deleting
 from apiserver.nodes.pods import FILE_KINDS, MAX_EXPANSION, SizeLimit, expand_words
+from apiserver.objects import api
 from apiserver.sandbox.host_token import ACCOUNT_DIR
 from apiserver.testing.pod_logs import DEFAULT_CONTAINER
 
@@ -17,7 +19,7 @@ _LEADER_ELECTION = re.compile(r"--?(leader-elect|enable-leader-election)(=true)?
 """The flag in Kubebuilder's scaffolding, in its present and its earlier spelling."""
 
 
-def choose_pod(deployment: Object, pods: Objects) -> Object:
+def choose_pod(deployment: Object, pods: Objects) -> api.Pod:
     """Returns the pod whose place the process takes. If the Deployment has none, the result exists only here."""
     metadata, template = deployment["metadata"], deployment["spec"]["template"]
     labels = template["metadata"].get("labels") or {}
@@ -31,27 +33,28 @@ def choose_pod(deployment: Object, pods: Objects) -> Object:
     identity = {"name": f"{metadata['name']}-0", "namespace": metadata["namespace"], "uid": metadata["uid"]}
     pod = max(own, key=_age_and_name, default={"metadata": {**template["metadata"], **identity}, "spec": {}})
     # A rollout may be under way, so the template counts. Admission and the scheduler have added the other fields.
-    return {**pod, "spec": {"serviceAccountName": "default", **pod["spec"], "volumes": [], **template["spec"]}}
+    spec = {"serviceAccountName": "default", **pod["spec"], "volumes": [], **template["spec"]}
+    return cast("api.Pod", {**pod, "spec": spec})  # The registry's objects have no types.
 
 
 def _age_and_name(pod: Object) -> tuple[str, str]:
     return pod["metadata"]["creationTimestamp"], pod["metadata"]["name"]
 
 
-def choose_container(pod: Object) -> Object:
+def choose_container(pod: api.Pod | api.PodTemplateSpec) -> api.Container:
     """Returns the operator's container in a pod or a template: kubectl's default, "manager", or the first but a proxy."""
     preferred = (pod["metadata"].get("annotations") or {}).get(DEFAULT_CONTAINER)
-    containers: Objects = pod["spec"]["containers"]
+    containers = pod["spec"]["containers"]
     return min(containers, key=lambda c: (c["name"] != preferred, c["name"] != "manager", "proxy" in c["name"]))
 
 
-def automounts_token(pod: Object, account: Object) -> bool:
+def automounts_token(pod: api.Pod, account: Object) -> bool:
     """Returns whether admission would mount the ServiceAccount's token. The pod's setting overrides the account's."""
-    field = "automountServiceAccountToken"
+    field: Final = "automountServiceAccountToken"
     return bool(pod["spec"].get(field, account.get(field, True)))
 
 
-def mounts_token(pod: Object) -> bool:
+def mounts_token(pod: api.Pod) -> bool:
     """Returns whether the operator's container itself mounts a projected token, or a volume at the token's path."""
     projected = {
         volume["name"]
@@ -62,7 +65,7 @@ def mounts_token(pod: Object) -> bool:
     return any(mount["name"] in projected or ACCOUNT_DIR.removeprefix("/var") in mount["mountPath"] for mount in mounts)
 
 
-def find_arguments(container: Object, executable: str, variables: Mapping[str, str]) -> list[str]:
+def find_arguments(container: api.Container, executable: str, variables: Mapping[str, str]) -> list[str]:
     """Returns the container's arguments for a local executable that takes the place of its command."""
     words = [*(container.get("command") or [executable]), *(container.get("args") or ())]
     names = [os.path.basename(word) for word in words]

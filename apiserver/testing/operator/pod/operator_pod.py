@@ -21,7 +21,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlsplit
 
 from apiserver.client import Object
@@ -30,6 +30,7 @@ from apiserver.nodes.pods import DownwardApiSource, File, build_environment
 from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.nodes.pods.hosts import ClusterDns, hostname_of, hosts_file
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.objects import api
 from apiserver.protocols.forwarding import forward, new_local_socket
 from apiserver.sandbox.host_pod import HostPod, find_host_pod_obstacle
 from apiserver.sandbox.host_pod_init import HostPodSpec
@@ -263,7 +264,8 @@ class OperatorPod:
         """Prepares the files and the namespaces, and returns the whole command and the container's variables."""
         registry, pod = self._cluster.registry, self._downward.pod
         container = choose_container(pod)
-        services = await registry.list_cached("services", pod["metadata"]["namespace"])
+        # The registry's objects have no types.
+        services = cast("list[api.Service]", await registry.list_cached(api.SERVICES, pod["metadata"]["namespace"]))
         linked = [service for service in services if service["metadata"]["name"] != "kubernetes"]
         token_secrets = TokenSecrets(self._cluster, process, self._keep_token)
         variables = await build_environment(self._downward, container, linked, token_secrets.find)
@@ -327,16 +329,16 @@ class OperatorPod:
         mounts = _merge_mounts(own, mounts)
         mounts.append(self._make_temporary_dir(mounts))
         writable = [str(self._directory), *list_caches(), *_list_named_paths(settings)]
-        api = (server.hostname or LOCALHOST, server.port or API_PORT)
+        api_server = (server.hostname or LOCALHOST, server.port or API_PORT)
         routes = {(LOCALHOST, port): (LOCALHOST, port) for port in _list_host_ports(settings)}
-        routes |= {(api_address, API_PORT): api, (LOCALHOST, api[1]): api}
+        routes |= {(api_address, API_PORT): api_server, (LOCALHOST, api_server[1]): api_server}
         targets = list(routes.values())
         addresses = sorted({self._address, api_address} - {LOCALHOST})
         spec = HostPodSpec(hostname_of(pod), addresses, list(routes), mounts, writable)
         self._namespaces = HostPod(
             spec,
             lambda index, listener: self._tasks.start(
-                self._serve(listener, targets[index], api), "port in the operator's pod"
+                self._serve(listener, targets[index], api_server), "port in the operator's pod"
             ),
         )
         return {
@@ -356,10 +358,10 @@ class OperatorPod:
 
     # ---- connections ----
 
-    async def _serve(self, listener: socket.socket, target: Address, api: Address) -> None:
+    async def _serve(self, listener: socket.socket, target: Address, api_server: Address) -> None:
         """Leads the connections of a socket in the pod to an address of the host, until it is cancelled."""
         with listener:
-            if target == api:  # the API server is in this event loop, so it needs no relay
+            if target == api_server:  # the API server is in this event loop, so it needs no relay
                 set_connection_options(listener)
                 port = await self._cluster.api_server.listener.serve_socket(listener)
                 close = port.close

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from apiserver.client import Object
 from apiserver.errors import StatusError, service_unavailable
 from apiserver.nodes.pods import find_port
+from apiserver.objects import api
 from apiserver.server.upstreams import Upstream, connect, tls_context
 from kvcluster.support.security import pki
 
@@ -55,7 +56,7 @@ class PodServices:
         blocking_webhook: Why a request has failed that needed a webhook of another Deployment; "" if none has.
     """
 
-    def __init__(self, cluster: LocalBackend, pod: Object | None, address: str, dial: Dial) -> None:
+    def __init__(self, cluster: LocalBackend, pod: api.Pod | None, address: str, dial: Dial) -> None:
         self._registry = cluster.registry
         self._addresses = cluster.service_addresses
         self._pod = pod

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
-from apiserver.client import Object
+from apiserver.client import ObjectT
 from apiserver.errors import ignoring
+from apiserver.objects import api
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
@@ -35,11 +36,12 @@ class TokenSecrets:
         """Whether the pod has read such a Secret."""
         return bool(self._data)
 
-    async def find(self, resource: str, namespace: str, name: str) -> Object | None:
+    async def find(self, resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Returns an object of the cluster as the process sees it, or None."""
-        return await self.adapt(await self._cluster.registry.find_cached(resource, namespace, name))
+        stored = await self._cluster.registry.find_cached(resource, namespace, name)
+        return await self.adapt(cast("ObjectT | None", stored))  # The registry's objects have no types.
 
-    async def adapt(self, obj: Object | None) -> Object | None:
+    async def adapt(self, obj: ObjectT | None) -> ObjectT | None:
         """Returns a token Secret with the credentials of the process, and any other object as it is."""
         if obj is None or obj.get("type") != SECRET_TYPE:
             return obj
@@ -55,4 +57,5 @@ class TokenSecrets:
                     "ca.crt": kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"],
                     "namespace": b64encode(namespace.encode()).decode(),
                 }
-        return {**obj, "data": (obj.get("data") or {}) | self._data.get(account, {})}
+        data = (obj.get("data") or {}) | self._data.get(account, {})
+        return cast("ObjectT", {**obj, "data": data})  # Its `type` shows that it is a Secret.

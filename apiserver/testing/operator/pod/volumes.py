@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from apiserver.client import Client, Object, TimerClock
+from apiserver.client import Client, ObjectT, TimerClock
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
 from apiserver.nodes.pods import (
     CONFIG_ERROR,
@@ -27,6 +27,7 @@ from apiserver.nodes.pods import (
 from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.nodes.pods.volume_files import Files
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.objects import api
 from apiserver.sandbox.safe_open import resolve_beneath
 from apiserver.server.auth import EXTENDED_SECONDS
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
@@ -54,7 +55,7 @@ class PodVolumes:
         client: Client,
         clock: TimerClock,
         downward: DownwardApiSource,
-        container: Object,
+        container: api.Container,
         directory: Path,
         renewed_tokens: RenewedTokens,
         on_failure: Callable[[Exception], None],
@@ -63,7 +64,7 @@ class PodVolumes:
         self._client = client
         self._sources = Sources(client, clock)
         self._downward = downward
-        self._mounts: list[Object] = container.get("volumeMounts") or []
+        self._mounts: list[api.VolumeMount] = container.get("volumeMounts") or []
         names = {mount["name"] for mount in self._mounts}
         self._volumes = {
             volume["name"]: volume for volume in downward.pod["spec"]["volumes"] if volume["name"] in names
@@ -103,7 +104,7 @@ class PodVolumes:
                     raise mount_failure(volume, error) from error
         return [self._locate(mount, variables) for mount in self._mounts]
 
-    def _locate(self, mount: Object, variables: Mapping[str, str]) -> Mount:
+    def _locate(self, mount: api.VolumeMount, variables: Mapping[str, str]) -> Mount:
         source = self._directory / mount["name"]
         sub_path = expand_sub_path(mount, variables)
         try:
@@ -125,13 +126,13 @@ class PodVolumes:
                     if await self._write(volume):
                         self.changes += 1
 
-    async def _write(self, volume: Object) -> bool:
+    async def _write(self, volume: api.Volume) -> bool:
         """Returns whether the files have changed."""
         if not _has_files(volume):
             return False
         async with self._writing:
             downward, metadata = self._downward, self._downward.pod["metadata"]
-            if pod := await self._find("pods", metadata["namespace"], metadata["name"]):
+            if pod := await self._find(api.PODS, metadata["namespace"], metadata["name"]):
                 downward = downward._replace(pod={**downward.pod, "metadata": pod["metadata"]})
             files = await build_files(downward, volume, self._find, self._issue)
             # The files belong to this user, whereas a pod may read them as a member of their group.
@@ -151,11 +152,11 @@ class PodVolumes:
         for volume_name in self._files:
             self._write_files(volume_name)
 
-    async def _find(self, resource: str, namespace: str, name: str) -> Object | None:
+    async def _find(self, resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
         obj = await self._sources.get_and_watch("operator", self._is_stale.set, resource, namespace, name)
         return await self._token_secrets.adapt(obj)
 
-    async def _issue(self, source: Object) -> str:
+    async def _issue(self, source: api.ServiceAccountTokenProjection) -> str:
         audience = source.get("audience") or ""
         if audience not in self._tokens:
             issued = await self._client.request_token(
@@ -166,5 +167,5 @@ class PodVolumes:
         return self._tokens[audience].first
 
 
-def _has_files(volume: Object) -> bool:
+def _has_files(volume: api.Volume) -> bool:
     return any(kind in volume for kind in FILE_KINDS)

@@ -87,7 +87,10 @@ def build(schemas: Iterable[Table], resources: Iterable[Table]) -> tuple[str, st
     stub = [DOCSTRING + STUB_HEAD]
     for constant in constants:
         module.append(f'{constant.name} = "{constant.value}"')
-        stub.append(f"{constant.name}: Resource[{constant.class_name}]")
+        # Each kind has a field of type Any, at least in managedFields. If mypy sees that in an argument that matches two
+        # overloads, it infers Any as the result. It does not look at base classes, so each constant gets a subclass.
+        stub.append(f"class _{constant.name}(Resource[{constant.class_name}]): ...")
+        stub.append(f"{constant.name}: _{constant.name}")
     module.append("")
     for type_name, class_name in sorted(class_names.items()):
         annotations = {field: annotate(type_, class_names) for field, type_ in fields_by_type[type_name].items()}

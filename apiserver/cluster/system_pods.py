@@ -108,7 +108,7 @@ async def update_system_pods(client: Client) -> None:
         pod = existing.get(system_pod.name)
         if pod is None or is_deleting(pod):
             pod = await client.create(api.PODS, _build(system_pod, node))
-        before: api.PodStatus = pod.get("status") or {}
+        before = pod.get("status") or {}
         status = _build_status(system_pod, pod, node)
         preserve_timestamps(status, before)
         if any(before.get(field) != value for field, value in status.items()):

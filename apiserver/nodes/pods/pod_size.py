@@ -38,7 +38,7 @@ class PodSize:
     def update(self, pod: api.Pod) -> None:
         """Handles an update of the pod in the API."""
         spec, shared = pod["spec"], pod["spec"].get("resources")
-        containers = [*(spec.get("initContainers") or ()), *(spec.get("containers") or ())]
+        containers: list[api.Container] = [*(spec.get("initContainers") or ()), *(spec.get("containers") or ())]
         self.pod = pod
         self._desired: dict[str, _WithPodLevel] = {}
         for container in containers:

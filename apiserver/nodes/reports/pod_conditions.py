@@ -75,7 +75,10 @@ def is_stale(pod: api.Pod) -> bool:
     status = pod.get("status") or {}
     if status.get("observedGeneration", 0) != pod["metadata"].get("generation", 0):
         return True
-    containers = [*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())]
+    containers: list[api.ContainerStatus] = [
+        *(status.get("initContainerStatuses") or ()),
+        *(status.get("containerStatuses") or ()),
+    ]
     are_ready = all(container["ready"] for container in containers)
     if is_condition_true(pod, "ContainersReady") != are_ready:
         return True

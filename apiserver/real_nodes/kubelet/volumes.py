@@ -259,11 +259,7 @@ class Volumes:
         if self._files.read_mode(path) is None:
             if kind == "FileOrCreate":
                 self._files.create(path, "file")
-            elif kind in (
-                None,
-                "",
-                "DirectoryOrCreate",
-            ):  # Without a type, it is the container runtime that creates it.
+            elif not kind or kind == "DirectoryOrCreate":  # Without a type, the container runtime creates it.
                 self._files.create(path, "directory", 0o755)
         if kind:
             has_type, description = _CHECKS[kind.removesuffix("OrCreate")]

@@ -320,7 +320,10 @@ class ContainerInputs:
     def adopt(self, pod: api.Pod) -> None:
         """Loads the Inputs of containers that an earlier fleet has started, and calls `on_change` if there are any."""
         status = pod.get("status") or {}
-        statuses = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
+        statuses: list[api.ContainerStatus] = [
+            *(status.get("initContainerStatuses") or ()),
+            *(status.get("containerStatuses") or ()),
+        ]
         starts = {
             container["name"]: container["state"]["running"]
             for container in statuses

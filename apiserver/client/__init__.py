@@ -70,9 +70,9 @@ from kvcluster.support.lazy import lazy_getattr
 from kvcluster.support.timing.timers import LoopClock, TimerClock, TimerHandle
 
 if TYPE_CHECKING:
-    from apiserver.client.http_transport import HttpTransport
+    from apiserver.client._lazy_exports import *
 else:  # imports aiohttp, which is slow to load
-    __getattr__ = lazy_getattr(__name__, {"apiserver.client.http_transport": ["HttpTransport"]})
+    __getattr__ = lazy_getattr(__name__)
 
 __all__ = [
     "AnyObject",

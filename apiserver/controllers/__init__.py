@@ -38,46 +38,9 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.controllers.catalog import (
-        CONTROLLERS,
-        EXTERNAL_NODE_CONTROLLERS,
-        SIMULATED_VOLUMES,
-        as_restarted,
-        choose_controllers,
-    )
-    from apiserver.controllers.controller import (
-        Controller,
-        ControllerContext,
-        ObjectController,
-        delete_object,
-        set_finalizer,
-    )
-    from apiserver.controllers.job.cron_job import build_job
-    from apiserver.controllers.manager import ControllerManager
-    from apiserver.controllers.volume.local_provisioner import LocalVolumeController
+    from apiserver.controllers._lazy_exports import *
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "apiserver.controllers.controller": [
-                "Controller",
-                "ControllerContext",
-                "ObjectController",
-                "delete_object",
-                "set_finalizer",
-            ],
-            "apiserver.controllers.volume.local_provisioner": ["LocalVolumeController"],
-            "apiserver.controllers.job.cron_job": ["build_job"],
-            "apiserver.controllers.manager": ["ControllerManager"],
-            "apiserver.controllers.catalog": [
-                "CONTROLLERS",
-                "EXTERNAL_NODE_CONTROLLERS",
-                "SIMULATED_VOLUMES",
-                "as_restarted",
-                "choose_controllers",
-            ],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)
 
 __all__ = [
     "CONTROLLERS",

@@ -18,19 +18,6 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.server.assembly.identity import Credentials
-    from apiserver.server.assembly.in_process import InProcessTransport
-    from apiserver.server.assembly.listener import Listener
-    from apiserver.server.assembly.server import ApiServer, SavedServer, connect_to_store
-    from apiserver.server.auth import User
+    from apiserver.server._lazy_exports import *
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "apiserver.server.assembly.identity": ["Credentials"],
-            "apiserver.server.assembly.in_process": ["InProcessTransport"],
-            "apiserver.server.assembly.listener": ["Listener"],
-            "apiserver.server.assembly.server": ["ApiServer", "SavedServer", "connect_to_store"],
-            "apiserver.server.auth": ["User"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

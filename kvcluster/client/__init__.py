@@ -23,59 +23,6 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from kvcluster.client import codec
-    from kvcluster.client.admin import Alarm
-    from kvcluster.client.calls import UnaryCalls
-    from kvcluster.client.channel import Channel, open_channel
-    from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
-    from kvcluster.client.errors import TOKEN_ERRORS, UNAVAILABLE, ClientClosedError, error_of, is_retryable
-    from kvcluster.client.interface import (
-        Client,
-        Compare,
-        DeleteOp,
-        DeleteResult,
-        Event,
-        KeyValue,
-        MemberInfo,
-        PutIfResult,
-        PutOp,
-        RangeOp,
-        RangeResult,
-        TxnOp,
-        TxnResult,
-        Watcher,
-        prefix_end,
-    )
-    from kvcluster.client.remote import RemoteClient, connect
-    from kvcluster.status_marker import STATUS_MARKER
+    from kvcluster.client._lazy_exports import *
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "kvcluster.client": ["codec"],
-            "kvcluster.client.admin": ["Alarm"],
-            "kvcluster.client.calls": ["UnaryCalls"],
-            "kvcluster.client.channel": ["Channel", "open_channel"],
-            "kvcluster.client.endpoints": ["Endpoint", "TlsConfig", "parse_endpoints"],
-            "kvcluster.client.errors": ["TOKEN_ERRORS", "UNAVAILABLE", "ClientClosedError", "error_of", "is_retryable"],
-            "kvcluster.client.interface": [
-                "Client",
-                "Compare",
-                "DeleteOp",
-                "DeleteResult",
-                "Event",
-                "KeyValue",
-                "MemberInfo",
-                "PutIfResult",
-                "PutOp",
-                "RangeOp",
-                "RangeResult",
-                "TxnOp",
-                "TxnResult",
-                "Watcher",
-                "prefix_end",
-            ],
-            "kvcluster.client.remote": ["RemoteClient", "connect"],
-            "kvcluster.status_marker": ["STATUS_MARKER"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

@@ -21,19 +21,6 @@ from kvcluster.support.errors import ClusterError
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from kvcluster.cluster.in_process.aio import AsyncCluster
-    from kvcluster.cluster.in_process.sync import Cluster
-    from kvcluster.cluster.processes.cluster import ProcessCluster
-    from kvcluster.cluster.processes.state import MemberProcess
-    from kvcluster.cluster.status.members import MemberStatus
+    from kvcluster.cluster._lazy_exports import *
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "kvcluster.cluster.in_process.aio": ["AsyncCluster"],
-            "kvcluster.cluster.in_process.sync": ["Cluster"],
-            "kvcluster.cluster.processes.cluster": ["ProcessCluster"],
-            "kvcluster.cluster.processes.state": ["MemberProcess"],
-            "kvcluster.cluster.status.members": ["MemberStatus"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

@@ -28,25 +28,6 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from kvcluster.member.restore import describe_backup
-    from kvcluster.rpc import SERVER_VERSION
-    from kvcluster.server.data_dir import find_peer_url
-    from kvcluster.server.driver import Driver
-    from kvcluster.server.listener import ClientListener
-    from kvcluster.server.member_server import MemberServer, build_member_config
-    from kvcluster.server.restoring import extract_database, restore_snapshot
-    from kvcluster.server.server import Server
+    from kvcluster.server._lazy_exports import *
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "kvcluster.member.restore": ["describe_backup"],
-            "kvcluster.rpc": ["SERVER_VERSION"],
-            "kvcluster.server.data_dir": ["find_peer_url"],
-            "kvcluster.server.driver": ["Driver"],
-            "kvcluster.server.listener": ["ClientListener"],
-            "kvcluster.server.member_server": ["MemberServer", "build_member_config"],
-            "kvcluster.server.restoring": ["extract_database", "restore_snapshot"],
-            "kvcluster.server.server": ["Server"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

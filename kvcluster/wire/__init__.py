@@ -47,17 +47,6 @@ from kvcluster.wire.method import (
 )
 
 if TYPE_CHECKING:
-    from kvcluster.wire.client import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome
-    from kvcluster.wire.limits import WireLimits
-    from kvcluster.wire.pipeline import Pipeline
-    from kvcluster.wire.server import ServerConnection
+    from kvcluster.wire._lazy_exports import *
 else:  # an embedded member has no connections
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "kvcluster.wire.client": ["CLIENT_LIMITS", "ClientConnection", "ClientStream", "Outcome"],
-            "kvcluster.wire.limits": ["WireLimits"],
-            "kvcluster.wire.pipeline": ["Pipeline"],
-            "kvcluster.wire.server": ["ServerConnection"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

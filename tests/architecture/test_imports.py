@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from kvcluster.support.lazy import STUB
 from tests.helpers.ports import free_ports
 from tests.helpers.processes import RUN_PYTEST, list_modules
 
@@ -177,6 +178,15 @@ def test_each_import_inside_a_function_has_a_reason():
 IMPORT = re.compile(r"^\s*from ((?:apiserver|kvcluster)[\w.]*) import (\([^)]*\)|[^\n]*)", re.M)
 
 
+def read_with_lazy_exports(path: Path) -> str:
+    """Returns the source of a module. In that of a package, plain imports replace the import of its stub."""
+    source = path.read_text()
+    if path.name != "__init__.py" or not path.with_name(STUB).exists():
+        return source
+    lazy_imports = re.sub(r" as \w+", "", path.with_name(STUB).read_text())
+    return re.sub(r"from \S+ import \*", lazy_imports, source)
+
+
 def imports(text: str) -> Iterator[tuple[str, list[str]]]:
     """(package, the words of one imported name), such as ("apiserver.objects.meta", ["has", "as", "has_field"])."""
     for package, names in IMPORT.findall(text):
@@ -190,7 +200,7 @@ def test_packages_offer_only_names_that_others_import():
     """Ruff does not report unused imports there, because offering names is what they are for. Public packages have __all__."""
     directories = ("apiserver", "kvcluster", "tests", "benchmarks", "examples", "tools")
     texts = {path: path.read_text() for top in directories for path in (ROOT / top).rglob("*.py")}
-    used = {(package, words[0]) for text in texts.values() for package, words in imports(text)}
+    used = {(package, words[0]) for path in texts for package, words in imports(read_with_lazy_exports(path))}
     wrong = []
     for path, text in texts.items():
         if (
@@ -201,6 +211,7 @@ def test_packages_offer_only_names_that_others_import():
             continue
         own = ".".join(path.relative_to(ROOT).parent.parts)
         offered = {words[-1] for package, words in imports(text) if package.startswith(f"{own}.")}
+        offered.discard("*")  # lazy exports are used as attributes of the package, because an import would load them
         unused = sorted(name for name in offered if (own, name) not in used and text.count(name) == 1)
         wrong += [f"{path.relative_to(ROOT)}: nobody imports {name}" for name in unused]
     assert not wrong, "\n".join(wrong)
@@ -222,7 +233,7 @@ def test_no_modules_import_each_other():
     names = {".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path for path in files}
     imports: dict[str, set[str]] = {name: set() for name in names}
     for name, path in names.items():
-        for module, imported_name in list_imported_names(path.read_text()):
+        for module, imported_name in list_imported_names(read_with_lazy_exports(path)):
             submodule = f"{module}.{imported_name}"
             imported = submodule if submodule in names else module
             if imported in names and imported != name:

@@ -9,11 +9,13 @@ import pkgutil
 import re
 import subprocess
 import sys
+import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
 
+from kvcluster.support.lazy import STUB, read_exports
 from tests.helpers.repetitions import integration_if
 from tests.helpers.waiting import WAIT_S
 
@@ -35,12 +37,26 @@ with apiserver.LocalCluster(nodes=0, authorization="RBAC") as kube:
 """
 
 
+def import_package(path: Path) -> str:
+    """Imports the package of an `__init__.py`, and returns its name."""
+    return importlib.import_module(".".join(path.parent.relative_to(ROOT).parts)).__name__
+
+
 @pytest.mark.parametrize("path", LAZY, ids=lambda path: str(path.parent.relative_to(ROOT)))
 def test_type_checkers_see_exactly_the_lazy_exports(path: Path):
-    (branch,) = (node for node in ast.parse(path.read_text()).body if isinstance(node, ast.If))
-    declared = {(statement.module, alias.name) for statement in branch.body for alias in statement.names}
-    exports = ast.literal_eval(branch.orelse[0].value.args[1])
-    assert {(module, name) for module, names in exports.items() for name in names} == declared
+    package = import_package(path)
+    statements = ast.parse(path.with_name(STUB).read_text()).body
+    declared = {alias.asname: statement.module for statement in statements for alias in statement.names}
+    assert read_exports(package) == declared
+    assert f"if TYPE_CHECKING:\n    from {package}._lazy_exports import *\nelse:" in re.sub(
+        "  #.*", "", path.read_text()
+    )
+
+
+def test_the_wheel_includes_the_stubs():
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    for package in PACKAGES:
+        assert "**/*.pyi" in settings["tool"]["setuptools"]["package-data"][package.name]
 
 
 @pytest.mark.integration
@@ -58,10 +74,8 @@ def test_a_cluster_runs_from_a_zip_file(tmp_path: Path):
 @pytest.mark.parametrize("path", LAZY, ids=lambda path: str(path.parent.relative_to(ROOT)))
 def test_no_submodule_hides_a_lazy_export(path: Path):
     """Importing a submodule sets an attribute of its package, and `__getattr__` is then no longer asked for that name."""
-    (branch,) = (node for node in ast.parse(path.read_text()).body if isinstance(node, ast.If))
-    exports = ast.literal_eval(branch.orelse[0].value.args[1])
-    package = ".".join(path.parent.relative_to(ROOT).parts)
-    names = {name for module, names in exports.items() if module != package for name in names}
+    package = import_package(path)
+    names = {name for name, module in read_exports(package).items() if module != package}
     assert not names & {module.name for module in pkgutil.iter_modules([str(path.parent)])}
 
 

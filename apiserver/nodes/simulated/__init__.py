@@ -20,25 +20,6 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.nodes.simulated.annotations import EXIT_CODE, SIMULATE
-    from apiserver.nodes.simulated.devices.device_driver import dry_run_devices
-    from apiserver.nodes.simulated.devices.devices import Devices, DeviceSource
-    from apiserver.nodes.simulated.faults.device_handle import DeviceHandle
-    from apiserver.nodes.simulated.faults.node_handle import NodeHandle
-    from apiserver.nodes.simulated.faults.pod_rules import PodRule, PodSelection, add_rules
-    from apiserver.nodes.simulated.fleet import Fleet
-    from apiserver.nodes.simulated.node.node_specs import NodeSpec
+    from apiserver.nodes.simulated._lazy_exports import *
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "apiserver.nodes.simulated.annotations": ["EXIT_CODE", "SIMULATE"],
-            "apiserver.nodes.simulated.devices.device_driver": ["dry_run_devices"],
-            "apiserver.nodes.simulated.faults.device_handle": ["DeviceHandle"],
-            "apiserver.nodes.simulated.devices.devices": ["Devices", "DeviceSource"],
-            "apiserver.nodes.simulated.fleet": ["Fleet"],
-            "apiserver.nodes.simulated.faults.node_handle": ["NodeHandle"],
-            "apiserver.nodes.simulated.node.node_specs": ["NodeSpec"],
-            "apiserver.nodes.simulated.faults.pod_rules": ["PodRule", "PodSelection", "add_rules"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

@@ -19,15 +19,6 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.nodes.streaming.commands import is_stream_request, serve_attached, serve_command
-    from apiserver.nodes.streaming.kubelet_server import KubeletServer, send_text
-    from apiserver.nodes.streaming.ports import serve_ports
+    from apiserver.nodes.streaming._lazy_exports import *
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "apiserver.nodes.streaming.commands": ["is_stream_request", "serve_attached", "serve_command"],
-            "apiserver.nodes.streaming.kubelet_server": ["KubeletServer", "send_text"],
-            "apiserver.nodes.streaming.ports": ["serve_ports"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

@@ -11,27 +11,6 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.objects.kinds.builtin import catalog, catalog_of
-    from apiserver.objects.kinds.decoding import decode_object
-    from apiserver.objects.kinds.documents.openapi import (
-        OpenApiDocument,
-        V2Encoder,
-        openapi_document,
-        openapi_index,
-        openapi_v2_document,
-    )
+    from apiserver.objects.kinds._lazy_exports import *
 else:  # for modules that rarely need these names, which are slow to load; all others import the defining module
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "apiserver.objects.kinds.builtin": ["catalog", "catalog_of"],
-            "apiserver.objects.kinds.decoding": ["decode_object"],
-            "apiserver.objects.kinds.documents.openapi": [
-                "OpenApiDocument",
-                "V2Encoder",
-                "openapi_document",
-                "openapi_index",
-                "openapi_v2_document",
-            ],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

@@ -45,18 +45,9 @@ from apiserver.server.admission.storage import CLAIM_RESIZE, STORAGE_IN_USE
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.server.admission.mutating_policies import MutatingPolicies
-    from apiserver.server.admission.validating_policies import ValidatingPolicies
-    from apiserver.server.admission.webhooks import Webhooks
+    from apiserver.server.admission._lazy_exports import *
 else:  # most servers have no policies and no webhooks
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "apiserver.server.admission.mutating_policies": ["MutatingPolicies"],
-            "apiserver.server.admission.validating_policies": ["ValidatingPolicies"],
-            "apiserver.server.admission.webhooks": ["Webhooks"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)
 
 PLUGINS: tuple[Plugin, ...] = (
     NAMESPACE_LIFECYCLE,

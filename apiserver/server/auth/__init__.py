@@ -59,17 +59,6 @@ from apiserver.server.auth.user import (
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy, read_default_role, reconcile
-    from apiserver.server.auth.escalation import escalation_message
-    from apiserver.server.auth.node_authorizer import NodeAuthorizer, Vertex, claim_of_volume, read_vertex
-    from apiserver.server.auth.rbac import RoleIndex
+    from apiserver.server.auth._lazy_exports import *
 else:  # only the modes RBAC and Node need these
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "apiserver.server.auth.bootstrap_policy": ["build_bootstrap_policy", "read_default_role", "reconcile"],
-            "apiserver.server.auth.escalation": ["escalation_message"],
-            "apiserver.server.auth.node_authorizer": ["NodeAuthorizer", "Vertex", "claim_of_volume", "read_vertex"],
-            "apiserver.server.auth.rbac": ["RoleIndex"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

@@ -1,0 +1,33 @@
+# The package imports these names on first use: kvcluster/support/lazy.py reads this file at run time.
+
+from kvcluster.client import codec as codec
+from kvcluster.client.admin import Alarm as Alarm
+from kvcluster.client.calls import UnaryCalls as UnaryCalls
+from kvcluster.client.channel import Channel as Channel
+from kvcluster.client.channel import open_channel as open_channel
+from kvcluster.client.endpoints import Endpoint as Endpoint
+from kvcluster.client.endpoints import TlsConfig as TlsConfig
+from kvcluster.client.endpoints import parse_endpoints as parse_endpoints
+from kvcluster.client.errors import TOKEN_ERRORS as TOKEN_ERRORS
+from kvcluster.client.errors import UNAVAILABLE as UNAVAILABLE
+from kvcluster.client.errors import ClientClosedError as ClientClosedError
+from kvcluster.client.errors import error_of as error_of
+from kvcluster.client.errors import is_retryable as is_retryable
+from kvcluster.client.interface import Client as Client
+from kvcluster.client.interface import Compare as Compare
+from kvcluster.client.interface import DeleteOp as DeleteOp
+from kvcluster.client.interface import DeleteResult as DeleteResult
+from kvcluster.client.interface import Event as Event
+from kvcluster.client.interface import KeyValue as KeyValue
+from kvcluster.client.interface import MemberInfo as MemberInfo
+from kvcluster.client.interface import PutIfResult as PutIfResult
+from kvcluster.client.interface import PutOp as PutOp
+from kvcluster.client.interface import RangeOp as RangeOp
+from kvcluster.client.interface import RangeResult as RangeResult
+from kvcluster.client.interface import TxnOp as TxnOp
+from kvcluster.client.interface import TxnResult as TxnResult
+from kvcluster.client.interface import Watcher as Watcher
+from kvcluster.client.interface import prefix_end as prefix_end
+from kvcluster.client.remote import RemoteClient as RemoteClient
+from kvcluster.client.remote import connect as connect
+from kvcluster.status_marker import STATUS_MARKER as STATUS_MARKER

@@ -24,10 +24,30 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration test-oldest test-core fast test-fast slow third-party real-images repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz mutants differential decisions dist constraints clean
+# Every target is in one of these groups. `make help` shows them in this order.
+DAILY_TARGETS := up test integration lint docs
+TEST_TARGETS := slow third-party test-core test-fast test-oldest real-images repeat
+SEARCH_TARGETS := sim torture fuzz mutants
+COMPARE_TARGETS := differential decisions conformance bench
+GENERATE_TARGETS := kinds proto compatibility constraints pictures explore-recordings load-recordings
+OTHER_TARGETS := demo fast dist clean help
+
+.PHONY: $(DAILY_TARGETS) $(TEST_TARGETS) $(SEARCH_TARGETS) $(COMPARE_TARGETS) $(GENERATE_TARGETS) $(OTHER_TARGETS)
+
+# Prints the heading $(1), and the targets $(2) with the comments of their rules.
+define show_targets
+echo '$(1):'; for target in $(2); do \
+  awk -F':.*## ' -v target=$$target '$$1 == target {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST); \
+done; echo
+endef
 
 help:  ## Show the targets
-	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@$(call show_targets,Every day,$(DAILY_TARGETS))
+	@$(call show_targets,More tests,$(TEST_TARGETS))
+	@$(call show_targets,Search for bugs,$(SEARCH_TARGETS))
+	@$(call show_targets,Compare with etcd and Kubernetes,$(COMPARE_TARGETS))
+	@$(call show_targets,Regenerate files,$(GENERATE_TARGETS))
+	@$(call show_targets,Other,$(OTHER_TARGETS))
 
 # pip, not python: an environment that was made without the package python3-venv has no pip, and this completes it.
 $(BIN)/pip:

@@ -20,7 +20,6 @@ import pytest
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import InformerFactory
 from apiserver.client.leader_election import LeaderElector
-from apiserver.dashboard.events import stream_events
 from apiserver.server.aggregation.aggregator import ApiAggregator
 from apiserver.server.assembly import server as assembly
 from apiserver.server.assembly.repair import RepairLoop
@@ -210,6 +209,8 @@ async def elected_controller(kube: LocalCluster) -> AsyncIterator[System]:
 
 @asynccontextmanager
 async def dashboard(kube: LocalCluster) -> AsyncIterator[System]:
+    from apiserver.dashboard.events import stream_events  # `make test-core` imports this file without the dashboard
+
     has_problems = asyncio.Event()
 
     async def read() -> None:

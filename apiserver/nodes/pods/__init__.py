@@ -23,12 +23,14 @@ Upstream: pkg/kubelet and pkg/kubelet/kuberuntime.
 from apiserver.nodes.pods.actions import ActionFailure, PodAction
 from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.nodes.pods.container_checks import check_user, validate_image_name
-from apiserver.nodes.pods.container_tracker import IMAGE, POD, RESOURCES
+from apiserver.nodes.pods.container_fields import SPEC_FIELDS
+from apiserver.nodes.pods.container_tracker import IMAGE, RESOURCES
 from apiserver.nodes.pods.environment import Find, build_environment, expand_sub_path
 from apiserver.nodes.pods.hosts import ClusterDns, hostname_of, hosts_file
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
-from apiserver.nodes.pods.probing import PROBE_ERROR, find_port
+from apiserver.nodes.pods.pod_size import pod_level_of
+from apiserver.nodes.pods.probing import PROBE_ERROR, PROBE_FIELDS, find_port, hook_of
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S
 from apiserver.nodes.pods.state_machine import CANCELLABLE, PodStateMachine, is_finished_early
 from apiserver.nodes.pods.status_writer import StatusWriter

@@ -13,17 +13,15 @@ from typing import Literal, cast
 from apiserver.nodes.pods import (
     IMAGE,
     RESOURCES,
+    SPEC_FIELDS,
     ActionFailure,
     ClusterDns,
     SizeLimit,
     expand_words,
     hostname_of,
     max_expansion_of,
+    pod_level_of,
 )
-from apiserver.nodes.pods.container_fields import (
-    SPEC_FIELDS,
-)
-from apiserver.nodes.pods.pod_size import pod_level_of
 from apiserver.nodes.runtime import (
     ContainerConfig,
     DnsConfig,

@@ -30,6 +30,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.pods import (
     CANCELLABLE,
     CONFIG_ERROR,
+    PROBE_FIELDS,
     ActionFailure,
     ClusterDns,
     DownwardApiSource,
@@ -42,10 +43,10 @@ from apiserver.nodes.pods import (
     build_status,
     check_user,
     expand_sub_path,
+    hook_of,
     hosts_file,
     max_expansion_of,
 )
-from apiserver.nodes.pods.probing import PROBE_FIELDS, hook_of
 from apiserver.nodes.reports.pod_conditions import format_os_error, preserve_timestamps
 from apiserver.nodes.runtime import Container, Limits, Mount, Runtime, RuntimeFailure
 from apiserver.objects import api

@@ -7,7 +7,7 @@ Informer objects are shared: copy them before changing them.
 Upstream: the `Reconciler` of controller-runtime.
 """
 
-# A constant such as api.PODS is also a string, so it matches both overloads of `find_object`. The first one applies.
+# A constant such as api.PODS is also a string, so it matches both overloads of a function. The first one applies.
 # mypy: disable-error-code="overload-overlap"
 
 from __future__ import annotations
@@ -280,9 +280,17 @@ async def delete_object(
         )
 
 
+@overload
 async def patch_metadata(
-    client: Client, resource: ResourceLike | str, obj: AnyObject, changes: dict[str, Any]
-) -> Object | None:
+    client: Client, resource: api.Resource[ObjectT], obj: AnyObject, changes: Object
+) -> ObjectT | None: ...
+@overload
+async def patch_metadata(
+    client: Client, resource: ResourceLike | str, obj: AnyObject, changes: Object
+) -> Object | None: ...
+async def patch_metadata(
+    client: Client, resource: ResourceLike | str, obj: AnyObject, changes: Object
+) -> AnyObject | None:
     """Patches metadata fields with optimistic concurrency. Returns the new object, or None if it is gone.
 
     Raises StatusError Conflict if the object has changed since it was read.

@@ -23,10 +23,11 @@ from apiserver.controllers.daemon_set.pods import (
 from apiserver.controllers.daemon_set.steady import SteadyNode, SteadyNodes
 from apiserver.controllers.workload import revisions
 from apiserver.controllers.workload.ownership import claim, index_orphans
-from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating
+from apiserver.controllers.workload.pod_control import BURST, is_namespace_terminating
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import batch_period_s, is_available, oldest_first
 from apiserver.errors import StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
 from kvcluster.support.timing.clock import backoff_s
 
@@ -39,14 +40,14 @@ The values are those of upstream's failedPodsBackoff.
 
 class DaemonSetController(PodOwnerController):
     workers = 2
-    resource = "apps/v1/daemonsets"
+    resource = api.DAEMON_SETS
     kind = "DaemonSet"
     component = "daemonset-controller"
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._nodes = context.informers.informer("nodes")
-        self._revisions = context.informers.informer(revisions.REVISIONS)
+        self._nodes = context.informers.informer(api.NODES)
+        self._revisions = context.informers.informer(api.CONTROLLER_REVISIONS)
         # The time of the last failure and the failure count, by (DaemonSet UID, node name).
         self._failed: dict[tuple[str, str], tuple[float, int]] = {}
         self._steady: dict[str, SteadyNodes] = {}  # by key
@@ -108,7 +109,7 @@ class DaemonSetController(PodOwnerController):
         if steady is None or not steady.is_valid_for(owner, hash_value):
             steady = self._steady[key] = SteadyNodes(owner, hash_value)
         owned = steady.find_other_pods(self._pods.owned_by(owner["metadata"]["uid"]))
-        claimed = await claim(self._client, PODS, owner, self._pods, self.matcher(owner), owned=owned)
+        claimed = await claim(self._client, api.PODS, owner, self._pods, self.matcher(owner), owned=owned)
         nodes, pods, skipped = steady.split(self._nodes.list(), claimed)
         by_node: dict[str, Objects] = {}
         for pod in oldest_first(pods):

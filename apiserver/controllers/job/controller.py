@@ -33,15 +33,15 @@ from apiserver.controllers.job.status import (
     sync_suspended_condition,
 )
 from apiserver.controllers.workload.ownership import claim, owner_of
-from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating
+from apiserver.controllers.workload.pod_control import BURST, is_namespace_terminating
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import batch_period_s, restarts, without_zeros
 from apiserver.errors import ORDINARY_ERRORS, InvalidNameError, StatusError, ignoring
+from apiserver.objects import api
 from apiserver.objects.meta import deep_copy, format_time
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 from kvcluster.support.process.tasks import finish_all
 
-JOBS = "batch/v1/jobs"
 MANAGER = "kubernetes.io/job-controller"
 RECHECK_S = 1.0
 """The delay before a Job rechecks pods that it could not delete because they had changed.
@@ -58,8 +58,8 @@ class OrphanedPod(NamedTuple):
     key: str
 
 
-class JobController(PodOwnerController[OrphanedPod]):
-    resource = JOBS
+class JobController(PodOwnerController[api.Job, OrphanedPod]):
+    resource = api.JOBS
     kind = "Job"
     component = "job-controller"
 
@@ -175,7 +175,7 @@ class JobController(PodOwnerController[OrphanedPod]):
         """
         owned = self._pods.owned_by(job["metadata"]["uid"])
         uncounted = [pod for pod in owned if pod["metadata"]["uid"] not in self._counted]
-        pods = await claim(self._client, PODS, job, self._pods, self.matcher(job), owned=uncounted)
+        pods = await claim(self._client, api.PODS, job, self._pods, self.matcher(job), owned=uncounted)
         for pod in pods:
             if (pod.get("status") or {}).get("reason") == OUTCOME_UNKNOWN:
                 continue  # it fails the Job even without the finalizer
@@ -269,7 +269,7 @@ class JobController(PodOwnerController[OrphanedPod]):
         status = {name: value for name, value in job["status"].items() if value or name in _POINTERS}
         if without_zeros(status) != without_zeros(before):
             with ignoring("NotFound"):
-                stored = await self._client.update_status(JOBS, {**job, "status": status})
+                stored = await self._client.update_status(api.JOBS, {**job, "status": status})
                 version = job["metadata"]["resourceVersion"]
                 if stored["metadata"]["resourceVersion"] != version:
                     self._replaced.setdefault(job["metadata"]["uid"], set()).add(version)
@@ -284,7 +284,7 @@ class JobController(PodOwnerController[OrphanedPod]):
         reference = controller_of(pod)
         if reference is not None and reference.get("kind") == "Job":
             with ignoring("NotFound"), suppress(InvalidNameError):  # no Job can have such a name
-                job = await self._client.get(JOBS, reference["name"], pod["metadata"]["namespace"])
+                job = await self._client.get(api.JOBS, reference["name"], pod["metadata"]["namespace"])
                 if job["metadata"]["uid"] == reference["uid"]:
                     return
         await self._remove_finalizer(pod)
@@ -295,7 +295,7 @@ class JobController(PodOwnerController[OrphanedPod]):
         identity = {"uid": metadata["uid"], **({"resourceVersion": metadata["resourceVersion"]} if unchanged else {})}
         patch = {"metadata": {**identity, "$deleteFromPrimitiveList/finalizers": [TRACKING]}}
         try:
-            await self._client.patch(PODS, metadata["name"], patch, metadata["namespace"], patch_type="strategic")
+            await self._client.patch(api.PODS, metadata["name"], patch, metadata["namespace"], patch_type="strategic")
         except StatusError as error:
             if error.reason not in ("NotFound", "Conflict"):
                 raise

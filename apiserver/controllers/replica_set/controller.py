@@ -13,7 +13,7 @@ from apiserver.client import Object, Objects, controller_of, find_condition, is_
 from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.replica_set.replicas import Replica, ReplicaCache, version_of
 from apiserver.controllers.workload.ownership import claim
-from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating, pod_from_template
+from apiserver.controllers.workload.pod_control import BURST, is_namespace_terminating, pod_from_template
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import (
     batch_period_s,
@@ -24,6 +24,7 @@ from apiserver.controllers.workload.pods import (
 )
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import format_time
 
 PROGRESS_S = 1.0
@@ -34,7 +35,7 @@ Each write also reconciles the Deployment, so more would slow down a large rollo
 
 
 class ReplicaSetController(PodOwnerController):
-    resource = "apps/v1/replicasets"
+    resource = api.REPLICA_SETS
     kind = "ReplicaSet"
     component = "replicaset-controller"
     counts_terminating = True
@@ -89,7 +90,7 @@ class ReplicaSetController(PodOwnerController):
         if cache is None or cache.version != version_of(owner):
             cache = self._replicas[key] = ReplicaCache(owner, self.matcher(owner))
         find = cache.find
-        claimed = await claim(self._client, PODS, owner, self._pods, lambda pod: find(pod).is_matching)
+        claimed = await claim(self._client, api.PODS, owner, self._pods, lambda pod: find(pod).is_matching)
         replicas = [find(pod) for pod in claimed]
         cache.evict_all_except(replicas)
         counted = [replica for replica in replicas if replica.is_active]
@@ -183,7 +184,7 @@ def _is_progress_only(owner: Object, status: Object) -> bool:
 class ReplicationControllerController(ReplicaSetController):
     """The controller of the legacy kind ReplicationController, whose selector is a map of labels."""
 
-    resource = "replicationcontrollers"
+    resource = api.REPLICATION_CONTROLLERS
     kind = "ReplicationController"
     component = "replication-controller"
     counts_terminating = False

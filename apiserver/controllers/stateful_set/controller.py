@@ -42,25 +42,23 @@ from apiserver.controllers.stateful_set.pods import (
 )
 from apiserver.controllers.workload import revisions
 from apiserver.controllers.workload.ownership import claim, index_orphans
-from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating, slow_start
+from apiserver.controllers.workload.pod_control import BURST, is_namespace_terminating, slow_start
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import batch_period_s, is_available
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
-
-STATEFUL_SETS = "apps/v1/statefulsets"
-CLAIMS = "persistentvolumeclaims"
+from apiserver.objects import api
 
 
 class StatefulSetController(PodOwnerController):
-    resource = STATEFUL_SETS
+    resource = api.STATEFUL_SETS
     kind = "StatefulSet"
     component = "statefulset-controller"
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._claims = context.informers.informer(CLAIMS)
-        self._revisions = context.informers.informer(revisions.REVISIONS)
+        self._claims = context.informers.informer(api.PERSISTENT_VOLUME_CLAIMS)
+        self._revisions = context.informers.informer(api.CONTROLLER_REVISIONS)
         index_orphans(self._revisions)
 
     def _delay_s(self, owner: Object) -> float:
@@ -78,7 +76,7 @@ class StatefulSetController(PodOwnerController):
         if owner is None or self._is_held(self.kind, owner):
             return
         now_s = self._clock.now_s()
-        pods = await claim(self._client, PODS, owner, self._pods, self.matcher(owner))
+        pods = await claim(self._client, api.PODS, owner, self._pods, self.matcher(owner))
         history = await revisions.ensure_revision(self._client, owner, self._revisions, revisions.HASH_LABEL)
         update = history.current
         names = {revision["metadata"]["name"]: revision for revision in history.revisions}
@@ -101,7 +99,7 @@ class StatefulSetController(PodOwnerController):
         before = owner.get("status") or {}
         if status != {name: before.get(name, 0) for name in status}:
             conditions = {"conditions": before["conditions"]} if before.get("conditions") else {}
-            await self._update_status(STATEFUL_SETS, owner, {**status, **conditions})
+            await self._update_status(api.STATEFUL_SETS, owner, {**status, **conditions})
 
     # ------------------------------------------------------------------------------------------------ writes
 
@@ -121,7 +119,7 @@ class StatefulSetController(PodOwnerController):
         """
         try:
             await self.create_claims(owner, pod)
-            created = await self._client.create(PODS, pod)
+            created = await self._client.create(api.PODS, pod)
         except StatusError as error:
             if error.reason != "AlreadyExists":
                 self.record_event(owner, "Create", pod, error)
@@ -133,7 +131,7 @@ class StatefulSetController(PodOwnerController):
     async def delete(self, owner: Object, pod: Object) -> None:
         metadata = pod["metadata"]
         try:
-            await self._client.delete(PODS, metadata["name"], metadata["namespace"], uid=metadata["uid"])
+            await self._client.delete(api.PODS, metadata["name"], metadata["namespace"], uid=metadata["uid"])
         except StatusError as error:
             if error.reason in ("NotFound", "Conflict"):
                 return
@@ -154,7 +152,7 @@ class StatefulSetController(PodOwnerController):
         if wanted.items() <= (metadata.get("labels") or {}).items():
             return False
         patch = {"metadata": {"uid": metadata["uid"], "labels": wanted}}
-        await self._client.patch(PODS, metadata["name"], patch, metadata["namespace"])
+        await self._client.patch(api.PODS, metadata["name"], patch, metadata["namespace"])
         return True
 
     async def create_claims(self, owner: Object, pod: Object) -> None:
@@ -174,7 +172,7 @@ class StatefulSetController(PodOwnerController):
                 metadata["ownerReferences"] = owners
             pod_ref = f"Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
             try:
-                await self._client.create(CLAIMS, built)
+                await self._client.create(api.PERSISTENT_VOLUME_CLAIMS, built)
             except StatusError as error:
                 if error.reason == "AlreadyExists":
                     continue
@@ -197,7 +195,7 @@ class StatefulSetController(PodOwnerController):
                 continue
             owners = claim_owners(owner, pvc, pod)
             if owners != (pvc["metadata"].get("ownerReferences") or []):
-                await patch_metadata(self._client, CLAIMS, pvc, {"ownerReferences": owners})
+                await patch_metadata(self._client, api.PERSISTENT_VOLUME_CLAIMS, pvc, {"ownerReferences": owners})
                 is_changed = True
         return is_changed
 

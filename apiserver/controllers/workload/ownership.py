@@ -10,21 +10,32 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from apiserver.client import Client, Informer, Object, Objects, ResourceName, controller_of, is_deleting
+from apiserver.client import (
+    Client,
+    Informer,
+    ResourceName,
+    controller_of,
+    is_deleting,
+)
 from apiserver.client.selection import find_selected, list_terms
 from apiserver.controllers.controller import patch_metadata
+from apiserver.controllers.workload.pods import Kind
 from apiserver.errors import conflict
+from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
 
 ORPHANS = "orphans"
 
+Workload = api.DaemonSet | api.Deployment | api.Job | api.ReplicaSet | api.ReplicationController | api.StatefulSet
+"""The kinds that own objects by label selector."""
 
-def index_orphans(informer: Informer) -> None:
+
+def index_orphans(informer: Informer[Kind]) -> None:
     """Indexes the labels of objects without a controller, so that `claim` finds them without a search."""
-    informer.store.add_index(ORPHANS, lambda obj: () if controller_of(obj) else list_terms(obj))
+    informer.store.add_index(ORPHANS, lambda child: () if controller_of(child) else list_terms(child))
 
 
-def controller_reference(owner: Object) -> Object:
+def controller_reference(owner: api.PartialObjectMetadata) -> api.OwnerReference:
     """Returns the owner reference that makes `owner` an object's controller, with blockOwnerDeletion set."""
     return {
         "apiVersion": owner["apiVersion"],
@@ -36,38 +47,38 @@ def controller_reference(owner: Object) -> Object:
     }
 
 
-def owner_of(obj: Object, kind: str, owners: Informer) -> Object | None:
-    """Returns the controller of `obj`, if it has this kind and still exists with the same UID, else None."""
-    reference = controller_of(obj)
+def owner_of(child: api.PartialObjectMetadata, kind: str, owners: Informer[Kind]) -> Kind | None:
+    """Returns the controller of `child`, if it has this kind and still exists with the same UID, else None."""
+    reference = controller_of(child)
     if reference is None or reference.get("kind") != kind:
         return None
-    owner = owners.get(reference["name"], obj["metadata"].get("namespace") or "")
+    owner = owners.get(reference["name"], child["metadata"].get("namespace") or "")
     return owner if owner is not None and owner["metadata"]["uid"] == reference["uid"] else None
 
 
-def selector_of(owner: Object) -> LabelSelector:
+def selector_of(owner: Workload) -> LabelSelector:
     """Returns the owner's selector. That of a ReplicationController is a map of labels."""
     selector = owner["spec"].get("selector")
     if owner["kind"] == "ReplicationController":
-        selector = {"matchLabels": selector}
+        return label_selector_of({"matchLabels": selector})
     return label_selector_of(selector)
 
 
-def selector_matches(owner: Object) -> Callable[[Object], bool]:
+def selector_matches(owner: Workload) -> Callable[[api.PartialObjectMetadata], bool]:
     """Returns a predicate that matches objects against the owner's selector."""
     selector = selector_of(owner)
-    return lambda obj: selector.matches(obj["metadata"].get("labels"))
+    return lambda child: selector.matches(child["metadata"].get("labels"))
 
 
 async def claim(
     client: Client,
-    resource: str,
-    owner: Object,
-    children: Informer,
-    matches: Callable[[Object], bool],
+    resource: api.Resource[Kind],
+    owner: Workload,
+    children: Informer[Kind],
+    matches: Callable[[Kind], bool],
     *,
-    owned: Objects | None = None,
-) -> Objects:
+    owned: list[Kind] | None = None,
+) -> list[Kind]:
     """Adopts and releases objects, and returns those that the owner controls afterward.
 
     An orphan must satisfy both the owner's selector and `matches`, which may be stricter.
@@ -79,7 +90,7 @@ async def claim(
     `owned` limits the owner's objects that are checked and returned, for a caller that knows the others to be unchanged.
     """
     uid, deleting = owner["metadata"]["uid"], is_deleting(owner)
-    claimed: Objects = []
+    claimed: list[Kind] = []
     if owned is None:
         owned = children.owned_by(uid)
     for child in owned:
@@ -98,13 +109,13 @@ async def claim(
         await _check_owner(client, owner)
     for orphan in orphans:
         references = [*(orphan["metadata"].get("ownerReferences") or ()), controller_reference(owner)]
-        adopted = await patch_metadata(client, resource, orphan, {"ownerReferences": references})
+        adopted: Kind | None = await patch_metadata(client, resource, orphan, {"ownerReferences": references})
         if adopted is not None:
             claimed.append(adopted)
     return claimed
 
 
-async def _check_owner(client: Client, owner: Object) -> None:
+async def _check_owner(client: Client, owner: Workload) -> None:
     """Rereads the owner from the server, because the informer's copy may be stale."""
     metadata, (group, _, version) = owner["metadata"], owner["apiVersion"].rpartition("/")
     resource = ResourceName(group, version, f"{owner['kind'].lower()}s")

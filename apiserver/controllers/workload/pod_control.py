@@ -13,9 +13,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from apiserver.client import Client, EventRecorder, Object, Objects
+from apiserver.client import Client, EventRecorder
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.errors import ORDINARY_ERRORS, StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import deep_copy
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.clock import Clock
@@ -23,7 +24,6 @@ from kvcluster.support.timing.clock import Clock
 EXPIRY_S = 300.0
 """Upstream's ExpectationsTimeout. If an event was missed, the owner is stuck for this long."""
 
-PODS = "pods"
 BURST = 500
 """The maximum number of creations or deletions in one reconcile.
 
@@ -84,17 +84,22 @@ class Expectations:
         self._expected.pop(key, None)
 
 
-def pod_from_template(template: Object, owner: Object, name_prefix: str = "") -> Object:
+def pod_from_template(
+    template: api.PodTemplateSpec, owner: api.PartialObjectMetadata, name_prefix: str = ""
+) -> api.Pod:
     """Builds a pod that the owner controls. `name_prefix` is its generateName, and defaults to the owner's name."""
     metadata = template.get("metadata") or {}
-    pod_metadata: Object = {
+    pod_metadata: api.ObjectMeta = {
         "generateName": name_prefix or f"{owner['metadata']['name']}-",
         "namespace": owner["metadata"]["namespace"],
         "ownerReferences": [controller_reference(owner)],
     }
-    for field in ("labels", "annotations", "finalizers"):
-        if metadata.get(field):
-            pod_metadata[field] = deep_copy(metadata[field])
+    if metadata.get("labels"):
+        pod_metadata["labels"] = deep_copy(metadata["labels"])
+    if metadata.get("annotations"):
+        pod_metadata["annotations"] = deep_copy(metadata["annotations"])
+    if metadata.get("finalizers"):
+        pod_metadata["finalizers"] = deep_copy(metadata["finalizers"])
     return {"apiVersion": "v1", "kind": "Pod", "metadata": pod_metadata, "spec": deep_copy(template.get("spec") or {})}
 
 
@@ -148,7 +153,14 @@ class PodControl:
         self._expectations = expectations
         self._busy_owners = 0
 
-    async def change(self, key: str, owner: Object, *, create: Objects = [], delete: Objects = []) -> None:  # noqa: B006
+    async def change(
+        self,
+        key: str,
+        owner: api.PartialObjectMetadata,
+        *,
+        create: Sequence[api.Pod] = (),
+        delete: Sequence[api.Pod] = (),
+    ) -> None:
         """Creates and deletes pods. Raises the first failure, usually a StatusError, and does not undo earlier changes."""
         self._busy_owners += 1
         try:
@@ -160,7 +172,9 @@ class PodControl:
         """Returns the number of concurrent requests that one owner may send."""
         return max(MAX_REQUESTS // self._busy_owners, 1)
 
-    async def _change(self, key: str, owner: Object, create: Objects, delete: Objects) -> None:
+    async def _change(
+        self, key: str, owner: api.PartialObjectMetadata, create: Sequence[api.Pod], delete: Sequence[api.Pod]
+    ) -> None:
         self._expectations.expect(key, len(create), [pod["metadata"]["uid"] for pod in delete])
         done, failure = await slow_start(create, lambda pod: self._create(owner, pod), self._concurrency_limit)
         if failure is not None:
@@ -175,19 +189,19 @@ class PodControl:
         if failures:
             raise failures[0]
 
-    async def _create(self, owner: Object, pod: Object) -> None:
+    async def _create(self, owner: api.PartialObjectMetadata, pod: api.Pod) -> None:
         try:
-            created = await self._client.create(PODS, pod)
+            created = await self._client.create(api.PODS, pod)
         except StatusError as error:
             if not is_namespace_terminating(error):
                 self._recorder.event(owner, "Warning", "FailedCreate", f"Error creating: {error.message}")
             raise
         self._recorder.event(owner, "Normal", "SuccessfulCreate", f"Created pod: {created['metadata']['name']}")
 
-    async def _delete(self, key: str, owner: Object, pod: Object) -> None:
+    async def _delete(self, key: str, owner: api.PartialObjectMetadata, pod: api.Pod) -> None:
         metadata = pod["metadata"]
         try:
-            await self._client.delete(PODS, metadata["name"], metadata["namespace"], uid=metadata["uid"])
+            await self._client.delete(api.PODS, metadata["name"], metadata["namespace"], uid=metadata["uid"])
         except BaseException as error:
             self._expectations.deletion_seen(key, metadata["uid"])
             if isinstance(error, StatusError) and error.reason in ("NotFound", "Conflict"):

@@ -10,17 +10,24 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Callable
+from typing import Any, Generic, TypeVar
 
-from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
+from apiserver.client import Informer, controller_of, is_deleting, key_of
 from apiserver.client.selection import SelectorIndex
 from apiserver.controllers.controller import Controller, ControllerContext, OtherKey
-from apiserver.controllers.workload.ownership import index_orphans, owner_of, selector_matches, selector_of
+from apiserver.controllers.workload.ownership import Workload, index_orphans, owner_of, selector_matches, selector_of
 from apiserver.controllers.workload.pod_control import EXPIRY_S, Expectations, PodControl
 from apiserver.controllers.workload.pods import is_relevant_change, next_available_s
+from apiserver.objects import api
+
+Owner = TypeVar("Owner", bound=Workload)
 
 
-class PodOwnerController(Controller[OtherKey]):
-    """A controller of pod owners. Subclasses set `resource`, `kind`, and the `component` that records Events."""
+class PodOwnerController(Controller[OtherKey], Generic[Owner, OtherKey]):
+    """A controller of pod owners. Subclasses set `resource`, `kind`, and the `component` that records Events.
+
+    The type arguments are the owner's type, and the type of the queue keys that are not strings, or `Never`.
+    """
 
     resource: str
     kind: str
@@ -28,8 +35,9 @@ class PodOwnerController(Controller[OtherKey]):
 
     def __init__(self, context: ControllerContext, **delays_s: float) -> None:
         super().__init__(context, **delays_s)
-        self._owners = context.informers.informer(self.resource)
-        self._pods = context.informers.informer("pods")
+        owners: Informer[Any] = context.informers.informer(self.resource)
+        self._owners: Informer[Owner] = owners  # the subclass declares the type of its resource
+        self._pods = context.informers.informer(api.PODS)
         self._expectations = Expectations(context.clock)
         self._recorder = context.recorder(self.component)
         self._control = PodControl(context.client, self._recorder, self._expectations)
@@ -40,21 +48,21 @@ class PodOwnerController(Controller[OtherKey]):
         self._pods.add_handler(on_add=self._pod_added, on_update=self._pod_updated, on_delete=self._pod_deleted)
 
     @abstractmethod
-    def _delay_s(self, owner: Object) -> float:
+    def _delay_s(self, owner: Owner) -> float:
         """Returns the seconds for which pod changes are batched before the owner is reconciled."""
 
-    def matcher(self, owner: Object) -> Callable[[Object], bool]:
+    def matcher(self, owner: Owner) -> Callable[[api.Pod], bool]:
         """Returns the predicate for the pods that the owner may control."""
         return selector_matches(owner)
 
-    def _owner_updated(self, old: Object, owner: Object) -> None:
+    def _owner_updated(self, old: Owner, owner: Owner) -> None:
         self.enqueue(owner)
 
-    def _owner_deleted(self, owner: Object) -> None:
+    def _owner_deleted(self, owner: Owner) -> None:
         self._expectations.forget(key_of(owner))
         self.enqueue(owner)
 
-    def _pod_added(self, pod: Object) -> None:
+    def _pod_added(self, pod: api.Pod) -> None:
         if is_deleting(pod):
             self._pod_deleted(pod)
             return
@@ -65,7 +73,7 @@ class PodOwnerController(Controller[OtherKey]):
             self._expectations.creation_seen(key_of(owner))
             self._pods_changed(owner)
 
-    def _pod_updated(self, old: Object, pod: Object) -> None:
+    def _pod_updated(self, old: api.Pod, pod: api.Pod) -> None:
         if not self._owners.store:
             return
         owner = former = owner_of(pod, self.kind, self._owners)
@@ -82,20 +90,20 @@ class PodOwnerController(Controller[OtherKey]):
         elif any(old["metadata"].get(field) != pod["metadata"].get(field) for field in ("labels", "ownerReferences")):
             self._enqueue_adopters(pod)
 
-    def _pod_deleted(self, pod: Object) -> None:
+    def _pod_deleted(self, pod: api.Pod) -> None:
         owner = owner_of(pod, self.kind, self._owners)
         if owner is not None:
             self._expectations.deletion_seen(key_of(owner), pod["metadata"]["uid"])
             self._pods_changed(owner)
 
-    def _is_relevant(self, old: Object, pod: Object) -> bool:
+    def _is_relevant(self, old: api.Pod, pod: api.Pod) -> bool:
         return is_relevant_change(old, pod)
 
-    def _pods_changed(self, owner: Object) -> None:
+    def _pods_changed(self, owner: Owner) -> None:
         if self._expectations.satisfied(key_of(owner)):
             self.queue.add_after(key_of(owner), self._delay_s(owner))
 
-    def _enqueue_adopters(self, pod: Object) -> None:
+    def _enqueue_adopters(self, pod: api.Pod) -> None:
         """Enqueues the owners that may adopt a pod without a controller."""
         if controller_of(pod) is None:
             for key in self._selectors.find_selecting(pod):
@@ -104,7 +112,13 @@ class PodOwnerController(Controller[OtherKey]):
                 if self.matcher(owner)(pod):
                     self.enqueue(owner)
 
-    def _reconcile_when_available(self, key: str, owner: Object, pods: Objects, now_s: float) -> None:
+    def _reconcile_when_available(
+        self,
+        key: str,
+        owner: api.DaemonSet | api.ReplicaSet | api.ReplicationController | api.StatefulSet,
+        pods: list[api.Pod],
+        now_s: float,
+    ) -> None:
         """Requeues the owner when a pod reaches minReadySeconds or the expectations expire. Neither causes an event.
 
         `now_s` must be the time at which this reconcile evaluated availability. With a later time, a pod that became

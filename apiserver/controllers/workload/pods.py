@@ -7,12 +7,23 @@ pkg/api/v1/pod (IsPodReady, IsPodAvailable).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Collection
+from typing import Any, TypeVar, cast
 
-from apiserver.client import Informer, Object, Objects, find_condition, is_deleting, is_finished, is_ready
+from apiserver.client import (
+    Informer,
+    ObjectT,
+    find_condition,
+    is_deleting,
+    is_finished,
+    is_ready,
+)
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 from apiserver.objects.placement.references import DELETION_COST
+
+Kind = TypeVar("Kind", bound=api.PartialObjectMetadata)
+"""The type of any built-in kind."""
 
 _PHASE_RANK = {"Pending": 0, "Unknown": 1, "Running": 2}
 
@@ -29,17 +40,17 @@ def batch_period_s(pods: int) -> float:
     return pods * _WAIT_PER_POD_S if pods >= _MIN_BATCHED_PODS else 0.0
 
 
-def is_active(pod: Object) -> bool:
+def is_active(pod: api.Pod) -> bool:
     """Returns whether the pod counts as a replica: it is neither finished nor being deleted."""
     return not is_finished(pod) and not is_deleting(pod)
 
 
-def is_terminating(pod: Object) -> bool:
+def is_terminating(pod: api.Pod) -> bool:
     """Returns whether the pod is being deleted and has not finished yet."""
     return is_deleting(pod) and not is_finished(pod)
 
 
-def long_running_containers(pod: Object) -> Objects:
+def long_running_containers(pod: api.Pod) -> list[api.Container]:
     """Returns the specs of the pod's containers and sidecars, without init containers that run to completion."""
     spec = pod["spec"]
     sidecars = [
@@ -48,23 +59,24 @@ def long_running_containers(pod: Object) -> Objects:
     return [*spec["containers"], *sidecars]
 
 
-def restarts(pod: Object) -> int:
+def restarts(pod: api.Pod) -> int:
     """Returns the total restart count of the pod's containers and init containers."""
     return sum(status.get("restartCount") or 0 for status in container_statuses(pod))
 
 
-def container_statuses(pod: Object) -> Objects:
+def container_statuses(pod: api.Pod) -> list[api.ContainerStatus]:
     """Returns the status of each container and init container."""
     status = pod.get("status") or {}
     return [*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ())]
 
 
-def without_zeros(fields: Object) -> Object:
-    """Returns the fields that are not 0 or empty. Servers differ in whether they write zero values."""
-    return {name: value for name, value in fields.items() if value}
+def without_zeros(fields: ObjectT, *, keep: Collection[str] = ()) -> ObjectT:
+    """Returns the fields that are not 0 or empty, and those in `keep`. Servers differ in whether they write zero values."""
+    remaining = {name: value for name, value in fields.items() if value or name in keep}
+    return cast(ObjectT, remaining)  # every field of an API type is optional
 
 
-def annotation_int(obj: Object, name: str) -> int:
+def annotation_int(obj: api.PartialObjectMetadata, name: str) -> int:
     """Returns the integer value of an annotation. As upstream, it is 0 if missing or not a number."""
     try:
         return int((obj["metadata"].get("annotations") or {}).get(name, 0))
@@ -72,37 +84,37 @@ def annotation_int(obj: Object, name: str) -> int:
         return 0
 
 
-def oldest_first(objects: Objects) -> Objects:
+def oldest_first(objects: list[Kind]) -> list[Kind]:
     """Returns the objects sorted by creation time, and then by name."""
     return sorted(objects, key=lambda obj: (obj["metadata"].get("creationTimestamp") or "", obj["metadata"]["name"]))
 
 
-def node_name_of(pod: Object) -> str:
+def node_name_of(pod: api.Pod) -> str:
     """Returns the name of the node that the pod is bound to, or "" if there is none."""
     return (pod.get("spec") or {}).get("nodeName") or ""
 
 
-def index_by_node(pods: Informer) -> None:
+def index_by_node(pods: Informer[api.Pod]) -> None:
     """Adds the index that `pods_on` needs."""
     pods.store.add_index("node", lambda pod: (node_name_of(pod),))
 
 
-def pods_on(node_name: str, pods: Informer) -> Objects:
+def pods_on(node_name: str, pods: Informer[api.Pod]) -> list[api.Pod]:
     return pods.store.by_index("node", node_name)
 
 
-def ready_since_s(pod: Object) -> float:
+def ready_since_s(pod: api.Pod) -> float:
     """Returns the time at which the pod became ready, in seconds since the epoch, or 0 if it is not ready."""
     since = (find_condition(pod, "Ready") or {}).get("lastTransitionTime")
     return parse_time(since) if since and is_ready(pod) else 0.0
 
 
-def is_available(pod: Object, min_ready_s: int, now_s: float) -> bool:
+def is_available(pod: api.Pod, min_ready_s: int, now_s: float) -> bool:
     """Returns whether the pod has been ready for at least `min_ready_s` seconds."""
     return is_ready(pod) and (min_ready_s <= 0 or ready_since_s(pod) + min_ready_s <= now_s)
 
 
-def is_relevant_change(old: Object, pod: Object) -> bool:
+def is_relevant_change(old: api.Pod, pod: api.Pod) -> bool:
     """Returns whether a pod update matters to controllers that count pods or publish their addresses."""
     before, after = old.get("status") or {}, pod.get("status") or {}
     return (
@@ -112,21 +124,21 @@ def is_relevant_change(old: Object, pod: Object) -> bool:
     )
 
 
-def _relevant_status(status: Object) -> tuple[object, ...]:
+def _relevant_status(status: api.PodStatus) -> tuple[object, ...]:
     return status.get("phase"), status.get("podIP"), status.get("podIPs")
 
 
-def _relevant_metadata(metadata: Object) -> tuple[object, ...]:
+def _relevant_metadata(metadata: api.ObjectMeta) -> tuple[object, ...]:
     return metadata.get("deletionTimestamp"), metadata.get("labels"), metadata.get("ownerReferences")
 
 
-def watch_pod_changes(pods: Informer, groups: Informer, changed: Callable[[Object], object]) -> None:
+def watch_pod_changes(pods: Informer[api.Pod], groups: Informer[Kind], changed: Callable[[api.Pod], object]) -> None:
     """Calls `changed` for each relevant pod change, and also with the old version if the labels changed.
 
     `groups` is the informer of the objects that select pods, such as Services.
     """
 
-    def updated(old: Object, pod: Object) -> None:
+    def updated(old: api.Pod, pod: api.Pod) -> None:
         if groups.store and is_relevant_change(old, pod):
             changed(pod)
             if old["metadata"].get("labels") != pod["metadata"].get("labels"):
@@ -135,7 +147,7 @@ def watch_pod_changes(pods: Informer, groups: Informer, changed: Callable[[Objec
     pods.add_handler(on_add=changed, on_update=updated, on_delete=changed)
 
 
-def is_progress_update(old: Object, pod: Object) -> bool:
+def is_progress_update(old: api.Pod, pod: api.Pod) -> bool:
     """Returns whether an update only moves a pod toward readiness. It may add labels, as a binding does."""
     before, after = old["metadata"], pod["metadata"]
     return (
@@ -146,11 +158,11 @@ def is_progress_update(old: Object, pod: Object) -> bool:
     )
 
 
-def _readiness(pod: Object) -> tuple[bool, float]:
+def _readiness(pod: api.Pod) -> tuple[bool, float]:
     return is_ready(pod), ready_since_s(pod)
 
 
-def rank_for_deletion(pods: Objects, *, for_job: bool = False) -> Objects:
+def rank_for_deletion(pods: list[api.Pod], *, for_job: bool = False) -> list[api.Pod]:
     """Returns the pods in the order in which to delete them.
 
     The criteria are, in order: unscheduled first; Pending before Unknown before Running; not ready before ready; lower
@@ -160,7 +172,7 @@ def rank_for_deletion(pods: Objects, *, for_job: bool = False) -> Objects:
     """
     pods_per_node = Counter(map(node_name_of, pods))
 
-    def rank(pod: Object) -> tuple[Any, ...]:
+    def rank(pod: api.Pod) -> tuple[Any, ...]:
         node = node_name_of(pod)
         status = pod.get("status") or {}
         created = pod["metadata"].get("creationTimestamp")
@@ -179,7 +191,7 @@ def rank_for_deletion(pods: Objects, *, for_job: bool = False) -> Objects:
     return sorted(pods, key=rank)
 
 
-def next_available_s(pods: Objects, min_ready_s: float, now_s: float) -> float | None:
+def next_available_s(pods: list[api.Pod], min_ready_s: float, now_s: float) -> float | None:
     """Returns the seconds until the next ready pod becomes available (minReadySeconds), or None if none will."""
     if not min_ready_s:
         return None

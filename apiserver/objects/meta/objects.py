@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, overload
+from typing import Any, cast, overload
 
 from apiserver.errors import bad_request
 from apiserver.objects import api
@@ -71,7 +71,17 @@ def is_condition_true(obj: AnyObject, type: str) -> bool:
     return (find_condition(obj, type) or {}).get("status") == "True"
 
 
-def set_condition(status: Object, condition: Object, now: str, *stamps: str) -> bool:
+def set_condition(
+    status: Object
+    | api.DeploymentStatus
+    | api.HorizontalPodAutoscalerStatus
+    | api.JobStatus
+    | api.NamespaceStatus
+    | api.PodDisruptionBudgetStatus,
+    condition: AnyObject,
+    now: str,
+    *stamps: str,
+) -> bool:
     """Sets or adds a condition in a status, in place. Returns False, and changes nothing, if it is already set.
 
     Args:
@@ -80,6 +90,7 @@ def set_condition(status: Object, condition: Object, now: str, *stamps: str) -> 
         now: The current time. It becomes lastTransitionTime if the condition's status has changed.
         *stamps: Other fields that get the time of this change, such as "lastUpdateTime".
     """
+    status = cast(Object, status)  # each kind has its own type of conditions
     conditions = list(status.get("conditions") or ())
     old = find_condition({"status": status}, condition["type"]) or {}
     if old and all(old.get(field) == value for field, value in condition.items()):

@@ -93,7 +93,7 @@ class EventRecorder:
         *,
         action: str = "",
         field_path: str = "",
-        related: Object | None = None,
+        related: AnyObject | None = None,
     ) -> None:
         """Queues an Event. It never blocks, and drops the Event if the queue is full.
 

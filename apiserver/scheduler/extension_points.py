@@ -354,12 +354,13 @@ class QueueingHintPlugin(EnqueueExtensions, Protocol):
     """Ignores events that cannot help any pod (upstream: QueueingHintFn)."""
 
     @abstractmethod
-    def queueing_hint(self, event: str, /, *objects: dict[str, Any]) -> bool:
+    def queueing_hint(self, event: str, /, *objects: Any) -> bool:
         """Examines a change of an object other than a node or a pod.
 
         Args:
             event: One of `events`.
             *objects: The old and the new version of an updated object, or just the object if it was added or deleted.
+                They are dicts, which a plugin may annotate with their kind, such as `api.StorageClass`.
 
         Returns:
             True retries the pods that wait for this event. False leaves them waiting.

@@ -116,7 +116,8 @@ class Scheduler:
             self.profiles = build_profiles(config, client, self._clock)
             pops_from_backoff = is_enabled("SchedulerPopFromBackoffQ")
         first = next(iter(self.profiles.values()))
-        if any(p.points["sort_key"][0][0] != first.points["sort_key"][0][0] for p in self.profiles.values()):
+        sort_plugin = first.points["sort_key"][0][0]
+        if any(profile.points["sort_key"][0][0] != sort_plugin for profile in self.profiles.values()):
             raise PluginError("all profiles share one queue, so they need the same sort_key plugin")
         self.cache = Cache(
             adds_topology_labels=self._features.enabled["PodTopologyLabelsAdmission"],

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Protocol
+from typing import Protocol, cast
 
 from apiserver.features import FeatureSet, current_features, is_enabled
 from apiserver.objects import api
@@ -75,9 +75,9 @@ def taint_rule_version() -> str:
     return "resource.k8s.io/v1" if is_enabled("DeviceTaintRulesInV1") else "resource.k8s.io/v1beta2"
 
 
-def taint_rule_resource() -> str:
+def taint_rule_resource() -> api.Resource[api.DeviceTaintRule]:
     """Returns the resource of DeviceTaintRules in the current cluster, for a client."""
-    return f"{taint_rule_version()}/devicetaintrules"
+    return cast("api.Resource[api.DeviceTaintRule]", f"{taint_rule_version()}/devicetaintrules")
 
 
 def rule_selects(rule: api.DeviceTaintRule | Object, driver: str, pool: str, device_name: str) -> bool:

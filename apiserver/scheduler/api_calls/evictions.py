@@ -9,6 +9,7 @@ import logging
 
 from apiserver.client import Client, EventRecorder
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import build_conditions_patch
 from apiserver.scheduler.api_calls.reports import build_condition
 from apiserver.scheduler.cache.pod_info import PodInfo
@@ -28,8 +29,8 @@ async def evict(
     )
     try:
         patch = {"status": build_conditions_patch(victim.pod, [condition])}
-        await client.patch_status("pods", key.name, patch, namespace=key.namespace)
-        await client.delete("pods", key.name, key.namespace, uid=key.uid)
+        await client.patch_status(api.PODS, key.name, patch, namespace=key.namespace)
+        await client.delete(api.PODS, key.name, key.namespace, uid=key.uid)
     except (StatusError, ServerUnreachableError) as failure:
         if isinstance(failure, StatusError) and failure.reason == "NotFound":
             return True

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from apiserver.client import Client, EventRecorder, Object, TimerClock, WorkQueue
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError, ignoring
+from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from kvcluster.support.process.failed_checks import report_bug
@@ -107,7 +108,7 @@ class Reporter:
         self._in_progress[key] = asyncio.Event()
         try:
             with ignoring("NotFound"):
-                await self._client.patch_status("pods", key.name, {"status": fields}, namespace=key.namespace)
+                await self._client.patch_status(api.PODS, key.name, {"status": fields}, namespace=key.namespace)
         finally:
             self._in_progress.pop(key).set()
         if self._patches.get(key) is fields:  # otherwise more fields have been added meanwhile

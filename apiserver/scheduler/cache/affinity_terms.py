@@ -6,12 +6,13 @@ Upstream: AffinityTerm in pkg/scheduler/framework.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Final, NamedTuple
 
+from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
 
-REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
+REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 
 NamespaceLabels = Mapping[str, Mapping[str, str]]
 
@@ -38,23 +39,24 @@ class AffinityTerm(NamedTuple):
         return self.selector.matches(labels)
 
 
-def _parse(term: dict[str, Any], namespace: str, is_anti: bool, weight: int) -> AffinityTerm:
+def _parse(term: api.PodAffinityTerm, namespace: str, is_anti: bool, weight: int) -> AffinityTerm:
     namespace_selector = term.get("namespaceSelector")
     names = tuple(term.get("namespaces") or ())
     if not names and namespace_selector is None:
         names = (namespace,)
     return AffinityTerm(
-        is_anti, -weight if is_anti else weight, term.get("topologyKey", ""),
+        is_anti, -weight if is_anti else weight, term.get("topologyKey") or "",
         label_selector_of(term.get("labelSelector")), names,
         None if namespace_selector is None else label_selector_of(namespace_selector),
     )  # fmt: skip
 
 
-def affinity_terms(affinity: dict[str, Any], namespace: str) -> tuple[AffinityTerm, ...]:
+def affinity_terms(affinity: api.Affinity, namespace: str) -> tuple[AffinityTerm, ...]:
     """Returns all affinity and anti-affinity terms of a pod in this namespace."""
     terms = []
-    for field, is_anti in (("podAffinity", False), ("podAntiAffinity", True)):
-        rules = affinity.get(field) or {}
+    for rules, is_anti in ((affinity.get("podAffinity"), False), (affinity.get("podAntiAffinity"), True)):
+        if not rules:
+            continue
         terms += [_parse(term, namespace, is_anti, 0) for term in rules.get(REQUIRED) or ()]
         for weighted in rules.get(PREFERRED) or ():
             terms.append(

@@ -17,8 +17,9 @@ Upstream: pkg/scheduler/backend/cache.
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import topology_labels
 from apiserver.scheduler.cache.node_index import NodeIndex
 from apiserver.scheduler.cache.node_info import NodeInfo, is_same_for_plugins
@@ -126,7 +127,7 @@ class Cache:
 
     # ---- nodes ----
 
-    def set_node(self, node: dict[str, Any]) -> bool:
+    def set_node(self, node: api.Node) -> bool:
         """Adds or updates a node. Returns False if no change is a reason to retry unschedulable pods."""
         name = node["metadata"]["name"]
         known = self.nodes.get(name)
@@ -242,7 +243,7 @@ class Cache:
         self._assumed.pop(pod.key, None)
         self._place(pod)
 
-    def refresh(self, key: PodKey, pod: dict[str, Any]) -> bool:
+    def refresh(self, key: PodKey, pod: api.Pod) -> bool:
         """Stores a new version of a pod if nothing that plugins use has changed. Otherwise returns False."""
         known = self.pods.all.get(key)
         if known is None or self._records_all_changes or not known.refresh(pod):

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from apiserver.objects import api
+from apiserver.objects.meta import Object
 from apiserver.objects.placement.resources import Resources, parse_resource_list
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 
@@ -34,14 +36,14 @@ class NodeInfo:
         "pods_with_terms",
     )  # fmt: skip
 
-    def __init__(self, node: dict[str, Any], before: NodeInfo | None = None) -> None:
-        metadata = node["metadata"]
-        spec = node.get("spec") or {}
-        status = node.get("status") or {}
-        self.node = node
+    def __init__(self, node: api.Node | Object, before: NodeInfo | None = None) -> None:
+        self.node: api.Node = node  # type: ignore[assignment]  # a user's dict gets its type here; `cast` would cost a call
+        metadata = self.node["metadata"]
+        spec = self.node.get("spec") or {}
+        status = self.node.get("status") or {}
         self.name: str = metadata["name"]
         self.labels: dict[str, str] = metadata.get("labels") or {}
-        self.taints: list[dict[str, Any]] = spec.get("taints") or []
+        self.taints: list[api.Taint] = spec.get("taints") or []
         self.unschedulable = bool(spec.get("unschedulable"))
         if before is None or before.node is not node:
             self.allocatable = parse_resource_list(status.get("allocatable") or status.get("capacity"))
@@ -82,14 +84,20 @@ class NodeInfo:
         return NodeInfo(self.node, self)
 
 
-def is_same_for_plugins(old: dict[str, Any], new: dict[str, Any]) -> bool:
+def is_same_for_plugins(old: api.Node, new: api.Node) -> bool:
     """Returns whether two versions of a node differ only in fields that plugins do not use, such as timestamps."""
     return _used_fields(old) == _used_fields(new)
 
 
-def _used_fields(node: dict[str, Any]) -> tuple[Any, ...]:
+def _used_fields(node: api.Node) -> tuple[Any, ...]:
     metadata, status = node["metadata"], node.get("status") or {}
     conditions = [(condition.get("type"), condition.get("status")) for condition in status.get("conditions") or ()]
-    names = ("allocatable", "capacity", "images", "volumesAttached", "features", "declaredFeatures")
-    fields = [status.get(name) for name in names]
+    fields = [
+        status.get("allocatable"),
+        status.get("capacity"),
+        status.get("images"),
+        status.get("volumesAttached"),
+        status.get("features"),
+        status.get("declaredFeatures"),
+    ]
     return metadata.get("labels"), metadata.get("annotations"), node.get("spec"), conditions, fields

@@ -175,12 +175,12 @@ def _search(nodes: NodeSet, rankings: Sequence[list[tuple[int, NodeSet]]], neede
         if not common:
             continue
         nodes ^= common
-        rest, found = _search(common, others, needed - score)
-        if not found:
+        rest, best_of_common = _search(common, others, needed - score)
+        if not best_of_common:
             continue
         if score + rest > needed:
             needed = score + rest
-            best = found
+            best = best_of_common
         else:
-            best |= found
+            best |= best_of_common
     return needed, best

@@ -92,14 +92,14 @@ class PodIndex:
                 fewest = groups
         if fewest is None:
             return self.all
-        found: Pods = {}
+        candidates: Pods = {}
         for pods in fewest:
-            found.update(pods)
-        return found
+            candidates.update(pods)
+        return candidates
 
     def find_selecting(self, labels: Mapping[str, str]) -> Pods:
         """Returns at least the pods with an affinity term that selects these labels."""
-        found: Pods = {}
+        candidates: Pods = {}
         for label in [ANY_LABEL, *labels.items()]:
-            found.update(self._by_term_label.get(label, {}))
-        return found
+            candidates.update(self._by_term_label.get(label, {}))
+        return candidates

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from apiserver.client import controller_of, is_finished
-from apiserver.objects.meta import label_selector_of
+from apiserver.objects import api
+from apiserver.objects.meta import Object, label_selector_of
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.objects.placement.resizing import reserved_requests
 from apiserver.objects.placement.resources import Resources, resource_list_of
@@ -26,17 +27,17 @@ class PodKey(NamedTuple):
     uid: str
 
 
-def key_of(pod: dict[str, Any]) -> PodKey:
+def key_of(pod: api.Pod) -> PodKey:
     metadata = pod["metadata"]
-    return PodKey(metadata.get("namespace", ""), metadata["name"], metadata.get("uid", ""))
+    return PodKey(metadata.get("namespace") or "", metadata["name"], metadata.get("uid") or "")
 
 
-def scheduler_of(pod: dict[str, Any]) -> str:
+def scheduler_of(pod: api.Pod) -> str:
     """Returns the pod's scheduler name, which selects a profile. It never changes."""
     return (pod.get("spec") or {}).get("schedulerName") or "default-scheduler"
 
 
-def nomination_of(pod: dict[str, Any]) -> str:
+def nomination_of(pod: api.Pod) -> str:
     """Returns the pod's `status.nominatedNodeName`, or ""."""
     return (pod.get("status") or {}).get("nominatedNodeName") or ""
 
@@ -45,7 +46,7 @@ NON_ZERO_REQUESTS = {"cpu": 100, "memory": 200 * 1024 * 1024}
 """The default requests used to score a container without requests, as in Kubernetes, so that such pods are spread too."""
 
 
-def _default_requests(spec: dict[str, Any], requests: Mapping[str, int]) -> dict[str, int]:
+def _default_requests(spec: api.PodSpec, requests: Mapping[str, int]) -> dict[str, int]:
     """Returns the default requests for the containers of a pod. Upstream: getNonMissingContainerRequests.
 
     In a pod with pod-level requests, a default applies only if neither the pod nor any container requests the resource.
@@ -55,17 +56,18 @@ def _default_requests(spec: dict[str, Any], requests: Mapping[str, int]) -> dict
     return {name: amount for name, amount in NON_ZERO_REQUESTS.items() if name not in requests}
 
 
-def _scored_requests(pod: dict[str, Any], spec: dict[str, Any], requests: Resources) -> Resources:
+def _scored_requests(pod: api.Pod, spec: api.PodSpec, requests: Resources) -> Resources:
     """Returns the requests for scoring. They are the object `requests` itself unless a default applies."""
-    if pod["metadata"].get("generation", 1) == 1:  # otherwise the pod may be resized, and its status has requests too
-        containers = [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
+    # A pod of a later generation may be resized, and then its status has requests too.
+    if pod["metadata"].get("generation") in (None, 1):
+        containers: list[api.Container] = [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
         if all(resource_list_of(container, "requests").keys() >= NON_ZERO_REQUESTS.keys() for container in containers):
             return requests
     scored = reserved_requests(pod, _default_requests(spec, requests))
     return requests if scored == requests else scored
 
 
-def _selected_labels(spec: dict[str, Any], terms: tuple[AffinityTerm, ...]) -> tuple[str, ...]:
+def _selected_labels(spec: api.PodSpec, terms: tuple[AffinityTerm, ...]) -> tuple[str, ...]:
     """Returns the pod label keys that the pod's affinity terms and spread constraints select by."""
     keys: dict[str, None] = {}
     selectors = [term.selector for term in terms]
@@ -77,7 +79,7 @@ def _selected_labels(spec: dict[str, Any], terms: tuple[AffinityTerm, ...]) -> t
     return tuple(keys)
 
 
-def _claims(name: str, spec: dict[str, Any]) -> tuple[str, ...]:
+def _claims(name: str, spec: api.PodSpec) -> tuple[str, ...]:
     """Returns the names of a pod's PVCs, including those of ephemeral volumes."""
     return tuple(filter(None, (pvc_name_of(volume, name) for volume in spec.get("volumes") or ())))
 
@@ -112,23 +114,23 @@ class PodInfo:
         "selects",
     )  # fmt: skip
 
-    def __init__(self, pod: dict[str, Any], equal: PodInfo | None = None) -> None:
+    def __init__(self, pod: api.Pod | Object, equal: PodInfo | None = None) -> None:
         # `equal` is the same pod with another node. Its parsed fields are reused.
-        metadata, spec = pod["metadata"], pod.get("spec") or {}
-        self.pod = pod
-        self.spec: dict[str, Any] = spec
+        self.pod: api.Pod = pod  # type: ignore[assignment]  # a user's dict gets its type here; `cast` would cost a call
+        metadata, spec = self.pod["metadata"], self.pod.get("spec") or {}
+        self.spec: api.PodSpec = spec
         self.node_name: str = spec.get("nodeName") or ""
         if equal is None:
-            self.key = key_of(pod)
+            self.key = key_of(self.pod)
             self.labels: dict[str, str] = metadata.get("labels") or {}
             self.priority: int = spec.get("priority") or 0
-            self.scheduler_name: str = scheduler_of(pod)
+            self.scheduler_name: str = scheduler_of(self.pod)
             self.requests = reserved_requests(pod)
-            self.scored = _scored_requests(pod, spec, self.requests)
-            self.tolerations: list[dict[str, Any]] = spec.get("tolerations") or []
+            self.scored = _scored_requests(self.pod, spec, self.requests)
+            self.tolerations: list[api.Toleration] = spec.get("tolerations") or []
             self.host_ports = host_ports(spec)
             self.claims = _claims(self.key.name, spec)
-            self.gates: list[dict[str, Any]] = spec.get("schedulingGates") or []
+            self.gates: list[api.PodSchedulingGate] = spec.get("schedulingGates") or []
             self.is_terminating = bool(metadata.get("deletionTimestamp"))
             owner = controller_of(pod) or {}
             self.owner: str = owner.get("uid", "")
@@ -161,10 +163,12 @@ class PodInfo:
 
     def without_node(self) -> PodInfo:
         """Returns a copy of the pod without `spec.nodeName`."""
-        spec = {name: value for name, value in self.spec.items() if name != "nodeName"}
+        spec = self.spec.copy()
+        if "nodeName" in spec:
+            del spec["nodeName"]
         return PodInfo({**self.pod, "spec": spec}, self)
 
-    def refresh(self, pod: dict[str, Any]) -> bool:
+    def refresh(self, pod: api.Pod) -> bool:
         """Stores a new version of the pod if no field that plugins use has changed. Otherwise returns False."""
         metadata = pod["metadata"]
         same = self.spec == pod.get("spec") and self.labels == (metadata.get("labels") or {})

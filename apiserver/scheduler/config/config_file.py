@@ -23,12 +23,13 @@ Upstream: pkg/scheduler/apis/config/v1/defaults.go, pkg/scheduler/apis/config/va
 from __future__ import annotations
 
 from base64 import b64decode
-from typing import Any
+from typing import Any, Literal, cast
 
 from apiserver.errors import Causes
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.objects.meta import Object, check_qualified_name, child, duplicate, invalid, missing
+from apiserver.objects.meta import check_qualified_name, child, duplicate, invalid, missing
 from apiserver.objects.placement.resources import is_native
+from apiserver.scheduler.config import decoded
 from apiserver.scheduler.config.config import ProfileConfig, SchedulerConfig
 from apiserver.scheduler.config.config_types import API_VERSION, decode_strictly, parse_duration_s, raise_field_errors
 from apiserver.scheduler.config.extender_config import ExtenderConfig
@@ -36,8 +37,17 @@ from apiserver.scheduler.config.plugin_args import VALIDATORS, decode_args, vali
 from apiserver.scheduler.config.plugin_sets import POINTS
 from apiserver.scheduler.runtime.profile import PluginError
 
-_DEFAULTS: Object = {"parallelism": 16, "podInitialBackoffSeconds": 1, "podMaxBackoffSeconds": 10, "profiles": [{}]}
-_LEASE_DURATIONS = {"leaseDuration": "15s", "renewDeadline": "10s", "retryPeriod": "2s"}
+_DEFAULTS: decoded.Configuration = {
+    "parallelism": 16,
+    "podInitialBackoffSeconds": 1,
+    "podMaxBackoffSeconds": 10,
+    "profiles": [{}],
+}
+_LEASE_DURATIONS: dict[Literal["leaseDuration", "renewDeadline", "retryPeriod"], str] = {
+    "leaseDuration": "15s",
+    "renewDeadline": "10s",
+    "retryPeriod": "2s",
+}
 _REMOVED_PLUGINS = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits")
 _REMOVED = f'was invalid in version "v1" (KubeSchedulerConfiguration is version "{API_VERSION}")'
 
@@ -60,8 +70,9 @@ def parse_config(document: Any, *, version: str = DEFAULT_VERSION) -> SchedulerC
 
 
 def _parse_config(document: Any) -> SchedulerConfig:
-    config = _DEFAULTS | decode_strictly(document, "KubeSchedulerConfiguration")
-    profiles: list[Object] = config["profiles"]
+    # Strict decoding has checked the types of all fields.
+    config = _DEFAULTS | cast(decoded.Configuration, decode_strictly(document, "KubeSchedulerConfiguration"))
+    profiles = config["profiles"]
     if len(profiles) == 1:
         profiles = config["profiles"] = [{"schedulerName": ProfileConfig().name, **profiles[0]}]
     for index, profile in enumerate(profiles):
@@ -72,12 +83,12 @@ def _parse_config(document: Any) -> SchedulerConfig:
         float(config["podInitialBackoffSeconds"]),
         float(config["podMaxBackoffSeconds"]),
         extenders=tuple(
-            _to_extender(extender, f"extenders[{i}]") for i, extender in enumerate(config.get("extenders", ()))
+            _to_extender(extender, f"extenders[{index}]") for index, extender in enumerate(config.get("extenders", ()))
         ),
     )
 
 
-def _decode_plugin_config(profile: Object, path: str) -> None:
+def _decode_plugin_config(profile: decoded.Profile, path: str) -> None:
     for index, entry in enumerate(profile.get("pluginConfig", ())):
         try:
             if entry.setdefault("name", "") in VALIDATORS:
@@ -88,17 +99,16 @@ def _decode_plugin_config(profile: Object, path: str) -> None:
             ) from None
 
 
-def _entries(profile: Object, point: str, which: str) -> list[tuple[str, int]]:
+def _entries(profile: decoded.Profile, point: str, which: Literal["enabled", "disabled"]) -> list[tuple[str, int]]:
     """Returns the enabled or disabled plugins of an extension point. A missing weight is 1, not the plugin's default."""
     return [(plugin.get("name", ""), plugin.get("weight", 1)) for plugin in _plugin_set(profile, point).get(which, ())]
 
 
-def _plugin_set(profile: Object, point: str) -> Object:
-    plugin_set: Object = profile.get("plugins", {}).get(point, {})
-    return plugin_set
+def _plugin_set(profile: decoded.Profile, point: str) -> decoded.PluginSet:
+    return profile.get("plugins", {}).get(point, {})
 
 
-def _to_profile(profile: Object, default_percentage: int) -> ProfileConfig:
+def _to_profile(profile: decoded.Profile, default_percentage: int) -> ProfileConfig:
     points = {point: POINTS.get(point, point) for point in profile.get("plugins", ()) if point != "multiPoint"}
     return ProfileConfig(
         name=profile["schedulerName"],
@@ -114,7 +124,7 @@ def _to_profile(profile: Object, default_percentage: int) -> ProfileConfig:
     )
 
 
-def _to_extender(extender: Object, path: str) -> ExtenderConfig:
+def _to_extender(extender: decoded.Extender, path: str) -> ExtenderConfig:
     tls, resources = extender.get("tlsConfig", {}), extender.get("managedResources", ())
     timeout_s = parse_duration_s(extender.get("httpTimeout", "0"), f"{path}.httpTimeout")
     has_ca = "caFile" in tls or "caData" in tls
@@ -145,7 +155,7 @@ def _to_extender(extender: Object, path: str) -> ExtenderConfig:
 # Validation -----------------------------------------------------------------------------------------------------------
 
 
-def _validate(config: Object) -> Causes:
+def _validate(config: decoded.Configuration) -> Causes:
     if (burst := config.get("clientConnection", {}).get("burst", 0)) < 0:
         yield invalid("clientConnection.burst", burst, "must be non-negative")
     yield from _validate_leader_election(config.get("leaderElection", {}))
@@ -166,7 +176,7 @@ def _validate(config: Object) -> Causes:
     yield from _validate_extenders(config.get("extenders", []))
 
 
-def _validate_leader_election(election: Object) -> Causes:
+def _validate_leader_election(election: decoded.LeaderElection) -> Causes:
     durations = {
         field: election[field] if parse_duration_s(election.get(field, "0"), f"leaderElection.{field}") else default
         for field, default in _LEASE_DURATIONS.items()
@@ -185,12 +195,12 @@ def _validate_leader_election(election: Object) -> Causes:
         yield invalid("leaderElection.resourceLock", election["resourceLock"], 'resourceLock value must be "leases"')
 
 
-def _validate_percentage(obj: Object, path: str) -> Causes:
-    if not 0 <= (percentage := obj.get("percentageOfNodesToScore", 0)) <= 100:
+def _validate_percentage(settings: decoded.Configuration | decoded.Profile, path: str) -> Causes:
+    if not 0 <= (percentage := settings.get("percentageOfNodesToScore", 0)) <= 100:
         yield invalid(child(path, "percentageOfNodesToScore"), percentage, "not in valid range [0-100]")
 
 
-def _validate_profile(profile: Object, path: str) -> Causes:
+def _validate_profile(profile: decoded.Profile, path: str) -> Causes:
     if not profile.get("schedulerName"):
         yield missing(f"{path}.schedulerName")
     yield from _validate_percentage(profile, path)
@@ -212,7 +222,7 @@ def _validate_profile(profile: Object, path: str) -> Causes:
             yield from VALIDATORS[name](entry["args"], f"{where}.args")
 
 
-def _validate_queue_sort(profiles: list[Object]) -> Causes:
+def _validate_queue_sort(profiles: list[decoded.Profile]) -> Causes:
     """Validates that all profiles use the same QueueSort plugin, because they share one queue."""
     first, enabled = profiles[0], _entries(profiles[0], "queueSort", "enabled")
     if len(enabled) > 1:
@@ -230,7 +240,7 @@ def _validate_queue_sort(profiles: list[Object]) -> Causes:
                 yield invalid(f"profiles[{index}].pluginConfig.args", entry.get("args"), rule)
 
 
-def _validate_extenders(extenders: list[Object]) -> Causes:
+def _validate_extenders(extenders: list[decoded.Extender]) -> Causes:
     seen = []
     for index, extender in enumerate(extenders):
         if "prioritizeVerb" in extender and (weight := extender.get("weight", 0)) <= 0:

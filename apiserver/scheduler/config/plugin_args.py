@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import pairwise
-from typing import Any
+from typing import Any, Literal
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import (
+    AnyObject,
     Object,
     at,
     check_label_value,
@@ -25,6 +27,7 @@ from apiserver.objects.meta import (
     not_supported,
 )
 from apiserver.scheduler.cache.affinity_terms import PREFERRED, REQUIRED
+from apiserver.scheduler.config import decoded
 from apiserver.scheduler.config.config_types import API_VERSION, decode_strictly, parse_duration_s
 
 _STRATEGIES = ("LeastAllocated", "MostAllocated", "RequestedToCapacityRatio")
@@ -45,9 +48,9 @@ def validate_qualified_name(name: str, path: str) -> list[Cause]:
     return [invalid(path, name, problem) for problem in check_qualified_name(name)]
 
 
-def _in_range(obj: Object, path: str, field: str, highest: int) -> Causes:
-    if not 0 <= obj.get(field, 0) <= highest:
-        yield invalid(child(path, field), obj[field], f"not in valid range [0, {highest}]")
+def _in_range(settings: AnyObject, path: str, field: str, highest: int) -> Causes:
+    if not 0 <= settings.get(field, 0) <= highest:
+        yield invalid(child(path, field), settings[field], f"not in valid range [0, {highest}]")
 
 
 def _default_preemption(args: Object, path: str) -> Causes:
@@ -70,7 +73,7 @@ def _inter_pod_affinity(args: Object, path: str) -> Causes:
     return _in_range(args, path, "hardPodAffinityWeight", 100)
 
 
-def _node_affinity(args: Object, path: str) -> Causes:
+def _node_affinity(args: decoded.NodeAffinityArgs, path: str) -> Causes:
     """Validates like nodeaffinity.NewNodeSelector, which is more lenient than the validation of pods."""
     affinity, path = args.get("addedAffinity", {}), child(path, "addedAffinity")
     for index, term in enumerate(affinity.get(REQUIRED, {}).get("nodeSelectorTerms") or ()):
@@ -80,7 +83,7 @@ def _node_affinity(args: Object, path: str) -> Causes:
             yield from _node_term(preferred.get("preference", {}), f"{path}.{PREFERRED}[{index}]")
 
 
-def _node_term(term: Object, path: str) -> Causes:
+def _node_term(term: api.NodeSelectorTerm, path: str) -> Causes:
     for index, expression in enumerate(term.get("matchExpressions", ())):
         yield from _requirement(expression, f"{path}.matchExpressions[{index}]")
     for index, field in enumerate(term.get("matchFields", ())):
@@ -90,7 +93,7 @@ def _node_term(term: Object, path: str) -> Causes:
             yield invalid(f"{path}.matchFields[{index}].values", field.get("values"), "must have one element")
 
 
-def _requirement(expression: Object, path: str) -> Causes:
+def _requirement(expression: api.NodeSelectorRequirement, path: str) -> Causes:
     """Validates like labels.NewRequirement."""
     key, operator, values = expression.get("key", ""), expression.get("operator", ""), expression.get("values", [])
     if operator not in _OPERATORS:
@@ -111,7 +114,7 @@ def _requirement(expression: Object, path: str) -> Causes:
             yield invalid(f"{path}.values[{index}][{key}]", value, "; ".join(problems))
 
 
-def _balanced_allocation(args: Object, path: str) -> Causes:
+def _balanced_allocation(args: decoded.BalancedAllocationArgs, path: str) -> Causes:
     resources, path = args.get("resources", []), child(path, "resources")
     names = [resource.get("name", "") for resource in resources]
     for index, resource in enumerate(resources):
@@ -121,8 +124,12 @@ def _balanced_allocation(args: Object, path: str) -> Causes:
             yield invalid(f"{path}[{index}].weight", resource["weight"], "must be 1")
 
 
-def _resources_fit(args: Object, path: str) -> Causes:
-    for field in ("ignoredResources", "ignoredResourceGroups"):
+def _resources_fit(args: decoded.NodeResourcesFitArgs, path: str) -> Causes:
+    fields: tuple[Literal["ignoredResources", "ignoredResourceGroups"], ...] = (
+        "ignoredResources",
+        "ignoredResourceGroups",
+    )
+    for field in fields:
         for index, name in enumerate(args.get(field, ())):
             if field == "ignoredResourceGroups" and "/" in name:
                 yield invalid(at(child(path, field), index), name, "resource group name can't contain '/'")
@@ -131,7 +138,7 @@ def _resources_fit(args: Object, path: str) -> Causes:
         yield from _scoring_strategy(args["scoringStrategy"], child(path, "scoringStrategy"))
 
 
-def _scoring_strategy(strategy: Object, path: str) -> Causes:
+def _scoring_strategy(strategy: decoded.ScoringStrategy, path: str) -> Causes:
     if strategy.get("type") not in _STRATEGIES:
         yield not_supported(f"{path}.type", strategy.get("type", ""), _STRATEGIES)
     for index, resource in enumerate(strategy.get("resources", ())):
@@ -150,7 +157,7 @@ def _scoring_strategy(strategy: Object, path: str) -> Causes:
         yield from _shape(ratio["shape"], f"{path}.shape")
 
 
-def _shape(points: list[Object], path: str) -> Causes:
+def _shape(points: list[decoded.ShapePoint], path: str) -> Causes:
     for index, (before, utilization) in enumerate(pairwise(point.get("utilization", 0) for point in points), 1):
         if before >= utilization:
             yield invalid(f"{path}[{index}].utilization", utilization, "values must be sorted in increasing order")
@@ -160,7 +167,7 @@ def _shape(points: list[Object], path: str) -> Causes:
         yield from _in_range(point, at(path, index), "score", 10)
 
 
-def _topology_spread(args: Object, path: str) -> Causes:
+def _topology_spread(args: decoded.PodTopologySpreadArgs, path: str) -> Causes:
     defaulting, constraints = args.get("defaultingType", "System"), args.get("defaultConstraints", ())
     if defaulting not in ("System", "List"):
         yield not_supported(child(path, "defaultingType"), defaulting, ("System", "List"))
@@ -188,14 +195,14 @@ def _topology_spread(args: Object, path: str) -> Causes:
         seen.append((key, action))
 
 
-def _volume_binding(args: Object, path: str) -> Causes:
+def _volume_binding(args: decoded.VolumeBindingArgs, path: str) -> Causes:
     if args.get("bindTimeoutSeconds", 0) < 0:
         rule = "invalid BindTimeoutSeconds, should not be a negative value"
         yield invalid(child(path, "bindTimeoutSeconds"), args["bindTimeoutSeconds"], rule)
     yield from _shape(args.get("shape", []), child(path, "shape"))
 
 
-VALIDATORS: dict[str, Callable[[Object, str], Causes]] = {
+VALIDATORS: dict[str, Callable[[Any, str], Causes]] = {
     "DefaultPreemption": _default_preemption,
     "DynamicResources": _dynamic_resources,
     "InterPodAffinity": _inter_pod_affinity,

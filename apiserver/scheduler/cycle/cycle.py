@@ -16,6 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from typing import NamedTuple
 
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import affinity_node_names
 from apiserver.scheduler.cache.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache.cache import Cache
@@ -88,7 +89,7 @@ class ScheduleResult(NamedTuple):
 def _count_rules(pod: PodInfo) -> int:
     """Returns the number of affinity terms, their requirements, and spread constraints."""
     affinity = (pod.spec.get("affinity") or {}).get("nodeAffinity") or {}
-    terms = [*((affinity.get(REQUIRED) or {}).get("nodeSelectorTerms") or ())]
+    terms: list[api.NodeSelectorTerm] = [*((affinity.get(REQUIRED) or {}).get("nodeSelectorTerms") or ())]
     terms += [weighted.get("preference") or {} for weighted in affinity.get(PREFERRED) or ()]
     own = sum(1 + len(term.get("matchExpressions") or ()) for term in terms)
     return own + len(pod.terms) + len(pod.spec.get("topologySpreadConstraints") or ())
@@ -266,7 +267,7 @@ class SchedulingCycle:
         for slot in slots:
             scores = {name: value_of(by_score, slot) or 0 for name, by_score in by_plugin.items()}
             scores_by_node[index.node_at(slot).name] = scores
-        return dict(sorted(scores_by_node.items(), key=lambda item: -sum(item[1].values())))
+        return dict(sorted(scores_by_node.items(), key=lambda node_scores: -sum(node_scores[1].values())))
 
     def feasible(self, pod: PodInfo, prepared: Collection[str] = ()) -> list[NodeInfo]:
         """Returns the nodes for the next `prepare` method. Raises PluginFailure.
@@ -296,7 +297,7 @@ class SchedulingCycle:
         # A label of the pod matters only if some pod selects others by it.
         cache.note_selectors(pod)
         selected = cache.selected_labels
-        labels = frozenset([item for item in pod.labels.items() if item[0] in selected])
+        labels = frozenset([label for label in pod.labels.items() if label[0] in selected])
         identity = pod.key.namespace, labels, cache.keys_added
 
         for plugin in self._plugins.cached:
@@ -394,16 +395,16 @@ class SchedulingCycle:
         order = index.in_zone_order()
         start %= len(order)
         order = order[start:] + order[:start]
-        found = 0
-        while found < size and attempt.sampled < len(order):
+        feasible_count = 0
+        while feasible_count < size and attempt.sampled < len(order):
             batch = [1 << slot for slot in order[attempt.sampled : attempt.sampled + size]]
             feasible = self._filter(attempt, pod, union(batch))
             for node in batch:
                 attempt.sampled += 1
                 if node & feasible:
                     attempt.feasible |= node
-                    found += 1
-                    if found == size:
+                    feasible_count += 1
+                    if feasible_count == size:
                         break
         # The nominated node is tried even if it is outside the sample.
         nominated = index.set_of(self._cache.nominated_node(pod.key))

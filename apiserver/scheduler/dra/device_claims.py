@@ -15,8 +15,9 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from apiserver.client import Informer, InformerFactory, Object, key_of
+from apiserver.client import Informer, InformerFactory, key_of
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.placement.devices import taint_rule_resource
 from apiserver.objects.placement.resource_claims import EXTENDED_RESOURCE_CLAIM
 from apiserver.objects.placement.resources import CLASS_RESOURCES
@@ -26,26 +27,21 @@ from apiserver.scheduler.cache.pod_info import PodInfo
 if TYPE_CHECKING:
     from apiserver.scheduler.dra.devices import DeviceInventory, DevicesInUse
 
-CLAIMS, SLICES, CLASSES = (
-    f"resource.k8s.io/v1/{plural}" for plural in ("resourceclaims", "resourceslices", "deviceclasses")
-)
+
+def allocation_of(claim: api.ResourceClaim) -> api.AllocationResult | None:
+    return (claim.get("status") or {}).get("allocation")
 
 
-def allocation_of(claim: Object) -> Object | None:
-    allocation: Object | None = (claim.get("status") or {}).get("allocation")
-    return allocation
-
-
-def _version(claim: Object) -> int:
+def _version(claim: api.ResourceClaim) -> int:
     return int(claim["metadata"].get("resourceVersion") or 0)
 
 
-def _without_devices(uid: str) -> Object:
+def _without_devices(uid: str) -> api.ResourceClaim:
     """Returns a placeholder claim without an allocation."""
     return {"metadata": {"uid": uid}}
 
 
-def _rank(device_class: Object) -> tuple[str, list[int]]:
+def _rank(device_class: api.DeviceClass) -> tuple[str, list[int]]:
     """Ranks DeviceClasses that name the same extended resource. The newest wins, then the first by name."""
     metadata = device_class["metadata"]
     return metadata.get("creationTimestamp") or "", [-ord(letter) for letter in metadata["name"]]
@@ -60,13 +56,18 @@ class DeviceClaims:
             by `stale_nodes`.
     """
 
+    # `add_event_handlers` sets the informers.
+    _claims: Informer[api.ResourceClaim]
+    _classes: Informer[api.DeviceClass]
+    _nodes: Informer[api.Node]
+
     def __init__(self) -> None:
         self.resources: dict[str, str] = {}
         self.revision = 0
-        self._informers: dict[str, Informer] = {}
-        self._in_flight: dict[str, Object] = {}  # by UID
-        self._written: dict[str, Object] = {}  # by UID
-        self._used: dict[str, Object] = {}  # the devices of each allocation, by claim UID
+        self._has_handlers = False
+        self._in_flight: dict[str, api.ResourceClaim] = {}  # by UID
+        self._written: dict[str, api.ResourceClaim] = {}  # by UID
+        self._used: dict[str, api.DeviceAllocationResult] = {}  # the devices of each allocation, by claim UID
         self._stale: dict[str, None] = {}
 
     @cached_property
@@ -85,35 +86,40 @@ class DeviceClaims:
 
     def add_event_handlers(self, informers: InformerFactory) -> None:
         """Registers handlers with these informers. It is idempotent."""
-        if self._informers:
+        if self._has_handlers:
             return
-        self._informers = {resource: informers.informer(resource) for resource in (CLAIMS, SLICES, CLASSES, "nodes")}
-        self._informers[SLICES].add_handler(on_change=self._set_slice, on_delete=self._remove_slice)
-        self._informers[CLASSES].add_handler(on_change=self._set_class, on_delete=self._remove_class)
+        self._has_handlers = True
+        self._claims = informers.informer(api.RESOURCE_CLAIMS)
+        slices = informers.informer(api.RESOURCE_SLICES)
+        self._classes = informers.informer(api.DEVICE_CLASSES)
+        self._nodes = informers.informer(api.NODES)
+        slices.add_handler(on_change=self._set_slice, on_delete=self._remove_slice)
+        self._classes.add_handler(on_change=self._set_class, on_delete=self._remove_class)
         if is_enabled("DRADeviceTaintRules"):
-            informers.informer(taint_rule_resource()).add_handler(on_change=self._set_rule, on_delete=self._remove_rule)
-        self._informers[CLAIMS].add_handler(on_change=self._set_claim, on_delete=self._remove_claim)
+            rules: Informer[api.DeviceTaintRule] = informers.informer(taint_rule_resource())
+            rules.add_handler(on_change=self._set_rule, on_delete=self._remove_rule)
+        self._claims.add_handler(on_change=self._set_claim, on_delete=self._remove_claim)
 
     # ---- queries ----
 
-    def find(self, key: str) -> Object | None:
+    def find(self, key: str) -> api.ResourceClaim | None:
         """Returns the latest known version of the claim "namespace/name", without in-flight allocations."""
-        claim = self._informers[CLAIMS].store.find(key)
+        claim = self._claims.store.find(key)
         return claim if claim is None else self._written.get(claim["metadata"]["uid"], claim)
 
     def find_node(self, name: str) -> NodeInfo | None:
         """Returns the node without its pods, or None if it does not exist."""
-        node = self._informers["nodes"].get(name)
+        node = self._nodes.get(name)
         return None if node is None else NodeInfo(node)
 
-    def find_extended_claim(self, pod: PodInfo) -> Object | None:
+    def find_extended_claim(self, pod: PodInfo) -> api.ResourceClaim | None:
         """Returns the extended resource claim that was created for this pod, or None."""
-        for claim in self._informers[CLAIMS].owned_by(pod.key.uid):
+        for claim in self._claims.owned_by(pod.key.uid):
             if (claim["metadata"].get("annotations") or {}).get(EXTENDED_RESOURCE_CLAIM) == "true":
                 return claim
         return None
 
-    def is_in_flight(self, claim: Object) -> bool:
+    def is_in_flight(self, claim: api.ResourceClaim) -> bool:
         """Returns whether an allocation of the claim is decided but not written yet."""
         return claim["metadata"]["uid"] in self._in_flight
 
@@ -124,12 +130,12 @@ class DeviceClaims:
 
     # ---- allocations of this scheduler ----
 
-    def assume(self, claim: Object) -> None:
+    def assume(self, claim: api.ResourceClaim) -> None:
         """Marks the devices in a claim's allocation as in use, before the allocation is written."""
         self._in_flight[claim["metadata"]["uid"]] = claim
         self._use(claim)
 
-    def confirm(self, uid: str, written: Object) -> None:
+    def confirm(self, uid: str, written: api.ResourceClaim) -> None:
         """Confirms the claim that was assumed under `uid`.
 
         `written` is the server's response, in which a newly created claim has another UID.
@@ -151,7 +157,7 @@ class DeviceClaims:
 
     # ---- informer events ----
 
-    def _set_claim(self, claim: Object) -> None:
+    def _set_claim(self, claim: api.ResourceClaim) -> None:
         uid = claim["metadata"]["uid"]
         written = self._written.get(uid)
         if written is not None and _version(claim) < _version(written):
@@ -162,13 +168,13 @@ class DeviceClaims:
         if uid not in self._in_flight:
             self._use(claim)
 
-    def _remove_claim(self, claim: Object) -> None:
+    def _remove_claim(self, claim: api.ResourceClaim) -> None:
         uid = claim["metadata"]["uid"]
         self._written.pop(uid, None)
         if uid not in self._in_flight:
             self._use(_without_devices(uid))
 
-    def _use(self, claim: Object) -> None:
+    def _use(self, claim: api.ResourceClaim) -> None:
         uid, devices = claim["metadata"]["uid"], (allocation_of(claim) or {}).get("devices")
         before = self._used.pop(uid, None)
         if devices:
@@ -180,7 +186,7 @@ class DeviceClaims:
             self._invalidate(before or {})
             self._invalidate(devices or {})
 
-    def _invalidate(self, devices: Object) -> None:
+    def _invalidate(self, devices: api.DeviceAllocationResult) -> None:
         """Invalidates the nodes that may reach the pools of these devices."""
         for driver, pool in {(result["driver"], result["pool"]): None for result in devices.get("results") or ()}:
             self._invalidate_pool(driver, pool)
@@ -191,19 +197,19 @@ class DeviceClaims:
             self.revision += 1
         self._stale.update(dict.fromkeys(names or ()))
 
-    def _set_slice(self, slice: Object) -> None:
+    def _set_slice(self, slice: api.ResourceSlice) -> None:
         self.inventory.set_slice(slice)
         self._invalidate_pool(slice["spec"]["driver"], slice["spec"]["pool"]["name"])
 
-    def _remove_slice(self, slice: Object) -> None:
+    def _remove_slice(self, slice: api.ResourceSlice) -> None:
         self._invalidate_pool(slice["spec"]["driver"], slice["spec"]["pool"]["name"])
         self.inventory.remove_slice(slice["metadata"]["name"])
 
-    def _set_class(self, device_class: Object) -> None:
+    def _set_class(self, device_class: api.DeviceClass) -> None:
         self.inventory.set_class(device_class)
         self._map_resources()
 
-    def _remove_class(self, device_class: Object) -> None:
+    def _remove_class(self, device_class: api.DeviceClass) -> None:
         self.inventory.remove_class(device_class["metadata"]["name"])
         self._map_resources()
 
@@ -212,17 +218,17 @@ class DeviceClaims:
         self.resources = {}
         if not is_enabled("DRAExtendedResource"):
             return
-        for device_class in sorted(self._informers[CLASSES].list(), key=_rank):
+        for device_class in sorted(self._classes.list(), key=_rank):
             name = device_class["metadata"]["name"]
             self.resources[CLASS_RESOURCES + name] = name
             provided = (device_class.get("spec") or {}).get("extendedResourceName")
             if provided:
                 self.resources[provided] = name
 
-    def _set_rule(self, rule: Object) -> None:
+    def _set_rule(self, rule: api.DeviceTaintRule) -> None:
         self.inventory.set_rule(rule)
         self.revision += 1
 
-    def _remove_rule(self, rule: Object) -> None:
+    def _remove_rule(self, rule: api.DeviceTaintRule) -> None:
         self.inventory.remove_rule(rule["metadata"]["name"])
         self.revision += 1

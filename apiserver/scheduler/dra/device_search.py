@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 
-from apiserver.client import Object
+from apiserver.objects import api
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.dra.device_claims import DeviceClaims, allocation_of
@@ -33,14 +33,14 @@ class DeviceSearch:
         written: The claims as the API server returned them, by UID.
     """
 
-    def __init__(self, pod: PodInfo, claims: list[Object], devices: DeviceClaims) -> None:
+    def __init__(self, pod: PodInfo, claims: list[api.ResourceClaim], devices: DeviceClaims) -> None:
         self.pod = pod
         self.claims = tuple(claims)
         self.scores: dict[str, int] = {}
-        self.decided: list[Object] = []
-        self.mappings: list[Object] = []
-        self.extended: Object | None = None
-        self.written: dict[str, Object] = {}
+        self.decided: list[api.ResourceClaim] = []
+        self.mappings: list[api.ContainerExtendedResourceRequest] = []
+        self.extended: api.ResourceClaim | None = None
+        self.written: dict[str, api.ResourceClaim] = {}
         self._devices = devices
         self._classes = {name: devices.resources[name] for name in pod.requests.keys() & devices.resources.keys()}
         self.stale_claim = devices.find_extended_claim(pod) if self._classes else None
@@ -91,7 +91,7 @@ class DeviceSearch:
             for claim, allocation in zip(claims, choice.allocations(new_uid), strict=True)
         ]
 
-    def latest_claims(self) -> list[Object]:
+    def latest_claims(self) -> list[api.ResourceClaim]:
         """Returns the pod's claims, preferring the versions that the API server returned."""
         return [self.written.get(claim["metadata"]["uid"], claim) for claim in self.claims]
 
@@ -108,7 +108,7 @@ class DeviceSearch:
             self._needs[missing] = PodDeviceRequests(claims, self._devices.inventory), extended
         return self._needs[missing]
 
-    def _new_claim(self, extended: ExtendedRequests, uid: str) -> Object:
+    def _new_claim(self, extended: ExtendedRequests, uid: str) -> api.ResourceClaim:
         """Builds the extended resource claim, with a placeholder name and UID."""
         claim = extended_claim(self.pod, extended.requests)
         return {**claim, "metadata": {**claim["metadata"], "name": IN_MEMORY, "uid": uid}}

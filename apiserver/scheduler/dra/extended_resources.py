@@ -11,7 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from apiserver.objects.meta import Object, int_value
+from apiserver.objects import api
+from apiserver.objects.meta import int_value
 from apiserver.objects.placement.resource_claims import EXTENDED_RESOURCE_CLAIM
 from apiserver.scheduler.cache.pod_info import PodInfo
 
@@ -20,18 +21,18 @@ class PodContainer(NamedTuple):
     """A container and its position, init containers first. `is_short_lived` is set for init containers other than sidecars."""
 
     position: int
-    body: Object
+    body: api.Container
     is_short_lived: bool
 
-    def amounts(self) -> Object:
+    def amounts(self) -> dict[str, str]:
         return (self.body.get("resources") or {}).get("requests") or {}
 
 
 class ExtendedRequests(NamedTuple):
     """The claim's requests, and the `requestMappings` for the pod's `status.extendedResourceClaimStatus`."""
 
-    requests: list[Object]
-    mappings: list[Object]
+    requests: list[api.DeviceRequest]
+    mappings: list[api.ContainerExtendedResourceRequest]
 
 
 def extended_requests(pod: PodInfo, classes: Mapping[str, str]) -> ExtendedRequests:
@@ -43,10 +44,10 @@ def extended_requests(pod: PodInfo, classes: Mapping[str, str]) -> ExtendedReque
     ]
     combined = ExtendedRequests([], [])
     for resource in sorted(classes):
-        one = _requests_for(resource, classes[resource], containers)
-        combined.requests.extend(one.requests)
-        combined.mappings.extend(one.mappings)
-    combined.requests.sort(key=lambda request: str(request["name"]))
+        of_resource = _requests_for(resource, classes[resource], containers)
+        combined.requests.extend(of_resource.requests)
+        combined.mappings.extend(of_resource.mappings)
+    combined.requests.sort(key=lambda request: request["name"])
     return combined
 
 
@@ -62,7 +63,7 @@ def _requests_for(resource: str, class_name: str, containers: Iterable[PodContai
         for container, _ in wanted
         if container.position in long_running
     ]
-    largest: Object | None = None
+    largest: api.DeviceRequest | None = None
     users = []
     for container, count in wanted:
         if not container.is_short_lived or not count:
@@ -83,19 +84,25 @@ def _requests_for(resource: str, class_name: str, containers: Iterable[PodContai
     )
 
 
-def _request(container: PodContainer, resource: str, class_name: str, count: int) -> Object:
+def _request(container: PodContainer, resource: str, class_name: str, count: int) -> api.DeviceRequest:
     name = f"container-{container.position}-request-{sorted(container.amounts()).index(resource)}"
     return {"name": name, "exactly": {"deviceClassName": class_name, "allocationMode": "ExactCount", "count": count}}
 
 
-def _mapping(container: PodContainer, resource: str, request_name: str) -> Object:
+def _mapping(container: PodContainer, resource: str, request_name: str) -> api.ContainerExtendedResourceRequest:
     return {"containerName": container.body["name"], "resourceName": resource, "requestName": request_name}
 
 
-def extended_claim(pod: PodInfo, requests: list[Object]) -> Object:
+def extended_claim(pod: PodInfo, requests: list[api.DeviceRequest]) -> api.ResourceClaim:
     """Builds the ResourceClaim to create. The server generates its name."""
-    owner = {"apiVersion": "v1", "kind": "Pod", "name": pod.key.name, "uid": pod.key.uid, "controller": True}
-    metadata = {
+    owner: api.OwnerReference = {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "name": pod.key.name,
+        "uid": pod.key.uid,
+        "controller": True,
+    }
+    metadata: api.ObjectMeta = {
         "namespace": pod.key.namespace,
         "generateName": f"{pod.key.name}-extended-resources-",
         "annotations": {EXTENDED_RESOURCE_CLAIM: "true"},

@@ -11,13 +11,13 @@ Upstream: pkg/scheduler/framework/plugins/noderesources/balanced_allocation.go.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping, Sequence
-from typing import Any
+from collections.abc import Hashable, Sequence
 
 from apiserver.features import is_enabled
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.node_usage import balance
 from apiserver.scheduler.cache.pod_info import PodInfo
+from apiserver.scheduler.config import decoded
 from apiserver.scheduler.framework import CycleState
 from apiserver.scheduler.plugins.node_resources_fit import ALWAYS_SCORED, SCORED_RESOURCES
 from apiserver.scheduler.runtime.plugin_results import Reads
@@ -37,7 +37,7 @@ class NodeResourcesBalancedAllocation:
     name = "NodeResourcesBalancedAllocation"
     events = ()
 
-    def __init__(self, resources: Sequence[Mapping[str, Any]] = ()) -> None:
+    def __init__(self, resources: Sequence[decoded.ResourceSpec] = ()) -> None:
         self.resources = tuple(resource.get("name", "") for resource in resources) or SCORED_RESOURCES
         self.scores_change = is_enabled("BalanceChangeScored")
 

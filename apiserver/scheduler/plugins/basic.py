@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Hashable
 
 from apiserver.client import Client
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.objects import api
 from apiserver.objects.placement.node_features import missing_features, required_features
 from apiserver.objects.placement.nodes import HARD_EFFECTS, tolerates
 from apiserver.objects.placement.port_conflicts import have_conflict
@@ -26,7 +27,7 @@ from apiserver.scheduler.framework import (
 )
 from apiserver.scheduler.runtime.plugin_results import Reads
 
-CORDON = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
+CORDON: api.Taint = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 
 
 def is_newly_accepted(

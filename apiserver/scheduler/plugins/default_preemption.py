@@ -16,6 +16,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any
 
 from apiserver.client import InformerFactory, find_condition
+from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
@@ -41,7 +42,7 @@ def _is_terminating_victim(pod: PodInfo) -> bool:
     return condition.get("status") == "True" and condition.get("reason") == "PreemptionByScheduler"
 
 
-def _pdb_violating_pods(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]]) -> list[PodInfo]:
+def _pdb_violating_pods(pods: Iterable[PodInfo], pdbs: Iterable[api.PodDisruptionBudget]) -> list[PodInfo]:
     """Returns the pods whose deletion would violate a PDB, if all of these pods were deleted in this order."""
     rules = [
         (pdb["metadata"]["namespace"], label_selector_of((pdb.get("spec") or {}).get("selector")), pdb) for pdb in pdbs
@@ -65,7 +66,7 @@ def _pdb_violating_pods(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]])
 
 
 def select_victims(
-    pod: PodInfo, node: NodeInfo, check: Callable[[NodeInfo], Status | None], pdbs: Iterable[dict[str, Any]]
+    pod: PodInfo, node: NodeInfo, check: Callable[[NodeInfo], Status | None], pdbs: Iterable[api.PodDisruptionBudget]
 ) -> Candidate | Status:
     """Returns the victims on this node, or why the pod would not fit even without all pods of lower priority."""
     lower = sorted((other for other in node.pods.values() if other.priority < pod.priority), key=_importance)
@@ -106,7 +107,8 @@ def nominate_best(candidates: Sequence[Candidate]) -> Nomination:
 
 
 def _earliest_start(candidate: Candidate) -> str:
-    return min((v.start_time for v in candidate.victims if v.priority == candidate.victims[0].priority), default="")
+    victims = candidate.victims
+    return min((victim.start_time for victim in victims if victim.priority == victims[0].priority), default="")
 
 
 class DefaultPreemption:
@@ -114,13 +116,13 @@ class DefaultPreemption:
     events = ()
 
     def __init__(self) -> None:
-        self._pdbs: Callable[[], Iterable[dict[str, Any]]] = tuple
+        self._pdbs: Callable[[], Iterable[api.PodDisruptionBudget]] = tuple
         self._class: Hashable = None  # the equivalence class of the last preemptor
         # The cached results for this class, by node.
         self._results: dict[str, tuple[NodeInfo, list[PodKey], Candidate | Status]] = {}
 
     def use(self, informers: InformerFactory) -> None:
-        self._pdbs = informers.informer("policy/v1/poddisruptionbudgets").store.objects
+        self._pdbs = informers.informer(api.POD_DISRUPTION_BUDGETS).store.objects
 
     def sign_for_queue(self, pod: PodInfo) -> Hashable:
         return pod.spec.get("preemptionPolicy") == "Never"
@@ -170,7 +172,7 @@ class DefaultPreemption:
         return candidates
 
     def _select(
-        self, pod: PodInfo, node: NodeInfo, rejections: NodeToStatus, pdbs: list[dict[str, Any]]
+        self, pod: PodInfo, node: NodeInfo, rejections: NodeToStatus, pdbs: list[api.PodDisruptionBudget]
     ) -> Candidate | Status:
         """Selects the victims on a node. The result is cached for equivalent pods until the node changes."""
         nominated = [key for key in rejections.nominated_pods.get(node.name, ()) if key != pod.key]

@@ -21,9 +21,10 @@ from collections.abc import Callable, Coroutine, Hashable
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
-from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, Object, TimerClock, key_of
+from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, TimerClock, key_of
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import parse_duration, parse_time
 from apiserver.objects.placement.devices import taint_rule_resource
 from apiserver.objects.placement.nodes import selector_matches
@@ -32,7 +33,7 @@ from apiserver.scheduler.api_calls.reports import scheduler_recorder
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.dra.claim_writer import BindingError, ClaimWriter, check_binding_conditions
-from apiserver.scheduler.dra.device_claims import CLAIMS, CLASSES, SLICES, DeviceClaims, allocation_of
+from apiserver.scheduler.dra.device_claims import DeviceClaims, allocation_of
 from apiserver.scheduler.dra.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError
 from apiserver.scheduler.dra.extended_resources import extended_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, normalize_to_max, unresolvable
@@ -64,8 +65,9 @@ class DynamicResources:
 
     name = "DynamicResources"
     events: tuple[str, ...] = (
-        "Node/Add", "Node/Update", f"{SLICES}/Add", f"{SLICES}/Update", f"{CLASSES}/Add", f"{CLASSES}/Update",
-        f"{CLAIMS}/Update", f"{CLAIMS}/Delete",
+        "Node/Add", "Node/Update", f"{api.RESOURCE_SLICES}/Add", f"{api.RESOURCE_SLICES}/Update",
+        f"{api.DEVICE_CLASSES}/Add", f"{api.DEVICE_CLASSES}/Update",
+        f"{api.RESOURCE_CLAIMS}/Update", f"{api.RESOURCE_CLAIMS}/Delete",
     )  # fmt: skip
 
     def __init__(
@@ -96,15 +98,17 @@ class DynamicResources:
     def use(self, informers: InformerFactory) -> None:
         self._is_used = True
         self._devices.add_event_handlers(informers)
-        informers.informer(CLAIMS).add_handler(on_change=self._claim_changed, on_delete=self._claim_changed)
+        informers.informer(api.RESOURCE_CLAIMS).add_handler(
+            on_change=self._claim_changed, on_delete=self._claim_changed
+        )
 
-    def _claim_changed(self, claim: Object) -> None:
+    def _claim_changed(self, claim: api.ResourceClaim) -> None:
         if event := self._changed.pop(key_of(claim), None):
             event.set()
 
-    def queueing_hint(self, event: str, *objects: Object) -> bool:
+    def queueing_hint(self, event: str, *objects: Any) -> bool:
         """Returns whether an event may make a pod schedulable. A ResourceClaim change counts only if it frees devices."""
-        if not event.startswith(CLAIMS):
+        if not event.startswith(api.RESOURCE_CLAIMS):
             return True
         return allocation_of(objects[0]) is not None and (len(objects) == 1 or allocation_of(objects[1]) is None)
 
@@ -114,7 +118,7 @@ class DynamicResources:
         claims = self._claims_of(pod)
         return claims if isinstance(claims, Status) else SUCCESS
 
-    def _claims_of(self, pod: PodInfo) -> list[Object] | Status:
+    def _claims_of(self, pod: PodInfo) -> list[api.ResourceClaim] | Status:
         """Returns the pod's claims, or the rejection if the pod has to wait for a claim."""
         if "resourceClaims" not in pod.spec or not self._is_used:
             return []
@@ -125,12 +129,14 @@ class DynamicResources:
             if not reference.claim_name:
                 return unresolvable(f'pod "{pod.name}": ResourceClaim not created yet')
             if claim is None:
-                return unresolvable(f'could not find ResourceClaim "{key}"', f"{CLAIMS}/Add {key}")
+                return unresolvable(f'could not find ResourceClaim "{key}"', f"{api.RESOURCE_CLAIMS}/Add {key}")
             if claim["metadata"].get("deletionTimestamp"):
-                return unresolvable(f'resourceclaim "{reference.claim_name}" is being deleted', f"{CLAIMS}/Add {key}")
+                return unresolvable(
+                    f'resourceclaim "{reference.claim_name}" is being deleted', f"{api.RESOURCE_CLAIMS}/Add {key}"
+                )
             if reference.template_name and not is_owned_by_pod(claim, pod.pod):
                 message = f"ResourceClaim {key} was not created for Pod {pod.name} (Pod is not owner)"
-                return unresolvable(message, f"{CLAIMS}/Add {key}", f"{CLAIMS}/Update {key}")
+                return unresolvable(message, f"{api.RESOURCE_CLAIMS}/Add {key}", f"{api.RESOURCE_CLAIMS}/Update {key}")
             claims[key] = claim  # several entries may name the same claim
         return list(claims.values())
 
@@ -146,7 +152,7 @@ class DynamicResources:
             self._last = self._new_search(pod, [] if isinstance(claims, Status) else claims)
         return self._last
 
-    def _new_search(self, pod: PodInfo, claims: list[Object]) -> DeviceSearch:
+    def _new_search(self, pod: PodInfo, claims: list[api.ResourceClaim]) -> DeviceSearch:
         from apiserver.scheduler.dra.device_search import DeviceSearch  # noqa: PLC0415 - DRA is an extra
 
         return DeviceSearch(pod, claims, self._devices)
@@ -179,7 +185,7 @@ class DynamicResources:
         for claim in claims:
             if self._devices.is_in_flight(claim):
                 message = f"resource claim {key_of(claim)} is in the process of being allocated"
-                return unresolvable(message, f"{CLAIMS}/Update {key_of(claim)}", "Pod/Delete")
+                return unresolvable(message, f"{api.RESOURCE_CLAIMS}/Update {key_of(claim)}", "Pod/Delete")
         self._last = self._new_search(pod, claims)
         try:
             self._last.check_claims()
@@ -203,13 +209,13 @@ class DynamicResources:
         # `stale_nodes` invalidates only the results that depend on more than the Node object.
         return Reads.PODS if self._needs_devices(pod) else Reads.NODE
 
-    def _is_usable(self, claim: Object) -> bool:
+    def _is_usable(self, claim: api.ResourceClaim) -> bool:
         """Returns False if preparing the devices of an allocated claim has failed or timed out."""
         allocation = allocation_of(claim)
         problem = check_binding_conditions(claim) if allocation is not None else ""
         return problem == "" or (problem is None and self._remaining_s(claim) > 0)
 
-    def _remaining_s(self, claim: Object) -> float:
+    def _remaining_s(self, claim: api.ResourceClaim) -> float:
         """Returns the seconds until the claim's binding timeout."""
         allocated_at = (allocation_of(claim) or {}).get("allocationTimestamp")
         age_s = self._clock.now_s() - parse_time(allocated_at) if allocated_at else 0.0
@@ -233,7 +239,7 @@ class DynamicResources:
             return NOT_AVAILABLE
         return SUCCESS
 
-    def _is_available(self, claim: Object, node: NodeInfo) -> bool:
+    def _is_available(self, claim: api.ResourceClaim, node: NodeInfo) -> bool:
         """Returns whether the node can access the devices of an allocated claim."""
         selector = (allocation_of(claim) or {}).get("nodeSelector")
         return selector_matches(selector, node.name, node.labels) and self._is_usable(claim)
@@ -327,7 +333,10 @@ class DynamicResources:
 
     async def _wait_for_drivers(self, search: DeviceSearch, pod: PodInfo, node_name: str) -> Status:
         """Waits until the drivers report that all devices with binding conditions are ready, or that one has failed."""
-        claims = [*search.latest_claims(), *([search.extended] if search.extended is not None else ())]
+        claims: list[api.ResourceClaim] = [
+            *search.latest_claims(),
+            *([search.extended] if search.extended is not None else ()),
+        ]
         keys = [key_of(claim) for claim in claims if check_binding_conditions(claim) != ""]
         if keys and self._recorder is not None:
             message = f"waiting for binding conditions for device on node {node_name}"
@@ -358,7 +367,9 @@ class DynamicResources:
 
     # ---- background writes, which only the next binding of the same claim waits for ----
 
-    def _start(self, write: Callable[..., Coroutine[Any, Any, None]], claim: Object, *details: PodInfo) -> None:
+    def _start(
+        self, write: Callable[..., Coroutine[Any, Any, None]], claim: api.ResourceClaim, *details: PodInfo
+    ) -> None:
         if self._writer is not None:
             task = self._tasks.start(write(self._writer, claim, *details), "write of a ResourceClaim")
             self._writes[task] = claim["metadata"]["uid"]

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import HttpTransport
 from apiserver.errors import ServerUnreachableError
+from apiserver.objects.meta import Object
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.config.extender_config import ExtenderConfig
@@ -35,7 +36,6 @@ from kvcluster.support.security.trust import build_client_context, load_certific
 
 log = logging.getLogger(__name__)
 
-Object = dict[str, Any]
 POINTS_PER_SCORE = 10
 """The factor that converts an extender's score (at most 10) to a plugin's score (at most 100)."""
 
@@ -183,7 +183,9 @@ class Extender:
             return candidates
         by_name = {
             candidate.node_name: {
-                "Pods": [{"UID": v.key.uid} if self._config.sends_names else v.pod for v in candidate.victims],
+                "Pods": [
+                    {"UID": victim.key.uid} if self._config.sends_names else victim.pod for victim in candidate.victims
+                ],
                 "NumPDBViolations": candidate.violations,
             }
             for candidate in candidates

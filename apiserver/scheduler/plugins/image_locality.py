@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
+from apiserver.objects import api
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_index import NodeIndex
 from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, union
@@ -24,7 +25,7 @@ MIN_BYTES, MAX_BYTES_PER_CONTAINER = 23 * 1024 * 1024, 1000 * 1024 * 1024
 
 def _images(pod: PodInfo) -> tuple[str, ...]:
     """Returns the image of each container with a tag, as nodes report images."""
-    containers = [*(pod.spec.get("initContainers") or ()), *(pod.spec.get("containers") or ())]
+    containers: list[api.Container] = [*(pod.spec.get("initContainers") or ()), *(pod.spec.get("containers") or ())]
     names = [container.get("image") or "" for container in containers]
     return tuple(name if name.rfind(":") > name.rfind("/") else f"{name}:latest" for name in names)
 

@@ -16,9 +16,9 @@ Upstream: pkg/scheduler/framework/plugins/interpodaffinity.
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping
-from typing import Any
 
 from apiserver.client import InformerFactory
+from apiserver.objects import api
 from apiserver.scheduler.cache.affinity_terms import AffinityTerm, NamespaceLabels
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_info import NodeInfo
@@ -175,19 +175,19 @@ class InterPodAffinity(ClusterPlugin):
 
     def use(self, informers: InformerFactory) -> None:
         """Watches namespaces, to match their labels against each term's namespaceSelector."""
-        informers.informer("namespaces").add_handler(
+        informers.informer(api.NAMESPACES).add_handler(
             on_add=self.set_namespace,
             on_update=lambda old, new: self.set_namespace(new),
             on_delete=self._drop_namespace,
         )
 
-    def set_namespace(self, namespace: dict[str, Any]) -> None:
+    def set_namespace(self, namespace: api.Namespace) -> None:
         name, labels = namespace["metadata"]["name"], namespace["metadata"].get("labels") or {}
         # The pods of a namespace may arrive before it. They were then counted as if it had no labels.
         self._relabeled += self._namespaces.get(name, {}) != labels
         self._namespaces[name] = labels
 
-    def _drop_namespace(self, namespace: dict[str, Any]) -> None:
+    def _drop_namespace(self, namespace: api.Namespace) -> None:
         self._namespaces.pop(namespace["metadata"]["name"], None)
         self._relabeled += 1  # Its pods may still be counted, with the labels that it had.
 

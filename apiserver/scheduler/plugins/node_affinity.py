@@ -9,8 +9,8 @@ Upstream: pkg/scheduler/framework/plugins/nodeaffinity.
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable
-from typing import Any
 
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import affinity_node_names, node_matches, term_matches
 from apiserver.scheduler.cache.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache.node_info import NodeInfo
@@ -28,7 +28,7 @@ Ordinary pods have a few terms, which are cheap to match again.
 """
 
 
-def _node_affinity(pod: PodInfo) -> dict[str, Any]:
+def _node_affinity(pod: PodInfo) -> api.NodeAffinity:
     return (pod.spec.get("affinity") or {}).get("nodeAffinity") or {}
 
 
@@ -36,9 +36,9 @@ class NodeAffinity:
     name = "NodeAffinity"
     events = ("Node/Add", "Node/Update")
 
-    def __init__(self, added_affinity: dict[str, Any] | None = None) -> None:
+    def __init__(self, added_affinity: api.NodeAffinity | None = None) -> None:
         self._added = added_affinity or {}
-        self._added_spec = {"affinity": {"nodeAffinity": self._added}}
+        self._added_spec: api.PodSpec = {"affinity": {"nodeAffinity": self._added}}
 
     def sign(self, pod: PodInfo) -> Hashable:
         affinity = _node_affinity(pod)
@@ -84,9 +84,13 @@ class NodeAffinity:
 
     def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[int]:
         scores = [0] * len(nodes)
-        for weighted in [*(_node_affinity(pod).get(PREFERRED) or ()), *(self._added.get(PREFERRED) or ())]:
+        preferred: list[api.PreferredSchedulingTerm] = [
+            *(_node_affinity(pod).get(PREFERRED) or ()),
+            *(self._added.get(PREFERRED) or ()),
+        ]
+        for weighted in preferred:
             term = weighted.get("preference") or {}
-            weight = int(weighted.get("weight", 0))
+            weight = int(weighted.get("weight") or 0)
             for position, node in enumerate(nodes):
                 if term_matches(term, node.name, node.labels):
                     scores[position] += weight

@@ -13,11 +13,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from itertools import pairwise
-from typing import Any
 
 from apiserver.objects.placement.resources import Resources, is_native, pod_requests
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import NON_ZERO_REQUESTS, PodInfo
+from apiserver.scheduler.config import decoded
 from apiserver.scheduler.dra.device_claims import DeviceClaims
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, CycleState, Status, unresolvable, unschedulable
 from apiserver.scheduler.runtime.plugin_results import Reads
@@ -41,8 +41,10 @@ def _most_allocated(requested: int, capacity: int) -> int:
     return requested * MAX_NODE_SCORE // capacity
 
 
-def _requested_to_capacity_ratio(shape: list[dict[str, int]]) -> Callable[[int, int], int]:
-    points = [(p.get("utilization", 0), p.get("score", 0) * (MAX_NODE_SCORE // MAX_SHAPE_SCORE)) for p in shape]
+def _requested_to_capacity_ratio(shape: list[decoded.ShapePoint]) -> Callable[[int, int], int]:
+    points = [
+        (point.get("utilization", 0), point.get("score", 0) * (MAX_NODE_SCORE // MAX_SHAPE_SCORE)) for point in shape
+    ]
 
     def score(requested: int, capacity: int) -> int:
         used = min(requested * 100 // capacity, 100)
@@ -80,7 +82,7 @@ class NodeResourcesFit:
 
     def __init__(
         self,
-        scoring_strategy: dict[str, Any] | None = None,
+        scoring_strategy: decoded.ScoringStrategy | None = None,
         ignored_resources: list[str] | None = None,
         ignored_resource_groups: list[str] | None = None,
         devices: DeviceClaims | None = None,

@@ -13,10 +13,11 @@ from collections import Counter
 from collections.abc import Collection, Hashable, Iterator
 
 from apiserver.client import Indexer, InformerFactory
+from apiserver.objects import api
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unschedulable
-from apiserver.scheduler.plugins.helpers.storage import ATTACHMENTS, CLAIM_EVENTS, CSI_NODES, DRIVERS, Storage
+from apiserver.scheduler.plugins.helpers.storage import CLAIM_EVENTS, Storage
 
 MAX_VOLUME_COUNT_EXCEEDED = unschedulable("node(s) exceed max volume count")
 _NODE_INDEX = "node of attachments"
@@ -25,19 +26,19 @@ _NODE_INDEX = "node of attachments"
 class NodeVolumeLimits:
     name = "NodeVolumeLimits"
     events = (
-        "Node/Add", "Pod/Delete", f"{CSI_NODES}/Add", f"{CSI_NODES}/Update", f"{DRIVERS}/Update", f"{ATTACHMENTS}/Delete",
-        *CLAIM_EVENTS,
+        "Node/Add", "Pod/Delete", f"{api.CSI_NODES}/Add", f"{api.CSI_NODES}/Update",
+        f"{api.CSI_DRIVERS}/Update", f"{api.VOLUME_ATTACHMENTS}/Delete", *CLAIM_EVENTS,
     )  # fmt: skip
 
     def __init__(self) -> None:
         self._storage: Storage | None = None
-        self._nodes = Indexer()
-        self._attachments = Indexer()
+        self._nodes: Indexer[api.CSINode] = Indexer()
+        self._attachments: Indexer[api.VolumeAttachment] = Indexer()
 
     def use(self, informers: InformerFactory) -> None:
         self._storage = Storage.from_informers(informers)
-        self._nodes = informers.informer(CSI_NODES).store
-        self._attachments = informers.informer(ATTACHMENTS).store
+        self._nodes = informers.informer(api.CSI_NODES).store
+        self._attachments = informers.informer(api.VOLUME_ATTACHMENTS).store
         self._attachments.add_index(_NODE_INDEX, lambda attachment: [attachment["spec"]["nodeName"]])
 
     def _volumes_of(self, pod: PodInfo) -> Iterator[tuple[str, str]]:

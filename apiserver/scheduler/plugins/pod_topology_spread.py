@@ -18,10 +18,11 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from apiserver.client import InformerFactory
 from apiserver.client.selection import SelectorIndex
+from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.meta.selectors import EVERYTHING, NOTHING, Requirement
 from apiserver.objects.placement.nodes import HARD_EFFECTS, node_matches, tolerates
@@ -66,8 +67,8 @@ class SpreadConstraint(NamedTuple):
 DEFAULTS = [SpreadConstraint(HOSTNAME, False, 3, None), SpreadConstraint(ZONE, False, 5, None)]
 
 
-def _parse(spec: dict[str, Any], labels: Mapping[str, str]) -> SpreadConstraint:
-    selector = dict(spec.get("labelSelector") or {})
+def _parse(spec: api.TopologySpreadConstraint, labels: Mapping[str, str]) -> SpreadConstraint:
+    selector: api.LabelSelector = {**(spec.get("labelSelector") or {})}
     own = {key: labels[key] for key in spec.get("matchLabelKeys") or () if key in labels}
     selector["matchLabels"] = {**(selector.get("matchLabels") or {}), **own}
     return SpreadConstraint(
@@ -85,7 +86,7 @@ def _has_spread_owner(pod: PodInfo) -> bool:
     return bool(pod.owner) and pod.owner_kind in SPREAD_OWNERS
 
 
-def _read_service_selector(service: dict[str, Any]) -> LabelSelector:
+def _read_service_selector(service: api.Service) -> LabelSelector:
     labels = (service.get("spec") or {}).get("selector")
     return label_selector_of({"matchLabels": labels}) if labels else NOTHING
 
@@ -319,9 +320,11 @@ class PodTopologySpread(ClusterPlugin):
     events = ("Node/Add", "Node/Update", "Node/Delete", "Pod/Add", "Pod/Update", "Pod/Delete")
 
     def __init__(
-        self, default_constraints: list[dict[str, Any]] | None = None, defaulting_type: str = "System"
+        self, default_constraints: list[api.TopologySpreadConstraint] | None = None, defaulting_type: str = "System"
     ) -> None:
-        given = [{**constraint, "labelSelector": {}} for constraint in default_constraints or ()]
+        given: list[api.TopologySpreadConstraint] = [
+            {**constraint, "labelSelector": {}} for constraint in default_constraints or ()
+        ]
         self._services = SelectorIndex()
         self._selectors: dict[Hashable, LabelSelector | None] = {}  # by namespace and labels of pods
         self._policies = InclusionPolicies()
@@ -338,11 +341,11 @@ class PodTopologySpread(ClusterPlugin):
         return old is None or new is None or old.labels != new.labels
 
     def use(self, informers: InformerFactory) -> None:
-        services = informers.informer("services")
+        services = informers.informer(api.SERVICES)
         self._services.follow(services, _read_service_selector)
         services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
 
-    def _service_changed(self, service: dict[str, Any]) -> None:
+    def _service_changed(self, service: api.Service) -> None:
         self._selectors.clear()
 
     def _service_selector(self, pod: PodInfo) -> LabelSelector | None:
@@ -354,7 +357,7 @@ class PodTopologySpread(ClusterPlugin):
             if len(self._selectors) > MAX_SELECTORS:
                 self._selectors.clear()
             merged: set[Requirement] = set()
-            metadata = {"namespace": pod.key.namespace, "labels": pod.labels}
+            metadata: api.ObjectMeta = {"namespace": pod.key.namespace, "labels": pod.labels}
             for service_key in self._services.find_selecting({"metadata": metadata}):
                 selector = self._services.find(service_key)
                 assert selector is not None

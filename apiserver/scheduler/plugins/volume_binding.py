@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from apiserver.client import Client, InformerFactory, Object
 from apiserver.errors import StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector
 from apiserver.objects.placement.volumes import (
     BOUND_BY_CONTROLLER,
@@ -39,11 +40,7 @@ from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable
 from apiserver.scheduler.plugins.helpers.storage import (
-    CAPACITIES,
     CLAIM_EVENTS,
-    CLAIMS,
-    DRIVERS,
-    VOLUMES,
     Storage,
     own_claim_events,
 )
@@ -55,7 +52,9 @@ NODE_AFFINITY_CONFLICT = "node(s) didn't match PersistentVolume's node affinity"
 NO_VOLUME = "node(s) didn't find available persistent volumes to bind"
 NO_CAPACITY = "node(s) did not have enough free storage"
 
-ByHost = Mapping[str, list[Object]]
+VolumeChoice = tuple[api.PersistentVolumeClaim, api.PersistentVolume | None]
+"""An unbound PVC with its PV, or with None if a PV must be provisioned."""
+ByHost = Mapping[str, list[api.PersistentVolume]]
 """The available PVs, by the only host that can access them. The key "" holds PVs accessible from several hosts."""
 
 
@@ -70,14 +69,14 @@ class VolumeReservation(NamedTuple):
 class UnboundClaim(NamedTuple):
     """A WaitForFirstConsumer PVC, which is bound after a node is chosen."""
 
-    claim: Object
+    claim: api.PersistentVolumeClaim
     # The node, if another pod has chosen it already, or "".
     selected: str
     # The available PVs that match the PVC.
     volumes: ByHost
     can_provision: bool
     # The allowedTopologies of its class.
-    zones: list[Object]
+    zones: list[api.TopologySelectorTerm]
     # Selects the nodes with capacity for a new volume. None if unknown.
     with_capacity: list[LabelSelector] | None
 
@@ -91,22 +90,22 @@ class PodVolumes(NamedTuple):
     `chosen` has the PV for each unbound PVC on each feasible node. None means that a PV must be provisioned.
     """
 
-    bound: list[Object | None]
+    bound: list[api.PersistentVolume | None]
     unbound: list[UnboundClaim]
-    chosen: dict[str, list[tuple[Object, Object | None]]]
+    chosen: dict[str, list[VolumeChoice]]
 
 
-def _host_of(volume: Object) -> str:
+def _host_of(volume: api.PersistentVolume) -> str:
     """Returns the only host that can access the PV, such as the host of a local disk, or "" if there may be several."""
     terms = ((volume["spec"].get("nodeAffinity") or {}).get("required") or {}).get("nodeSelectorTerms") or []
     if len(terms) == 1:
         for rule in terms[0].get("matchExpressions") or ():
             if rule["key"] == HOSTNAME and rule["operator"] == "In" and len(rule["values"]) == 1:
-                return str(rule["values"][0])
+                return rule["values"][0]
     return ""
 
 
-def _allows(topologies: list[Object], labels: Mapping[str, str]) -> bool:
+def _allows(topologies: list[api.TopologySelectorTerm], labels: Mapping[str, str]) -> bool:
     """Returns whether a StorageClass's allowedTopologies permit provisioning for a node."""
     return not topologies or any(
         all(labels.get(rule["key"]) in rule["values"] for rule in term.get("matchLabelExpressions") or ())
@@ -119,7 +118,8 @@ class VolumeBinding:
 
     name = "VolumeBinding"
     events = (
-        "Node/Add", "Node/Update", f"{DRIVERS}/Update", f"{CAPACITIES}/Add", f"{CAPACITIES}/Update", *CLAIM_EVENTS,
+        "Node/Add", "Node/Update", f"{api.CSI_DRIVERS}/Update",
+        f"{api.CSI_STORAGE_CAPACITIES}/Add", f"{api.CSI_STORAGE_CAPACITIES}/Update", *CLAIM_EVENTS,
     )  # fmt: skip
 
     def __init__(self, client: Client | None = None, bind_timeout_seconds: float = 600.0) -> None:
@@ -131,9 +131,11 @@ class VolumeBinding:
 
     def use(self, informers: InformerFactory) -> None:
         self._storage = Storage.from_informers(informers)
-        informers.informer(CLAIMS).add_handler(on_change=self._claim_changed, on_delete=self._claim_changed)
+        informers.informer(api.PERSISTENT_VOLUME_CLAIMS).add_handler(
+            on_change=self._claim_changed, on_delete=self._claim_changed
+        )
 
-    def _claim_changed(self, claim: Object) -> None:
+    def _claim_changed(self, claim: api.PersistentVolumeClaim) -> None:
         metadata = claim["metadata"]
         if event := self._changed.pop(f"{metadata['namespace']}/{metadata['name']}", None):
             event.set()
@@ -163,7 +165,7 @@ class VolumeBinding:
         state[self.name] = PodVolumes(bound, [self._unbound_claim(self._storage, claim) for claim in waiting], {})
         return SUCCESS
 
-    def _unbound_claim(self, storage: Storage, claim: Object) -> UnboundClaim:
+    def _unbound_claim(self, storage: Storage, claim: api.PersistentVolumeClaim) -> UnboundClaim:
         annotations, uid = claim["metadata"].get("annotations") or {}, claim["metadata"]["uid"]
         storage_class = storage.class_of(claim) or {}
         reserved = self._reserved.get(uid)
@@ -177,7 +179,7 @@ class VolumeBinding:
             volumes = [volume for volume in storage.volumes_for(claim) if volume["metadata"]["name"] not in taken]
             if reserved is not None:
                 selected = selected or reserved.node_name
-        by_host: dict[str, list[Object]] = {}
+        by_host: dict[str, list[api.PersistentVolume]] = {}
         for volume in volumes:
             by_host.setdefault(_host_of(volume), []).append(volume)
         return UnboundClaim(
@@ -188,7 +190,7 @@ class VolumeBinding:
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         needs: PodVolumes = state[self.name]
-        chosen: list[tuple[Object, Object | None]] = []
+        chosen: list[VolumeChoice] = []
         problems = [_check_bound(needs.bound, node), _choose_volumes(needs.unbound, node, chosen)]
         if any(problems):
             return unresolvable("\n".join(filter(None, problems)))
@@ -209,7 +211,7 @@ class VolumeBinding:
             if self._is_reserved_by(pod, claim):
                 del self._reserved[claim["metadata"]["uid"]]
 
-    def _is_reserved_by(self, pod: PodInfo, claim: Object) -> bool:
+    def _is_reserved_by(self, pod: PodInfo, claim: api.PersistentVolumeClaim) -> bool:
         """Returns whether the PVC's reservation is this pod's, and not that of another pod with the same PVC."""
         reservation = self._reserved.get(claim["metadata"]["uid"])
         return reservation is not None and reservation.pod == pod.key
@@ -229,7 +231,9 @@ class VolumeBinding:
         self.unreserve(state, pod, node_name)
         return SUCCESS
 
-    async def _write(self, claim: Object, volume: Object | None, node_name: str) -> None:
+    async def _write(
+        self, claim: api.PersistentVolumeClaim, volume: api.PersistentVolume | None, node_name: str
+    ) -> None:
         """Writes the decision for the PV controller, if necessary.
 
         Raises StatusError, with Conflict if the PV has changed.
@@ -240,17 +244,24 @@ class VolumeBinding:
         if volume is None:
             if SELECTED_NODE not in (metadata.get("annotations") or {}):
                 patch: Object = {"metadata": {"uid": metadata["uid"], "annotations": {SELECTED_NODE: node_name}}}
-                await self._client.patch(CLAIMS, metadata["name"], patch, metadata["namespace"])
+                await self._client.patch(api.PERSISTENT_VOLUME_CLAIMS, metadata["name"], patch, metadata["namespace"])
         elif (volume["spec"].get("claimRef") or {}).get("uid") != metadata["uid"]:
-            reference = {key: metadata[key] for key in ("namespace", "name", "uid", "resourceVersion")}
-            preconditions = {key: volume["metadata"][key] for key in ("uid", "resourceVersion")}
+            reference: api.ObjectReference = {
+                "apiVersion": "v1",
+                "kind": "PersistentVolumeClaim",
+                "namespace": metadata["namespace"],
+                "name": metadata["name"],
+                "uid": metadata["uid"],
+                "resourceVersion": metadata["resourceVersion"],
+            }
+            preconditions = {"uid": volume["metadata"]["uid"], "resourceVersion": volume["metadata"]["resourceVersion"]}
             patch = {
                 "metadata": {**preconditions, "annotations": {BOUND_BY_CONTROLLER: "yes"}},
-                "spec": {"claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **reference}},
+                "spec": {"claimRef": reference},
             }
-            await self._client.patch(VOLUMES, volume["metadata"]["name"], patch)
+            await self._client.patch(api.PERSISTENT_VOLUMES, volume["metadata"]["name"], patch)
 
-    async def _wait(self, claim: Object, *, is_provisioned: bool) -> Status:
+    async def _wait(self, claim: api.PersistentVolumeClaim, *, is_provisioned: bool) -> Status:
         """Waits until the PVC is bound, or until the provisioner signals failure by removing the selected node."""
         assert self._storage is not None
         metadata, was_selected = claim["metadata"], False
@@ -268,12 +279,12 @@ class VolumeBinding:
             await self._changed.setdefault(key, asyncio.Event()).wait()
 
 
-def _chosen(state: CycleState, node_name: str) -> list[tuple[Object, Object | None]]:
+def _chosen(state: CycleState, node_name: str) -> list[VolumeChoice]:
     needs: PodVolumes | None = state.get(VolumeBinding.name)
     return needs.chosen.get(node_name, []) if needs is not None else []
 
 
-def _rejection(pod: PodInfo, name: str, claim: Object | None) -> str:
+def _rejection(pod: PodInfo, name: str, claim: api.PersistentVolumeClaim | None) -> str:
     """Returns why this PVC makes the pod unschedulable on every node, or "" if it is valid."""
     is_ephemeral = any(
         "ephemeral" in volume and pvc_name_of(volume, pod.key.name) == name for volume in pod.spec["volumes"]
@@ -292,7 +303,7 @@ def _rejection(pod: PodInfo, name: str, claim: Object | None) -> str:
     return ""
 
 
-def _check_bound(volumes: list[Object | None], node: NodeInfo) -> str:
+def _check_bound(volumes: list[api.PersistentVolume | None], node: NodeInfo) -> str:
     """Returns why the node cannot use the bound PVs, or "" if it can."""
     for volume in volumes:
         if volume is None:
@@ -302,7 +313,7 @@ def _check_bound(volumes: list[Object | None], node: NodeInfo) -> str:
     return ""
 
 
-def _choose_volumes(claims: list[UnboundClaim], node: NodeInfo, chosen: list[tuple[Object, Object | None]]) -> str:
+def _choose_volumes(claims: list[UnboundClaim], node: NodeInfo, chosen: list[VolumeChoice]) -> str:
     """Appends each PVC to `chosen`, with its PV or with None for a new one. Returns why that is impossible, or ""."""
     if any(unbound.selected not in ("", node.name) for unbound in claims):
         return NO_VOLUME
@@ -318,7 +329,9 @@ def _choose_volumes(claims: list[UnboundClaim], node: NodeInfo, chosen: list[tup
     return ""
 
 
-def _choose(volumes: ByHost, node: NodeInfo, excluded: Collection[Object | None]) -> Object | None:
+def _choose(
+    volumes: ByHost, node: NodeInfo, excluded: Collection[api.PersistentVolume | None]
+) -> api.PersistentVolume | None:
     """Returns the smallest PV that the node can access and that is not in `excluded`, or None."""
     reachable = [*volumes.get(node.labels.get(HOSTNAME) or node.name, ()), *volumes.get("", ())]
     return smallest_volume(

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable
 
-from apiserver.client import InformerFactory, Object
+from apiserver.client import InformerFactory
+from apiserver.objects.meta import AnyObject, Object
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable, unschedulable
@@ -27,7 +28,8 @@ DISK_NAMES = {"gcePersistentDisk": "pdName", "awsElasticBlockStore": "volumeID",
 def _disks_of(pod: PodInfo) -> list[tuple[str, Object]]:
     """Returns the kind and the source of each volume that can conflict."""
     disks = []
-    for volume in pod.spec.get("volumes") or ():
+    volumes: Collection[AnyObject] = pod.spec.get("volumes") or ()  # DISK_NAMES decides which fields are read
+    for volume in volumes:
         for kind in volume:
             if kind in DISK_NAMES and volume[kind]:
                 disks.append((kind, volume[kind]))

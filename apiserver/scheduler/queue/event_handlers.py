@@ -10,12 +10,13 @@ from functools import partial
 
 from apiserver.client import Indexer, InformerFactory, Object
 from apiserver.client import key_of as object_key
+from apiserver.objects import api
 from apiserver.objects.placement.resource_claims import pod_claims
 from apiserver.scheduler.api_calls.reports import Reporter
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey, key_of, nomination_of, scheduler_of
-from apiserver.scheduler.dra.device_claims import CLAIMS, allocation_of
+from apiserver.scheduler.dra.device_claims import allocation_of
 from apiserver.scheduler.framework import Code, Status
 from apiserver.scheduler.queue.queue import MayHelp, SchedulingQueue
 from apiserver.scheduler.runtime.permits import Permits
@@ -24,7 +25,7 @@ from apiserver.scheduler.runtime.profile import SchedulingProfile
 _CLAIM_INDEX = "ResourceClaim of a pending pod"
 
 
-def _claims_of_pending(pod: Object) -> list[str]:
+def _claims_of_pending(pod: api.Pod) -> list[str]:
     if "resourceClaims" not in pod["spec"] or pod["spec"].get("nodeName"):
         return []
     return [f"{pod['metadata']['namespace']}/{claim.claim_name}" for claim in pod_claims(pod) if claim.claim_name]
@@ -63,14 +64,14 @@ class EventHandlers:
                 on_update=partial(self._on_other, f"{resource}/Update"),
                 on_delete=partial(self._on_other, f"{resource}/Delete"),
             )
-            if resource == CLAIMS:
-                pods = informers.informer("pods").store
+            if resource == api.RESOURCE_CLAIMS:
+                pods = informers.informer(api.PODS).store
                 pods.add_index(_CLAIM_INDEX, _claims_of_pending)
-                informers.informer(CLAIMS).add_handler(on_update=partial(self._on_claim_updated, pods))
-        informers.informer("nodes").add_handler(
+                informers.informer(api.RESOURCE_CLAIMS).add_handler(on_update=partial(self._on_claim_updated, pods))
+        informers.informer(api.NODES).add_handler(
             on_add=self._on_node, on_update=lambda old, node: self._on_node(node), on_delete=self._on_node_deleted
         )
-        informers.informer("pods").add_handler(
+        informers.informer(api.PODS).add_handler(
             on_add=self._on_pod_added, on_update=self._on_pod_changed, on_delete=self._on_pod_deleted
         )
 
@@ -81,13 +82,13 @@ class EventHandlers:
 
     # ---- pods ----
 
-    def _on_pod_added(self, pod: Object) -> None:
+    def _on_pod_added(self, pod: api.Pod) -> None:
         if pod["spec"].get("nodeName"):
             self._on_assigned_pod("Pod/Add", pod)
         else:
             self._on_pending_pod(pod, old_nomination="")
 
-    def _on_pod_changed(self, old: Object, pod: Object) -> None:
+    def _on_pod_changed(self, old: api.Pod, pod: api.Pod) -> None:
         key = key_of(pod)
         if key_of(old) != key:  # deleted and recreated while no watch was open
             self._on_pod_deleted(old)
@@ -99,7 +100,7 @@ class EventHandlers:
         elif not self._cache.refresh(key, pod):
             self._on_assigned_pod("Pod/Update", pod)
 
-    def _on_pending_pod(self, pod: Object, old_nomination: str) -> None:
+    def _on_pending_pod(self, pod: api.Pod, old_nomination: str) -> None:
         if scheduler_of(pod) not in self._profiles:
             return
         info = PodInfo(pod)
@@ -115,7 +116,7 @@ class EventHandlers:
                 self._cache.nominate(info, node_name)
             self._wake()
 
-    def _on_pod_bound(self, key: PodKey, old: Object, pod: Object) -> None:
+    def _on_pod_bound(self, key: PodKey, old: api.Pod, pod: api.Pod) -> None:
         self._queue.remove(key)
         self._reporter.forget(key)
         assumed = self._cache.pods.all.get(key)
@@ -129,7 +130,7 @@ class EventHandlers:
         if nomination_of(old):
             self.on_nomination_ended(PodInfo(old))
 
-    def _on_assigned_pod(self, event: str, pod: Object) -> None:
+    def _on_assigned_pod(self, event: str, pod: api.Pod) -> None:
         info = PodInfo(pod)
         old = self._cache.pods.all.get(info.key)
         self._cache.set_pod(info)
@@ -141,7 +142,7 @@ class EventHandlers:
         if old is not None and any(info.requests.get(name, 0) < amount for name, amount in old.requests.items()):
             self._on_pod_event("Pod/ScaleDown", old, info)
 
-    def _on_pod_deleted(self, pod: Object) -> None:
+    def _on_pod_deleted(self, pod: api.Pod) -> None:
         key = key_of(pod)
         self._queue.remove(key)
         self._reporter.forget(key)
@@ -186,7 +187,7 @@ class EventHandlers:
 
     # ---- nodes and other objects ----
 
-    def _on_node(self, node: Object) -> None:
+    def _on_node(self, node: api.Node) -> None:
         name = node["metadata"]["name"]
         old = self._cache.nodes.get(name)
         if not self._cache.set_node(node):
@@ -198,7 +199,7 @@ class EventHandlers:
         for event in events:
             self.on_event(event, partial(self._may_help, event, old, new))
 
-    def _on_node_deleted(self, node: Object) -> None:
+    def _on_node_deleted(self, node: api.Node) -> None:
         self._cache.remove_node(node["metadata"]["name"])
         self.on_event("Node/Delete")
 
@@ -213,7 +214,7 @@ class EventHandlers:
         profile = self._profiles[waiting.scheduler_name]
         return profile.may_help(waiting, rejected_by, event, old, new)
 
-    def _on_claim_updated(self, pods: Indexer, old: Object, claim: Object) -> None:
+    def _on_claim_updated(self, pods: Indexer[api.Pod], old: api.ResourceClaim, claim: api.ResourceClaim) -> None:
         """Retries the pods of a ResourceClaim whose allocation has changed. They may fit where their group does not."""
         if allocation_of(old) == allocation_of(claim):
             return

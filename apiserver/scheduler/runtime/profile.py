@@ -140,7 +140,7 @@ class SchedulingProfile:
         names = self.order.get("reserve" if point == "unreserve" else point)
         return names is None or name in names
 
-    def run_pre_enqueue(self, pod: Any) -> Status:
+    def run_pre_enqueue(self, pod: PodInfo) -> Status:
         """Calls the pre_enqueue methods. Returns the first rejection, or SUCCESS. Raises PluginFailure."""
         for name, method in self.points["pre_enqueue"]:
             status = call_for_status(name, method, pod)

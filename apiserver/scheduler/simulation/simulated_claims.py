@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING, Any, cast
 
 import apiserver.objects.kinds as kinds  # lazy package: a running scheduler does not need the kinds
 from apiserver.client import Client, InformerFactory
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object
 from apiserver.objects.placement.resource_claims import claim_names, pod_claims, reservation
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
-from apiserver.scheduler.dra.device_claims import CLAIMS, allocation_of
+from apiserver.scheduler.dra.device_claims import allocation_of
 from apiserver.scheduler.framework import CycleState
 from apiserver.scheduler.plugins import DynamicResources
 from apiserver.scheduler.runtime.profile import SchedulingProfile
@@ -19,7 +21,6 @@ from apiserver.scheduler.runtime.profile import SchedulingProfile
 if TYPE_CHECKING:
     from apiserver.scheduler.dra.device_search import DeviceSearch
 
-Object = dict[str, Any]
 
 MAX_EXPLAINED = 100
 """The maximum number of nodes whose devices are explained for an unschedulable pod.
@@ -30,7 +31,7 @@ MAX_LINES = 3
 """The reasons shown for a pod. Rarer ones are omitted, so that the message stays readable."""
 
 
-def fill_informers(profile: SchedulingProfile, objects: Iterable[dict[str, Any]]) -> InformerFactory:
+def fill_informers(profile: SchedulingProfile, objects: Iterable[AnyObject]) -> InformerFactory:
     """Calls the profile's `use` methods, and fills the informers with objects, which need apiVersion and kind.
 
     Objects that no plugin uses are ignored. `informer(resource).apply("MODIFIED", object)` changes an object later.
@@ -38,9 +39,9 @@ def fill_informers(profile: SchedulingProfile, objects: Iterable[dict[str, Any]]
     informers = InformerFactory(cast(Client, None))  # never run, so they need no server
     for _, use in profile.points["use"]:
         use(informers)
-    by_resource: dict[tuple[str, ...], list[dict[str, Any]]] = {}
-    for obj in objects:
-        by_resource.setdefault(_resource_of(obj), []).append(obj)
+    by_resource: dict[tuple[str, ...], list[Any]] = {}
+    for manifest in objects:
+        by_resource.setdefault(_resource_of(manifest), []).append(manifest)
     for informer in informers:
         informer.replace(by_resource.get(informer.resource, []), "")
     return informers
@@ -49,28 +50,38 @@ def fill_informers(profile: SchedulingProfile, objects: Iterable[dict[str, Any]]
 def find_unread(objects: Iterable[Object], factories: Iterable[InformerFactory]) -> list[Object]:
     """Returns the objects that neither an informer nor `generate_claims` reads."""
     read: set[tuple[str, ...]] = {informer.resource for informers in factories for informer in informers}
-    return [obj for obj in objects if _resource_of(obj) not in read and obj.get("kind") != "ResourceClaimTemplate"]
+    return [
+        manifest
+        for manifest in objects
+        if _resource_of(manifest) not in read and manifest.get("kind") != "ResourceClaimTemplate"
+    ]
 
 
-def _resource_of(obj: Object) -> tuple[str, ...]:
+def _resource_of(manifest: AnyObject) -> tuple[str, ...]:
     """Returns the group, version and plural of a built-in object, or ()."""
-    group, _, version = obj.get("apiVersion", "v1").rpartition("/")
-    resource = kinds.catalog.find_kind(group, version, obj.get("kind", ""))
+    group, _, version = manifest.get("apiVersion", "v1").rpartition("/")
+    resource = kinds.catalog.find_kind(group, version, manifest.get("kind", ""))
     return () if resource is None else (group, version, resource.plural)
 
 
-def generate_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[list[Object], list[Object]]:
+def generate_claims(pods: Iterable[api.Pod], others: Iterable[Object]) -> tuple[list[api.Pod], list[api.ResourceClaim]]:
     """Generates missing ResourceClaims from their templates. Returns the pods and the new claims.
 
     If `others` has no ResourceSlices, the pods' claims are dropped.
     """
-    templates = {_key(obj): obj for obj in others if obj.get("kind") == "ResourceClaimTemplate"}
-    has_devices = any(obj.get("kind") == "ResourceSlice" for obj in others)
+    # The kind gives a user's manifest its type.
+    templates = {
+        _key(manifest): cast(api.ResourceClaimTemplate, manifest)
+        for manifest in others
+        if manifest.get("kind") == "ResourceClaimTemplate"
+    }
+    has_devices = any(manifest.get("kind") == "ResourceSlice" for manifest in others)
     pods_with_claims, claims = [], []
     for pod in pods:
         if not has_devices:
-            pod = {**pod, "spec": {name: value for name, value in pod["spec"].items() if name != "resourceClaims"}}
-        generated = []
+            pod = {**pod, "spec": pod["spec"].copy()}
+            pod["spec"].pop("resourceClaims", None)
+        generated: list[api.PodResourceClaimStatus] = []
         for wanted in pod_claims(pod):
             template = templates.get((pod["metadata"]["namespace"], wanted.template_name))
             if not wanted.claim_name and template is not None:
@@ -84,27 +95,37 @@ def generate_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[l
     return pods_with_claims, claims
 
 
-def _key(obj: Object) -> tuple[str, str]:
-    return obj["metadata"].get("namespace") or "default", obj["metadata"]["name"]
+def _key(manifest: api.PartialObjectMetadata | Object) -> tuple[str, str]:
+    return manifest["metadata"].get("namespace") or "default", manifest["metadata"]["name"]
 
 
-def _claim_for(pod: Object, name: str, template: Object) -> Object:
+def _claim_for(pod: api.Pod, name: str, template: api.ResourceClaimTemplate) -> api.ResourceClaim:
     metadata = pod["metadata"]
-    owner = {"apiVersion": "v1", "kind": "Pod", "name": metadata["name"], "uid": metadata["uid"], "controller": True}
-    named = {
+    owner: api.OwnerReference = {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "name": metadata["name"],
+        "uid": metadata["uid"],
+        "controller": True,
+    }
+    named: api.ObjectMeta = {
         "namespace": metadata["namespace"],
         "name": f"{metadata['name']}-{name}",
         "uid": f"{metadata['uid']}-{name}",
     }
-    kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim"}
-    return {**kind, "metadata": {**named, "ownerReferences": [owner]}, "spec": template["spec"]["spec"]}
+    return {
+        "apiVersion": "resource.k8s.io/v1",
+        "kind": "ResourceClaim",
+        "metadata": {**named, "ownerReferences": [owner]},
+        "spec": template["spec"]["spec"],
+    }
 
 
 class SimulatedClaims:
     """Updates ResourceClaims in the informer, as the scheduler and the controllers would."""
 
     def __init__(self, informers: InformerFactory) -> None:
-        self._claims = informers.informer(CLAIMS)
+        self._claims = informers.informer(api.RESOURCE_CLAIMS)
         self._versions = count(2**60)  # newer than those of a real cluster
 
     def bind(self, state: CycleState, pod: PodInfo) -> list[str]:
@@ -131,8 +152,8 @@ class SimulatedClaims:
             if claim is not None:
                 self._write(claim, {})
 
-    def _write(self, claim: Object, status: Object) -> None:
-        metadata = {**claim["metadata"], "resourceVersion": str(next(self._versions))}
+    def _write(self, claim: api.ResourceClaim, status: api.ResourceClaimStatus) -> None:
+        metadata: api.ObjectMeta = {**claim["metadata"], "resourceVersion": str(next(self._versions))}
         self._claims.apply("MODIFIED", {**claim, "metadata": metadata, "status": status})
 
 
@@ -143,5 +164,5 @@ def explain_devices(state: CycleState, nodes: Iterable[NodeInfo]) -> list[str]:
     for node in islice(nodes, MAX_EXPLAINED) if search is not None else ():
         for line in search.explain(node) if search is not None else ():
             nodes_by_line.setdefault(line, []).append(node.name)
-    most_frequent = sorted(nodes_by_line.items(), key=lambda item: -len(item[1]))[:MAX_LINES]
+    most_frequent = sorted(nodes_by_line.items(), key=lambda line_nodes: -len(line_nodes[1]))[:MAX_LINES]
     return [f"{names[0] if len(names) == 1 else f'{len(names)} nodes'}: {line}" for line, names in most_frequent]

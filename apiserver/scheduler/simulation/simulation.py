@@ -13,9 +13,11 @@ from collections import deque
 from collections.abc import Collection, Iterable
 from copy import deepcopy
 from random import Random
-from typing import Any, NamedTuple
+from typing import Literal, NamedTuple, cast
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
+from apiserver.objects import api
+from apiserver.objects.meta import AnyObject, Object
 from apiserver.objects.placement.resources import default_requests, resource_list_of
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_info import NodeInfo
@@ -32,8 +34,6 @@ from apiserver.scheduler.simulation.simulated_claims import (
     find_unread,
     generate_claims,
 )
-
-Object = dict[str, Any]
 
 
 class Placement(NamedTuple):
@@ -77,8 +77,8 @@ class Simulation:
 
     def __init__(
         self,
-        nodes: Iterable[Object],
-        pods: Iterable[Object],
+        nodes: Iterable[api.Node | Object],
+        pods: Iterable[api.Pod | Object],
         config: SchedulerConfig | None = None,
         *,
         others: Collection[Object] = (),
@@ -91,8 +91,8 @@ class Simulation:
 
     def _load(
         self,
-        nodes: Iterable[Object],
-        pods: Iterable[Object],
+        nodes: Iterable[api.Node | Object],
+        pods: Iterable[api.Pod | Object],
         config: SchedulerConfig,
         others: Collection[Object],
         reschedule: bool,
@@ -103,18 +103,21 @@ class Simulation:
         self._cycles = {
             name: SchedulingCycle(profile, self._cache, rng.randrange) for name, profile in profiles.items()
         }
-        nodes = list(nodes)
-        defaulted, claims = generate_claims([_with_defaults(pod, number) for number, pod in enumerate(pods)], others)
-        objects = [*({**node, "kind": "Node"} for node in nodes), *others, *claims]
+        # A user's dicts get their types here.
+        given_nodes, given_pods = cast(list[api.Node], list(nodes)), cast(Iterable[api.Pod], pods)
+        defaulted, claims = generate_claims(
+            [_with_defaults(pod, number) for number, pod in enumerate(given_pods)], others
+        )
+        objects: list[AnyObject] = [*({**node, "kind": "Node"} for node in given_nodes), *others, *claims]
         self._profiles = profiles
         informers = [fill_informers(profile, objects) for profile in profiles.values()]
         self._ignored = find_unread(others, informers)
         self._claims = SimulatedClaims(informers[0])
-        for node in nodes:
+        for node in given_nodes:
             self._cache.set_node(node)
         infos = [PodInfo(pod) for pod in defaulted]
         infos = [info for info in infos if not info.is_finished]
-        if not any(obj.get("kind") == "PersistentVolumeClaim" for obj in others):
+        if not any(manifest.get("kind") == "PersistentVolumeClaim" for manifest in others):
             for info in infos:
                 info.claims = ()
         staying = [info for info in infos if info.node_name and not (reschedule and info.owner_kind != "DaemonSet")]
@@ -175,8 +178,8 @@ class Simulation:
 
 
 def simulate(
-    nodes: Iterable[Object],
-    pods: Iterable[Object],
+    nodes: Iterable[api.Node | Object],
+    pods: Iterable[api.Pod | Object],
     config: SchedulerConfig | None = None,
     *,
     version: str = DEFAULT_VERSION,
@@ -206,16 +209,18 @@ def _compare(chosen: dict[str, int], others: dict[str, dict[str, int]]) -> str:
     differences = {plugin: score - next_best.get(plugin, 0) for plugin, score in chosen.items()}
     if not sum(differences.values()):
         return f"as good as {name}"
-    changes = [f"{plugin} {change:+}" for plugin, change in sorted(differences.items(), key=lambda i: -i[1]) if change]
+    largest_first = sorted(differences.items(), key=lambda difference: -difference[1])
+    changes = [f"{plugin} {change:+}" for plugin, change in largest_first if change]
     return f"better than {name}: {', '.join(changes)}"
 
 
-def _with_defaults(pod: Object, number: int) -> Object:
+def _with_defaults(pod: api.Pod, number: int) -> api.Pod:
     """Applies the server's defaults: namespace, UID, name, and the requests of containers with limits."""
-    metadata = {"namespace": "default", "uid": f"pod-{number}", **pod["metadata"]}
+    metadata: api.ObjectMeta = {"namespace": "default", "uid": f"pod-{number}", **pod["metadata"]}
     metadata.setdefault("name", metadata.get("generateName", "pod-") + str(number))
-    spec = dict(pod.get("spec") or {})
-    for field in ("initContainers", "containers"):
+    spec: api.PodSpec = {**(pod.get("spec") or {})}
+    fields: tuple[Literal["initContainers", "containers"], ...] = ("initContainers", "containers")
+    for field in fields:
         # Copying a pod takes as long as parsing it, so only containers that may get a default are copied.
         if any(resource_list_of(container, "limits") for container in spec.get(field) or ()):
             spec[field] = deepcopy(spec[field])

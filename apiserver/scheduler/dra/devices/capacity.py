@@ -15,7 +15,8 @@ from collections.abc import Mapping
 from decimal import Decimal
 from functools import lru_cache
 
-from apiserver.objects.meta import Object, canonical_quantity, format_quantity, parse_quantity, quantity_format
+from apiserver.objects import api
+from apiserver.objects.meta import canonical_quantity, format_quantity, parse_quantity, quantity_format
 
 Quantity = str | int | float
 
@@ -33,7 +34,9 @@ def nano_value(quantity: Quantity) -> int:
     return int(parse_quantity(quantity).scaleb(9))
 
 
-def consumed_capacity(requests: Mapping[str, Quantity], capacity: Mapping[str, Object]) -> dict[str, str] | None:
+def consumed_capacity(
+    requests: Mapping[str, Quantity], capacity: Mapping[str, api.DeviceCapacity]
+) -> dict[str, str] | None:
     """Returns the quantity consumed of each capacity, or None if the device is too small or lacks a capacity.
 
     `requests` is the request's `capacity.requests`, and `capacity` is the device's. Raises CapacityError.
@@ -49,7 +52,7 @@ def consumed_capacity(requests: Mapping[str, Quantity], capacity: Mapping[str, O
     return consumed if fits else None
 
 
-def _round_up(name: str, request: Quantity | None, capacity: Object) -> str:
+def _round_up(name: str, request: Quantity | None, capacity: api.DeviceCapacity) -> str:
     policy = capacity.get("requestPolicy") or {}
     if request is None:
         return canonical_quantity(policy.get("default") or capacity["value"])
@@ -62,14 +65,15 @@ def _round_up(name: str, request: Quantity | None, capacity: Object) -> str:
     return canonical_quantity(larger[0] if larger else request)
 
 
-def _unit_of(valid_range: Object) -> int:
+def _unit_of(valid_range: api.CapacityRequestPolicyRange) -> int:
     """Returns the unit of a range: thousandths, or whole units if it has smaller fractions or is very large."""
-    limits = [nano_value(valid_range[name]) for name in ("min", "max", "step") if valid_range.get(name) is not None]
+    quantities = valid_range.get("min"), valid_range.get("max"), valid_range.get("step")
+    limits = [nano_value(quantity) for quantity in quantities if quantity is not None]
     exact = all(limit % _MILLI == 0 and limit // _MILLI <= _MAX for limit in limits)
     return _MILLI if exact and nano_value(valid_range["step"]) else _UNIT
 
 
-def _round_up_in_range(request: Quantity, valid_range: Object) -> str:
+def _round_up_in_range(request: Quantity, valid_range: api.CapacityRequestPolicyRange) -> str:
     amount = nano_value(request)
     lowest = nano_value(valid_range["min"])
     step = valid_range.get("step")
@@ -91,7 +95,7 @@ def _round_up_in_range(request: Quantity, valid_range: Object) -> str:
     return format_quantity(Decimal(rounded * unit).scaleb(-9), quantity_format(step))
 
 
-def _allows(policy: Object | None, quantity: str) -> bool:
+def _allows(policy: api.CapacityRequestPolicy | None, quantity: str) -> bool:
     """Returns whether a policy accepts an amount that was rounded up."""
     if not policy:
         return True

@@ -5,14 +5,17 @@ Upstream: the selector matching in k8s.io/dynamic-resource-allocation/structured
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from apiserver.features import is_enabled
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.devices import device_selector
 from apiserver.objects.placement.nodes import tolerates
 from apiserver.scheduler.dra.devices.capacity import CapacityError, consumed_capacity
 from apiserver.scheduler.dra.devices.pools import Pool, PoolDevice
+
+Alternative = api.ExactDeviceRequest | api.DeviceSubRequest
+"""One way to satisfy a request: its `exactly`, or an entry of its `firstAvailable`."""
 
 MISSING_KEY_ADVICE = (
     ". consider using CEL optional chaining (.? followed by orValue()) "
@@ -52,10 +55,10 @@ class Criteria:
 
     __slots__ = ("device_class", "request", "tolerations")
 
-    def __init__(self, device_class: Object, request: Object) -> None:
+    def __init__(self, device_class: api.DeviceClass, request: Alternative) -> None:
         self.device_class = device_class
         self.request = request
-        self.tolerations: list[Object] = request.get("tolerations") or []
+        self.tolerations: list[api.DeviceToleration] = request.get("tolerations") or []
 
     def match(self, device: PoolDevice) -> DeviceMatch:
         """Matches one device. The result is cached in the device, because a selector takes several microseconds."""
@@ -87,7 +90,7 @@ class Criteria:
 
     def _match(self, device: PoolDevice) -> DeviceMatch:
         class_name = self.device_class["metadata"]["name"]
-        owners: list[tuple[str, str, Any]] = [
+        owners: list[tuple[str, str, api.DeviceClassSpec | Alternative]] = [
             (f"class {class_name}", f"class {class_name}: ", self.device_class.get("spec") or {}),
             ("the request", "claim {claim}: ", self.request),
         ]

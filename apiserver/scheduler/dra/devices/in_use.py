@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.resource_claims import claim_devices
 from apiserver.scheduler.dra.devices.capacity import nano_value
 from apiserver.scheduler.dra.devices.pools import PoolId
@@ -30,7 +30,7 @@ class PoolUse:
         self.shares: Counter[str] = Counter()
         self.amounts: dict[str, Counter[str]] = {}
 
-    def change(self, result: Object, delta: int) -> None:
+    def change(self, result: api.DeviceRequestAllocationResult, delta: int) -> None:
         """Adds (`delta` is 1) or removes (-1) an allocation result."""
         name = result["device"]
         counts = self.shares if result.get("shareID") else self.whole
@@ -56,10 +56,10 @@ class DevicesInUse:
     """
 
     def __init__(self) -> None:
-        self._claims: dict[str, list[Object]] = {}
+        self._claims: dict[str, list[api.DeviceRequestAllocationResult]] = {}
         self._pools: dict[PoolId, PoolUse] = {}
 
-    def add(self, claim: Object) -> None:
+    def add(self, claim: api.ResourceClaim) -> None:
         """Adds or replaces a claim. A claim without `status.allocation` uses no devices, nor does admin access."""
         uid = claim["metadata"]["uid"]
         results = claim_devices(claim)
@@ -72,7 +72,7 @@ class DevicesInUse:
     def remove(self, uid: str) -> None:
         self._change(self._claims.pop(uid, ()), -1)
 
-    def _change(self, results: Iterable[Object], delta: int) -> None:
+    def _change(self, results: Iterable[api.DeviceRequestAllocationResult], delta: int) -> None:
         for result in results:
             if not result.get("adminAccess"):
                 id = result["driver"], result["pool"]

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.objects.meta import Object, ResultCache
-from apiserver.scheduler.dra.devices.criteria import Criteria
+from apiserver.objects import api
+from apiserver.objects.meta import ResultCache
+from apiserver.scheduler.dra.devices.criteria import Alternative, Criteria
 from apiserver.scheduler.dra.devices.pools import NodeLike, Pool, PoolId, Slice, build_pool
 
 MAX_NODES = 20_000
@@ -41,13 +42,13 @@ class DeviceInventory:
         # The cached pools: `_by_node` by node name, and `_built` by pool ID and the slices that a node reaches.
         self._by_node: dict[str, NodePools] = {}
         self._built: dict[PoolId, dict[tuple[Slice, ...], Pool | None]] = {}
-        self._classes: dict[str, Object] = {}
-        self._rules: dict[str, Object] = {}
+        self._classes: dict[str, api.DeviceClass] = {}
+        self._rules: dict[str, api.DeviceTaintRule] = {}
         self._criteria: ResultCache[Criteria] = ResultCache()
 
     # ---- ResourceSlices ----
 
-    def set_slice(self, slice: Object) -> None:
+    def set_slice(self, slice: api.ResourceSlice) -> None:
         name = slice["metadata"]["name"]
         old = self._slices.get(name)
         if old is not None and old.spec == slice["spec"]:
@@ -116,7 +117,7 @@ class DeviceInventory:
 
     # ---- DeviceClasses and DeviceTaintRules ----
 
-    def set_class(self, device_class: Object) -> None:
+    def set_class(self, device_class: api.DeviceClass) -> None:
         name = device_class["metadata"]["name"]
         old = self._classes.get(name)
         if old is None or old["spec"] != device_class["spec"]:
@@ -127,16 +128,16 @@ class DeviceInventory:
         if self._classes.pop(name, None) is not None:
             self._criteria = ResultCache()
 
-    def find_criteria(self, request: Object) -> Criteria | None:
+    def find_criteria(self, request: Alternative) -> Criteria | None:
         """Returns the interned criteria of a request's `exactly` or a subrequest, or None if its class does not exist."""
         device_class = self._classes.get(request["deviceClassName"])
         if device_class is None:
             return None
-        fields = [request.get(field) for field in ("selectors", "tolerations", "capacity")]
+        fields = [request.get("selectors"), request.get("tolerations"), request.get("capacity")]
         key = self._criteria.key_of(request["deviceClassName"], fields)
         return self._criteria.find(key) or self._criteria.put(key, Criteria(device_class, request))
 
-    def set_rule(self, rule: Object) -> None:
+    def set_rule(self, rule: api.DeviceTaintRule) -> None:
         """Adds or replaces a DeviceTaintRule."""
         old = self._rules.get(rule["metadata"]["name"])
         self._rules[rule["metadata"]["name"]] = rule

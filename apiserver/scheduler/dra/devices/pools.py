@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from apiserver.features import is_enabled
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.devices import device_taints
 from apiserver.objects.placement.nodes import HARD_EFFECTS, selector_matches
 from apiserver.scheduler.dra.devices.capacity import nano_value
@@ -48,7 +48,7 @@ class PoolDevice:
 
     __slots__ = ("id", "body", "slice", "is_shared", "consumes", "taints", "matches")
 
-    def __init__(self, id: DeviceId, body: Object, slice: Object) -> None:
+    def __init__(self, id: DeviceId, body: api.Device, slice: api.ResourceSlice) -> None:
         self.id = id
         self.body = body
         self.slice = slice
@@ -58,10 +58,10 @@ class PoolDevice:
             for used in body.get("consumesCounters") or ()
             for name, counter in (used.get("counters") or {}).items()
         ]
-        self.taints: list[Object] = []
+        self.taints: list[api.DeviceTaint] = []
         self.matches: dict[Any, Any] = {}
 
-    def attribute(self, name: str) -> Object | None:
+    def attribute(self, name: str) -> api.DeviceAttribute | None:
         """Returns the attribute with a qualified name, such as {"string": "a100"}, or None.
 
         A slice may omit the driver's own domain from the name.
@@ -75,7 +75,7 @@ class PoolDevice:
 class Slice:
     __slots__ = ("name", "body", "spec", "pool", "generation", "node_name", "devices", "has_conditions")
 
-    def __init__(self, body: Object, rules: Iterable[Object]) -> None:
+    def __init__(self, body: api.ResourceSlice, rules: Iterable[api.DeviceTaintRule]) -> None:
         spec = body["spec"]
         self.name: str = body["metadata"]["name"]
         self.body, self.spec = body, spec
@@ -86,7 +86,7 @@ class Slice:
         self.has_conditions = any(device.body.get("bindingConditions") for device in self.devices)
         self.set_rules(rules)
 
-    def set_rules(self, rules: Iterable[Object]) -> bool:
+    def set_rules(self, rules: Iterable[api.DeviceTaintRule]) -> bool:
         """Applies DeviceTaintRules. Returns whether taints have changed."""
         has_changed = False
         for device in self.devices:
@@ -110,10 +110,10 @@ class Slice:
         return _selects(self.spec, node)
 
 
-def _selects(spec: Object, node: NodeLike) -> bool:
+def _selects(spec: api.ResourceSliceSpec | api.Device, node: NodeLike) -> bool:
     """Returns whether a slice's spec or a device selects the node, by nodeName, allNodes or nodeSelector."""
     if spec.get("nodeName"):
-        return bool(spec["nodeName"] == node.name)
+        return spec["nodeName"] == node.name
     if spec.get("allNodes"):
         return True
     return bool(spec.get("nodeSelector")) and selector_matches(spec["nodeSelector"], node.name, node.labels)
@@ -208,7 +208,7 @@ def _find_duplicate(slices: Iterable[Slice]) -> str:
 
 
 def _find_invalid_counter(slices: Sequence[Slice]) -> str:
-    sets: dict[str, Object] = {}
+    sets: dict[str, dict[str, api.Counter]] = {}
     for resource_slice in slices:
         for counter_set in resource_slice.spec.get("sharedCounters") or ():
             if counter_set["name"] in sets:

@@ -9,9 +9,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from apiserver.objects.meta import Object, encode
+from apiserver.objects import api
+from apiserver.objects.meta import encode
 from apiserver.scheduler.dra.device_errors import DeviceAllocationError, MissingClassError
-from apiserver.scheduler.dra.devices.criteria import Criteria
+from apiserver.scheduler.dra.devices.criteria import Alternative, Criteria
 from apiserver.scheduler.dra.devices.inventory import DeviceInventory
 from apiserver.scheduler.dra.devices.pools import PoolDevice
 
@@ -62,9 +63,9 @@ class PodDeviceRequests:
         DeviceAllocationError: The type of a request or constraint is newer than this scheduler.
     """
 
-    def __init__(self, claims: Sequence[Object], inventory: DeviceInventory) -> None:
+    def __init__(self, claims: Sequence[api.ResourceClaim], inventory: DeviceInventory) -> None:
         self.claims = list(claims)
-        self.specs: list[Object] = [claim["spec"].get("devices") or {} for claim in claims]
+        self.specs: list[api.DeviceClaim] = [claim["spec"].get("devices") or {} for claim in claims]
         self.key = encode(self.specs)
         self.requests: list[list[DeviceRequest]] = []
         self.constraints: list[DeviceConstraint] = []
@@ -72,23 +73,19 @@ class PodDeviceRequests:
             scopes = {}
             for number, constraint in enumerate(spec.get("constraints") or ()):
                 scopes[len(self.constraints)] = constraint.get("requests") or ()
-                distinct, same = constraint.get("distinctAttribute"), constraint.get("matchAttribute")
-                if not distinct and not same:
+                distinct = constraint.get("distinctAttribute")
+                attribute = distinct or constraint.get("matchAttribute")
+                if not attribute:
                     raise DeviceAllocationError(
                         f"claim {self._name(claim)}, constraint #{number}: empty constraint (unsupported constraint type?)"
                     )
-                self.constraints.append(DeviceConstraint(distinct or same, bool(distinct)))
+                self.constraints.append(DeviceConstraint(attribute, bool(distinct)))
             for request in spec.get("requests") or ():
-                alternatives = [request["exactly"]] if request.get("exactly") else request.get("firstAvailable")
+                alternatives = _parse_alternatives(claim, request, scopes, inventory)
                 if not alternatives:
                     message = f"resource claim {self._name(claim)}, request {request['name']}: unknown request type"
                     raise DeviceAllocationError(message)
-                self.requests.append(
-                    [
-                        _parse_request(claim, request["name"], alternative, scopes, inventory)
-                        for alternative in alternatives
-                    ]
-                )
+                self.requests.append(alternatives)
 
     def _name(self, claim: int) -> str:
         metadata = self.claims[claim]["metadata"]
@@ -112,12 +109,32 @@ class PodDeviceRequests:
         return consumed
 
 
+def _parse_alternatives(
+    claim: int, request: api.DeviceRequest, scopes: Scopes, inventory: DeviceInventory
+) -> list[DeviceRequest]:
+    """Parses the request's `exactly`, or else its subrequests."""
+    parent = request["name"]
+    if exactly := request.get("exactly"):
+        return [_parse_request(claim, parent, exactly, scopes, inventory, is_admin=bool(exactly.get("adminAccess")))]
+    return [
+        _parse_request(claim, parent, subrequest, scopes, inventory, subrequest_name=subrequest.get("name"))
+        for subrequest in request.get("firstAvailable") or ()
+    ]
+
+
 def _parse_request(
-    claim: int, parent: str, alternative: Object, scopes: Scopes, inventory: DeviceInventory
+    claim: int,
+    parent: str,
+    alternative: Alternative,
+    scopes: Scopes,
+    inventory: DeviceInventory,
+    *,
+    subrequest_name: str | None = None,
+    is_admin: bool = False,
 ) -> DeviceRequest:
     """Parses `exactly` or one subrequest of the request named `parent`."""
-    short_name = alternative.get("name") or parent
-    name = f"{parent}/{short_name}" if "name" in alternative else parent
+    short_name = subrequest_name or parent
+    name = f"{parent}/{short_name}" if subrequest_name is not None else parent
     criteria = inventory.find_criteria(alternative)
     if criteria is None:
         raise MissingClassError(f"request {name}: device class {alternative['deviceClassName']} does not exist")
@@ -127,6 +144,6 @@ def _parse_request(
         short_name,
         criteria,
         number=None if alternative.get("allocationMode") == "All" else alternative.get("count", 1),
-        is_admin=bool(alternative.get("adminAccess")),
+        is_admin=is_admin,
         constraints=tuple(index for index, scope in scopes.items() if not scope or parent in scope or name in scope),
     )

@@ -6,8 +6,9 @@ Upstream: k8s.io/dynamic-resource-allocation/structured.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import Literal
 
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.scheduler.dra.device_errors import DeviceAllocationError
 from apiserver.scheduler.dra.devices.requests import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.dra.devices.usage import Pick
@@ -38,21 +39,23 @@ class DeviceChoice:
                 if "/" in request.name
             )
 
-    def allocations(self, new_uid: Callable[[], str]) -> list[Object]:
+    def allocations(self, new_uid: Callable[[], str]) -> list[api.AllocationResult]:
         """Returns the `status.allocation` of each claim, in the order of the claims, without `allocationTimestamp`.
 
         `new_uid` returns a new UUID, which becomes the shareID of a device that several claims share.
         """
         requests = self._chosen()
-        allocations: list[Object] = []
+        allocations: list[api.AllocationResult] = []
         for claim, spec in enumerate(self._needs.specs):
             picks = [pick for pick in self._picks if pick.request.claim == claim]
-            devices: Object = {"results": [_result(pick, new_uid) for pick in picks]} if picks else {}
+            devices: api.DeviceAllocationResult = (
+                {"results": [_result(pick, new_uid) for pick in picks]} if picks else {}
+            )
             config = _config(spec, [request for request in requests if request.claim == claim])
             if config:
                 devices["config"] = config
             selector = _node_selector(picks, self._node_name)
-            allocations.append({"devices": devices, **({"nodeSelector": selector} if selector else {})})
+            allocations.append({"devices": devices, "nodeSelector": selector} if selector else {"devices": devices})
         return allocations
 
     def _chosen(self) -> list[DeviceRequest]:
@@ -60,10 +63,15 @@ class DeviceChoice:
         return list({pick.request: None for pick in self._picks})
 
 
-def _result(pick: Pick, new_uid: Callable[[], str]) -> Object:
+def _result(pick: Pick, new_uid: Callable[[], str]) -> api.DeviceRequestAllocationResult:
     request, device, consumed, _ = pick
     driver, pool, name = device.id
-    result: Object = {"request": request.name, "driver": driver, "pool": pool, "device": name}
+    result: api.DeviceRequestAllocationResult = {
+        "request": request.name,
+        "driver": driver,
+        "pool": pool,
+        "device": name,
+    }
     if request.is_admin:
         result["adminAccess"] = True
     if request.criteria.tolerations:
@@ -78,7 +86,7 @@ def _result(pick: Pick, new_uid: Callable[[], str]) -> Object:
     return result
 
 
-def _config(spec: Object, requests: list[DeviceRequest]) -> list[Object]:
+def _config(spec: api.DeviceClaim, requests: list[DeviceRequest]) -> list[api.DeviceAllocationConfiguration]:
     """Returns the configurations of the DeviceClasses, once per class, followed by the claim's own.
 
     An entry without `requests` applies to all requests.
@@ -86,7 +94,7 @@ def _config(spec: Object, requests: list[DeviceRequest]) -> list[Object]:
     of_class: dict[str, list[DeviceRequest]] = {}
     for request in requests:
         of_class.setdefault(request.criteria.device_class["metadata"]["name"], []).append(request)
-    configs = [
+    configs: list[tuple[str, list[str], api.DeviceClassConfiguration | api.DeviceClaimConfiguration]] = [
         ("FromClass", [request.name for request in users], config)
         for users in of_class.values()
         for config in users[0].criteria.device_class["spec"].get("config") or ()
@@ -96,8 +104,8 @@ def _config(spec: Object, requests: list[DeviceRequest]) -> list[Object]:
         if not names or any(_is_named(request, names) for request in requests):
             configs.append(("FromClaim", names, claim_config))
     config = []
-    for source, names, claim_config in configs:
-        entry = {**claim_config, "source": source, "requests": names}
+    for source, names, given in configs:
+        entry: api.DeviceAllocationConfiguration = {**given, "source": source, "requests": names}
         if not names or all(_is_named(request, names) for request in requests):
             del entry["requests"]
         config.append(entry)
@@ -108,25 +116,26 @@ def _is_named(request: DeviceRequest, names: list[str]) -> bool:
     return request.name in names or request.name.partition("/")[0] in names
 
 
-def _node_selector(picks: Iterable[Pick], node_name: str) -> Object | None:
+def _node_selector(picks: Iterable[Pick], node_name: str) -> api.NodeSelector | None:
     """Returns a selector for the nodes that can access all picked devices, or None if every node can."""
-    term: Object = {}
+    term: api.NodeSelectorTerm = {}
+    fields: tuple[Literal["matchFields", "matchExpressions"], ...] = ("matchFields", "matchExpressions")
     for pick in picks:
         spec = pick.device.slice["spec"]
         place = pick.device.body if spec.get("perDeviceNodeSelection") else spec
         if place.get("nodeName") or pick.device.body.get("bindsToNode"):
-            here = {"key": "metadata.name", "operator": "In", "values": [node_name]}
+            here: api.NodeSelectorRequirement = {"key": "metadata.name", "operator": "In", "values": [node_name]}
             return {"nodeSelectorTerms": [{"matchFields": [here]}]}
         terms = (place.get("nodeSelector") or {}).get("nodeSelectorTerms") or ()
         if len(terms) > 1:
             raise DeviceAllocationError(f"unsupported ResourceSlice.NodeSelector with {len(terms)} terms")
-        for field in ("matchFields", "matchExpressions"):
+        for field in fields:
             for rule in terms[0].get(field) or () if terms else ():
                 if not any(_is_same_rule(rule, other) for other in term.get(field, ())):
                     term.setdefault(field, []).append(rule)
     return {"nodeSelectorTerms": [term]} if term else None
 
 
-def _is_same_rule(rule: Object, other: Object) -> bool:
-    same = all(rule[field] == other[field] for field in ("key", "operator"))
+def _is_same_rule(rule: api.NodeSelectorRequirement, other: api.NodeSelectorRequirement) -> bool:
+    same = rule["key"] == other["key"] and rule["operator"] == other["operator"]
     return same and set(rule.get("values") or ()) == set(other.get("values") or ())

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Hashable
 from typing import NamedTuple
 
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.scheduler.dra.device_errors import DeviceAllocationError
 from apiserver.scheduler.dra.devices.capacity import nano_value
 from apiserver.scheduler.dra.devices.in_use import DevicesInUse
@@ -42,7 +42,7 @@ class PartialAllocation:
         self._shares: Counter[DeviceId] = Counter()
         self._amounts: dict[DeviceId, Counter[str]] = {}
         # The attribute values of the picked devices, for each constraint.
-        self._values: list[list[Object]] = [[] for _ in needs.constraints]
+        self._values: list[list[api.DeviceAttribute]] = [[] for _ in needs.constraints]
         # The remaining shared counters of each pool.
         self._counters: dict[PoolId, Counter[CounterName]] = {}
 

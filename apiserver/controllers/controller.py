@@ -324,7 +324,13 @@ async def set_finalizer(
 
 
 async def patch_status(client: Client, resource: ResourceLike | str, obj: AnyObject, status: AnyObject) -> None:
-    """Patches the object's status with a UID precondition. Does nothing if the object is gone or was replaced."""
+    """Patches the object's status. Does nothing if the object is gone.
+
+    The patch includes the UID, so it never changes another object with the same name.
+
+    Raises:
+        StatusError: Invalid (422) if the object was replaced, because a UID is immutable.
+    """
     metadata = obj["metadata"]
     with ignoring("NotFound", "Conflict"):
         patch = {"metadata": {"uid": metadata["uid"]}, "status": status}

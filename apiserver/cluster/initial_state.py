@@ -16,8 +16,6 @@ from apiserver.client import AnyObject, Client, EventRecorder, Object, TimerCloc
 from apiserver.cluster.triggers import NODE_LIFECYCLE, ROOT_CA_PUBLISHER
 from apiserver.controllers import SIMULATED_VOLUMES
 from apiserver.controllers.initial_objects import (
-    CLASSES,
-    CLUSTER_ROLES,
     NODE_CONTROLLER,
     aggregate_role,
     build_default_class,
@@ -71,14 +69,14 @@ async def store_initial_objects(
     if ROOT_CA_PUBLISHER in dormant:
         objects += [("configmaps", CONTROLLER_MANAGER, build_root_ca(name, root_ca)) for name in NAMESPACES]
     if SIMULATED_VOLUMES in dormant:
-        objects.append((CLASSES, CONTROLLER_MANAGER, build_default_class()))
+        objects.append((api.STORAGE_CLASSES, CONTROLLER_MANAGER, build_default_class()))
     await store(objects)
     return {node["metadata"]["name"]: node["metadata"]["uid"] for node in nodes}
 
 
 async def aggregate_roles(client: Client) -> None:
     """Fills in the aggregated ClusterRoles, some of which include others."""
-    listed, _ = await client.list_all(CLUSTER_ROLES)
+    listed, _ = await client.list_all(api.CLUSTER_ROLES)
     roles = {role["metadata"]["name"]: role for role in listed}
     is_complete = False
     while not is_complete:

@@ -12,7 +12,8 @@ from typing import NamedTuple
 import orjson
 
 from apiserver.controllers import SIMULATED_VOLUMES
-from apiserver.controllers.initial_objects import CLUSTER_ROLES, ROOT_CA
+from apiserver.controllers.initial_objects import ROOT_CA
+from apiserver.objects import api
 from kvcluster.client import Event
 
 SCHEDULER, NODES, CONTROLLERS = "scheduler", "nodes", "controllers"
@@ -86,7 +87,7 @@ TRIGGERS: dict[str, tuple[Trigger, ...]] = {
     SERVICE_ACCOUNTS: (Trigger("namespaces"), Trigger("serviceaccounts", b"/default")),
     "serviceaccount-token-controller": (Trigger("secrets", b"kubernetes.io/service-account-token"),),
     ROOT_CA_PUBLISHER: (Trigger("namespaces"), Trigger("configmaps", ROOT_CA.encode())),
-    ROLE_AGGREGATION: _any(CLUSTER_ROLES),
+    ROLE_AGGREGATION: _any(api.CLUSTER_ROLES),
     "certificatesigningrequest-approving-controller": _CSRS,
     "certificatesigningrequest-signing-controller": _CSRS,
     "certificatesigningrequest-cleaner-controller": _CSRS,

@@ -267,7 +267,7 @@ async def delete_object(
     Raises:
         StatusError: Conflict if `resource_version` is given and the object has changed since.
     """
-    metadata = obj["metadata"]
+    metadata: api.ObjectMeta = obj["metadata"]
     with ignoring("NotFound", *([] if resource_version else ["Conflict"])):
         await client.delete(
             resource,
@@ -295,7 +295,7 @@ async def patch_metadata(
 
     Raises StatusError Conflict if the object has changed since it was read.
     """
-    metadata = obj["metadata"]
+    metadata: api.ObjectMeta = obj["metadata"]
     patch = {"metadata": {"uid": metadata["uid"], "resourceVersion": metadata["resourceVersion"], **changes}}
     with ignoring("NotFound"):
         return await client.patch(resource, metadata["name"], patch, metadata.get("namespace"))
@@ -317,7 +317,8 @@ async def set_finalizer(
     Raises:
         StatusError: Conflict if the object has changed since it was read.
     """
-    before = obj["metadata"].get("finalizers") or []
+    metadata: api.ObjectMeta = obj["metadata"]
+    before = metadata.get("finalizers") or []
     if (finalizer in before) != present:
         kept = [name for name in before if name != finalizer]
         await patch_metadata(client, resource, obj, {"finalizers": [*kept, finalizer] if present else kept})
@@ -331,7 +332,7 @@ async def patch_status(client: Client, resource: ResourceLike | str, obj: AnyObj
     Raises:
         StatusError: Invalid (422) if the object was replaced, because a UID is immutable.
     """
-    metadata = obj["metadata"]
+    metadata: api.ObjectMeta = obj["metadata"]
     with ignoring("NotFound", "Conflict"):
         patch = {"metadata": {"uid": metadata["uid"]}, "status": status}
         await client.patch_status(resource, metadata["name"], patch, metadata.get("namespace"))
@@ -353,4 +354,4 @@ async def mark_disrupted(
     }
     if pod["metadata"].get("generation"):
         condition["observedGeneration"] = pod["metadata"]["generation"]
-    await patch_status(client, "pods", pod, {**status, **build_conditions_patch(pod, [condition])})
+    await patch_status(client, api.PODS, pod, {**status, **build_conditions_patch(pod, [condition])})

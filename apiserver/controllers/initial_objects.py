@@ -6,28 +6,27 @@ The controllers call these functions. So does a fake cluster, whose controllers 
 
 from __future__ import annotations
 
-from typing import Any
+from typing import cast
 
-from apiserver.client import Client, Object, is_deleting
+from apiserver.client import Client, is_deleting
 from apiserver.errors import ignoring
+from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
 from apiserver.objects.placement.volumes import LOCAL_PROVISIONER
 
 ROOT_CA = "kube-root-ca.crt"
-CLASSES = "storage.k8s.io/v1/storageclasses"
 IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 KIND_PROVISIONER = "rancher.io/local-path"
 """The provisioner of kind's StorageClass. In its place, volume/local_provisioner.py rejects the same PVCs."""
 IS_PROVISIONED_LOCALLY = "nodes.kvcluster/provisioned-locally"
 """The annotation of a StorageClass whose provisioner does not run, so that volume/local_provisioner.py takes its place."""
 CLASS_NAME = "standard"
-CLUSTER_ROLES = "rbac.authorization.k8s.io/v1/clusterroles"
 AGGREGATION_MANAGER = "clusterrole-aggregation-controller"
 NODE_CONTROLLER = "node-controller"
 """The component that reports the Events of the node lifecycle controller."""
 
 
-def build_root_ca(namespace: str, certificate: str) -> Object:
+def build_root_ca(namespace: str, certificate: str) -> api.ConfigMap:
     """Builds the ConfigMap with the CA certificate (PEM) for a namespace."""
     description = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters."  # noqa: E501
     return {
@@ -42,7 +41,7 @@ def build_root_ca(namespace: str, certificate: str) -> Object:
     }
 
 
-def build_default_class() -> Object:
+def build_default_class() -> api.StorageClass:
     """Builds the default StorageClass, whose volumes volume/local_provisioner.py provisions."""
     return {
         "metadata": {"name": CLASS_NAME, "annotations": {IS_DEFAULT: "true"}},
@@ -52,20 +51,20 @@ def build_default_class() -> Object:
     }
 
 
-def describe_registration(node: Object) -> tuple[str, str, str]:
+def describe_registration(node: api.Node) -> tuple[str, str, str]:
     """Returns the type, reason and message of the Event that the node lifecycle controller has seen a node."""
     name = node["metadata"]["name"]
     return "Normal", "RegisteredNode", f"Node {name} event: Registered Node {name} in Controller"
 
 
-async def aggregate_role(client: Client, role: Object, roles: list[Object]) -> Object | None:
+async def aggregate_role(client: Client, role: api.ClusterRole, roles: list[api.ClusterRole]) -> api.ClusterRole | None:
     """Writes the rules of a ClusterRole with an aggregationRule. Returns the new role, or None if nothing was written."""
     if not role.get("aggregationRule") or is_deleting(role):
         return None
     rules = aggregate_rules(role, roles)
     if rules == (role.get("rules") or []):
         return None
-    wanted: Object = {
+    wanted: api.ClusterRole = {
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": "ClusterRole",
         "metadata": {"name": role["metadata"]["name"]},
@@ -74,15 +73,16 @@ async def aggregate_role(client: Client, role: Object, roles: list[Object]) -> O
     if rules:
         wanted["rules"] = rules
     with ignoring("NotFound"):
-        return await client.apply(CLUSTER_ROLES, wanted, field_manager=AGGREGATION_MANAGER, force=True)
+        applied = await client.apply(api.CLUSTER_ROLES, wanted, field_manager=AGGREGATION_MANAGER, force=True)
+        return cast("api.ClusterRole", applied)  # `apply` is untyped for all resources
     return None
 
 
-def aggregate_rules(role: Object, roles: list[Object]) -> list[Any]:
+def aggregate_rules(role: api.ClusterRole, roles: list[api.ClusterRole]) -> list[api.PolicyRule]:
     """Returns the aggregated rules of the role. An empty selector matches every role."""
     others = [other for other in roles if other["metadata"]["name"] != role["metadata"]["name"]]
-    others.sort(key=lambda other: str(other["metadata"]["name"]))
-    rules: list[Any] = []
+    others.sort(key=lambda other: other["metadata"]["name"])
+    rules: list[api.PolicyRule] = []
     for selector in map(label_selector_of, role["aggregationRule"].get("clusterRoleSelectors") or ()):
         for other in others:
             if selector.matches(other["metadata"].get("labels")):

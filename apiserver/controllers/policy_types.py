@@ -10,17 +10,15 @@ from apiserver.client import Object
 from apiserver.controllers.controller import ObjectController
 from apiserver.errors import ignoring
 from apiserver.features import current_features
+from apiserver.objects import api
 from apiserver.objects.meta import Type, split_api_version
 
-POLICIES = "admissionregistration.k8s.io/v1/validatingadmissionpolicies"
-CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 
-
-class PolicyTypesController(ObjectController):
-    resource = POLICIES
+class PolicyTypesController(ObjectController[api.ValidatingAdmissionPolicy]):
+    resource = api.VALIDATING_ADMISSION_POLICIES
     workers = 1
 
-    async def reconcile_object(self, key: str, policy: Object) -> None:
+    async def reconcile_object(self, key: str, policy: api.ValidatingAdmissionPolicy) -> None:
         generation = policy["metadata"].get("generation", 0)
         if (policy.get("status") or {}).get("observedGeneration", 0) >= generation:
             return
@@ -35,9 +33,13 @@ class PolicyTypesController(ObjectController):
         if kind is not None:
             params = await self._find(*split_api_version(kind["apiVersion"]), kind=kind["kind"])
         warnings = find_warnings(policy, types, params)
-        checking = {"expressionWarnings": warnings} if warnings else {}
-        status = {**(policy.get("status") or {}), "observedGeneration": generation, "typeChecking": checking}
-        await self._update_status(POLICIES, policy, status)
+        checking: api.TypeChecking = {"expressionWarnings": warnings} if warnings else {}
+        status: api.ValidatingAdmissionPolicyStatus = {
+            **(policy.get("status") or {}),
+            "observedGeneration": generation,
+            "typeChecking": checking,
+        }
+        await self._update_status(api.VALIDATING_ADMISSION_POLICIES, policy, status)
 
     async def _find(
         self, group: str, version: str, *, plural: str = "", kind: str = ""
@@ -47,9 +49,9 @@ class PolicyTypesController(ObjectController):
         known = catalog.find(group, version, plural) if plural else catalog.find_kind(group, version, kind)
         if known is not None:
             return known.kind, known.schema
-        crds: list[Object] = []
+        crds: list[api.CustomResourceDefinition] = []
         with ignoring("Forbidden"):  # upstream's role for this controller cannot list CRDs
-            crds, _ = await self._client.list_all(CRDS)
+            crds, _ = await self._client.list_all(api.CUSTOM_RESOURCE_DEFINITIONS)
         for crd in crds:
             spec, names = crd["spec"], crd["spec"]["names"]
             if spec["group"] == group and (names["plural"] == plural or names["kind"] == kind):
@@ -59,5 +61,5 @@ class PolicyTypesController(ObjectController):
                 }
                 schema = schemas.get(version)
                 if schema is not None:
-                    return names["kind"], schema
+                    return names["kind"], dict(schema)
         return None

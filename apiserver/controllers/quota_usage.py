@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from apiserver.client import Object, Objects
+from apiserver.objects import api
 from apiserver.objects.meta import format_quantity, parse_quantity, quantity_format, sum_quantities
 from apiserver.objects.placement.quotas import DeviceObjects, is_in_scope, usage_of
 
@@ -15,22 +16,24 @@ Usage = tuple[tuple[str, str], ...]
 class UsageCounter:
     """Counts for one spec of a quota. It evaluates only the objects that have changed since its last count."""
 
-    def __init__(self, quota: Object) -> None:
+    def __init__(self, quota: api.ResourceQuota) -> None:
         self.quota = quota
         # By resource name, and then by the UID and the resourceVersion of an object.
         self._known: dict[str, dict[tuple[str, str], Usage]] = {}
 
-    def count(self, resource_name: str, objects: Objects, now_s: float, devices: DeviceObjects | None = None) -> Object:
+    def count(
+        self, resource_name: str, objects: Objects, now_s: float, devices: DeviceObjects | None = None
+    ) -> dict[str, str]:
         """Returns the total usage of all objects of a resource. The other arguments are those of `usage_of`."""
         known = self._known.get(resource_name, {})
         kept = self._known[resource_name] = {}
         usages: list[Usage] = []
-        for obj in objects:
-            metadata = obj["metadata"]
+        for counted in objects:
+            metadata: api.ObjectMeta = counted["metadata"]
             version = (metadata.get("uid", ""), metadata.get("resourceVersion", ""))
             usage = known.get(version)
             if usage is None:
-                usage = self._evaluate(resource_name, obj, now_s, devices)
+                usage = self._evaluate(resource_name, counted, now_s, devices)
             # The usage of a terminating pod depends on the time, and that of a ResourceClaim on other objects.
             if devices is None and "deletionTimestamp" not in metadata:
                 kept[version] = usage
@@ -44,8 +47,8 @@ class UsageCounter:
                 amounts.setdefault(name, []).append(product)
         return {name: sum_quantities(*products) for name, products in amounts.items()}
 
-    def _evaluate(self, resource_name: str, obj: Object, now_s: float, devices: DeviceObjects | None) -> Usage:
-        if not is_in_scope(self.quota, resource_name, obj):
+    def _evaluate(self, resource_name: str, counted: Object, now_s: float, devices: DeviceObjects | None) -> Usage:
+        if not is_in_scope(self.quota, resource_name, counted):
             return ()
-        usage = usage_of(resource_name, obj, now_s, devices)
+        usage = usage_of(resource_name, counted, now_s, devices)
         return tuple((name, usage[name]) for name in self.quota["spec"]["hard"] if name in usage)

@@ -11,12 +11,14 @@ from __future__ import annotations
 
 from itertools import chain
 from math import inf
+from typing import cast
 
 from apiserver.client import Informer, Object, Objects, ResourceName, discover, key_of, path_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.polls import DISCOVERY, Polls
 from apiserver.controllers.quota_usage import UsageCounter
 from apiserver.errors import StatusError
+from apiserver.objects import api
 from apiserver.objects.placement.quotas import (
     QUOTAS_IGNORE,
     RESOURCE_CLAIMS,
@@ -26,9 +28,6 @@ from apiserver.objects.placement.quotas import (
     counted_until_s,
 )
 
-QUOTAS = "resourcequotas"
-CLASSES = "resource.k8s.io/v1/deviceclasses"
-CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 BATCH_PERIOD_S = 0.1
 """The period, in seconds, within which deletions are batched into one recount.
 
@@ -63,27 +62,27 @@ class ResourceQuotaController(Controller):
         super().__init__(context, max_delay_s=CHECK_S)
         self._polls = Polls(context, self.queue)
         self._informers = context.informers
-        self._quotas = context.informers.informer(QUOTAS)
+        self._quotas = context.informers.informer(api.RESOURCE_QUOTAS)
         self._served: dict[str, ResourceName] = {}
         self._watched: dict[str, Informer] = {}
-        self._crds: Informer | None = None
+        self._crds: Informer[api.CustomResourceDefinition] | None = None
         self._counters: dict[str, UsageCounter] = {}  # by key
         self._quotas.add_handler(on_change=self._quota_changed)
 
-    def _quota_changed(self, quota: Object) -> None:
+    def _quota_changed(self, quota: api.ResourceQuota) -> None:
         is_new = (quota.get("status") or {}).get("hard") != (quota.get("spec") or {}).get("hard")
         self.queue.add_after(key_of(quota), 0.0 if is_new else CHECK_S)
 
-    def _enqueue_quotas(self, obj: Object) -> None:
-        for quota in self._quotas.list(obj["metadata"]["namespace"]):
+    def _enqueue_quotas(self, counted: Object) -> None:
+        for quota in self._quotas.list(counted["metadata"]["namespace"]):
             self.queue.add_after(key_of(quota), BATCH_PERIOD_S)
 
-    def _object_updated(self, old: Object, obj: Object) -> None:
-        before, now = old.get("status") or {}, obj.get("status") or {}
-        if old["spec"] != obj["spec"] or any(before.get(field) != now.get(field) for field in _COUNTED_STATUS):
-            self._enqueue_quotas(obj)
+    def _object_updated(self, old: Object, counted: Object) -> None:
+        before, now = old.get("status") or {}, counted.get("status") or {}
+        if old["spec"] != counted["spec"] or any(before.get(field) != now.get(field) for field in _COUNTED_STATUS):
+            self._enqueue_quotas(counted)
 
-    def _crd_changed(self, crd: Object) -> None:
+    def _crd_changed(self, crd: api.CustomResourceDefinition) -> None:
         """Invalidates the cached version of a changed CRD. Quotas refer to a custom resource by the name of its CRD."""
         if self._served.pop(crd["metadata"]["name"], None) is not None:
             for quota in self._quotas.list():
@@ -94,16 +93,16 @@ class ResourceQuotaController(Controller):
             return
         namespace, name = split_key(key)
         try:
-            quota = await self._client.get(QUOTAS, name, namespace)
+            quota = await self._client.get(api.RESOURCE_QUOTAS, name, namespace)
         except StatusError as error:
             if error.reason != "NotFound":
                 raise
             self._counters.pop(key, None)
             return
         hard = (quota.get("spec") or {}).get("hard") or {}
-        used: Object = {}
+        used: dict[str, str] = {}
         period_s, valid_s = RESYNC_S, inf
-        paths = [path_of(QUOTAS, namespace, name)]
+        paths = [path_of(api.RESOURCE_QUOTAS, namespace, name)]
         for resource_name in dict.fromkeys(chain.from_iterable(map(counted_resources, hard))):
             resource = await self._watch(resource_name)
             if resource is None:
@@ -122,13 +121,15 @@ class ResourceQuotaController(Controller):
             used = add_usage(
                 used, {name: total.get(name, "0") for name in hard if resource_name in counted_resources(name)}
             )
-        status = {"hard": hard, "used": used}
+        status: api.ResourceQuotaStatus = {"hard": hard, "used": used}
         if status != quota.get("status"):
-            await self._update_status(QUOTAS, quota, status)
+            await self._update_status(api.RESOURCE_QUOTAS, quota, status)
         self.queue.add_after(key, RESYNC_S, is_routine=True)
         self._polls.mark_idle(key, period_s, paths, until_s=self._clock.monotonic_s() + valid_s)
 
-    async def _count(self, resource: ResourceName, resource_name: str, quota: Object) -> tuple[Object, float]:
+    async def _count(
+        self, resource: ResourceName, resource_name: str, quota: api.ResourceQuota
+    ) -> tuple[dict[str, str], float]:
         """Returns the usage of a resource, and the seconds for which it stays the same unless an object changes."""
         namespace = quota["metadata"]["namespace"]
         if resource_name in _FULL_OBJECT_RESOURCES:
@@ -146,19 +147,21 @@ class ResourceQuotaController(Controller):
         ends_s = [end_s for end_s in map(counted_until_s, terminating) if end_s >= now_s]
         return total, min(ends_s, default=inf) - now_s
 
-    async def _list_device_objects(self, claims: Objects, quota: Object) -> DeviceObjects:
+    async def _list_device_objects(self, claims: Objects, quota: api.ResourceQuota) -> DeviceObjects:
         if not claims:
             return DeviceObjects([], {}, [])
-        classes, _ = await self._client.list_all(CLASSES)
-        pods = await self._client.list_shared("pods", quota["metadata"]["namespace"])
-        return DeviceObjects(classes, {pod["metadata"]["uid"]: pod for pod in pods}, claims)
+        classes, _ = await self._client.list_all(api.DEVICE_CLASSES)
+        pods = await self._client.list_shared(api.PODS, quota["metadata"]["namespace"])
+        pods_by_uid = {pod["metadata"]["uid"]: pod for pod in pods}
+        # The evaluator is shared with admission, and takes plain dicts of all kinds.
+        return DeviceObjects(cast("Objects", classes), cast("dict[str, Object]", pods_by_uid), claims)
 
     async def _watch(self, name: str) -> ResourceName | None:
         """Watches the deletions of a resource. Returns its name and served version; None if it is not served."""
         if name in self._served:
             return self._served[name]
         if "." in name and self._crds is None:
-            self._crds = self._informers.informer(CRDS, metadata_only=True)
+            self._crds = self._informers.informer(api.CUSTOM_RESOURCE_DEFINITIONS, metadata_only=True)
             self._crds.add_handler(on_change=self._crd_changed, on_delete=self._crd_changed)
         served = None if name in QUOTAS_IGNORE else (await discover(self._client)).find(name)
         if served is None or not served.namespaced or served.name.plural != name.partition(".")[0]:

@@ -20,7 +20,6 @@ from apiserver.cluster.system_pods import CONTROL_PLANE_ROLE
 from apiserver.cluster.system_pods import NAMESPACE as SYSTEM
 from apiserver.controllers.initial_objects import (
     CLASS_NAME,
-    CLASSES,
     IS_DEFAULT,
     IS_PROVISIONED_LOCALLY,
     KIND_PROVISIONER,
@@ -30,6 +29,7 @@ from apiserver.errors import ignoring
 from apiserver.features import RELEASES
 from apiserver.nodes.simulated.annotations import SIMULATE
 from apiserver.nodes.simulated.containers.node_images import add_loaded_images
+from apiserver.objects import api
 
 STORAGE = "local-path-storage"
 DEPLOYMENTS, DAEMON_SETS = "apps/v1/deployments", "apps/v1/daemonsets"
@@ -69,9 +69,9 @@ async def imitate_kind(client: Client, config: ClusterConfig, options: UpOptions
     # The controller for volumes creates a StorageClass of this name once, before or after this point.
     while True:
         with ignoring("AlreadyExists"):
-            await client.create(CLASSES, _build_storage_class())
+            await client.create(api.STORAGE_CLASSES, _build_storage_class())
             break
-        await client.delete(CLASSES, CLASS_NAME)
+        await client.delete(api.STORAGE_CLASSES, CLASS_NAME)
 
     await client.create("namespaces", {"metadata": {"name": STORAGE}})
     if options.runtime.kind == "simulated":  # real nodes create this Service for their own DNS server

@@ -14,9 +14,9 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
-from apiserver.client import Client, InformerFactory, Object, TimerClock, controller_of, key_of
+from apiserver.client import AnyObject, Client, InformerFactory, Object, TimerClock, controller_of, key_of
 from apiserver.cluster.observed.reads import Read, ReportingBody, Watch, find_watch_start, is_delivered
 from apiserver.cluster.observed.states import Hold, JobPolls, Timeline, describe_timelines, is_container_running
 from apiserver.cluster.observed.workloads import WORKLOADS, WorkloadHolds
@@ -87,8 +87,9 @@ class ObserverGate:
 
     # -- the components -------------------------------------------------------------------------------------------------
 
-    def __call__(self, kind: str, obj: Object, resume: Callable[[], object]) -> bool:
+    def __call__(self, kind: str, obj: AnyObject, resume: Callable[[], object]) -> bool:
         """See `StateGate`."""
+        obj = cast("Object", obj)  # the gate dispatches by `kind`, and treats the objects of the server alike
         is_advancing = self._virtual_clock is not None and self._virtual_clock.is_advancing
         if not is_advancing and self._workloads.holds(kind, obj, resume):
             return True

@@ -11,18 +11,17 @@ from __future__ import annotations
 import hmac
 from base64 import b64decode, urlsafe_b64encode
 
-from apiserver.client import Object
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 
-SECRETS, CONFIG_MAPS = "secrets", "configmaps"
 SECRET_TYPE, NAMESPACE = "bootstrap.kubernetes.io/token", "kube-system"
 CLUSTER_INFO = "kube-public/cluster-info"
 SIGNATURE = "jws-kubeconfig-"
 """The prefix of signature keys in the ConfigMap. The token ID follows."""
 
 
-def _decode_data(secret: Object) -> dict[str, str]:
+def _decode_data(secret: api.Secret) -> dict[str, str]:
     return {key: b64decode(value).decode(errors="replace") for key, value in (secret.get("data") or {}).items()}
 
 
@@ -42,7 +41,9 @@ class _TokenController(Controller):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._secrets = context.informers.informer(SECRETS, namespace=NAMESPACE, field_selector=f"type={SECRET_TYPE}")
+        self._secrets = context.informers.informer(
+            api.SECRETS, namespace=NAMESPACE, field_selector=f"type={SECRET_TYPE}"
+        )
 
     def _remaining_s(self, data: dict[str, str]) -> float:
         """Returns the seconds until a token expires: infinity if it never does, 0 if its expiration is invalid."""
@@ -65,7 +66,7 @@ class TokenCleaner(_TokenController):
             return
         remaining_s = self._remaining_s(_decode_data(secret))
         if remaining_s <= 0:
-            await delete_object(self._client, SECRETS, secret)
+            await delete_object(self._client, api.SECRETS, secret)
         elif remaining_s < float("inf"):
             self.queue.add_after(key, remaining_s, is_routine=True)
 
@@ -79,11 +80,11 @@ class BootstrapSigner(_TokenController):
         super().__init__(context)
         namespace, name = CLUSTER_INFO.split("/")
         selector = f"metadata.name={name}"
-        self._config_maps = context.informers.informer(CONFIG_MAPS, namespace=namespace, field_selector=selector)
+        self._config_maps = context.informers.informer(api.CONFIG_MAPS, namespace=namespace, field_selector=selector)
         for informer in (self._secrets, self._config_maps):
             informer.add_handler(on_change=self._changed, on_delete=self._changed)
 
-    def _changed(self, obj: Object) -> None:
+    def _changed(self, _: api.PartialObjectMetadata) -> None:
         self.queue.add(CLUSTER_INFO)
 
     async def reconcile(self, key: str) -> None:
@@ -97,4 +98,4 @@ class BootstrapSigner(_TokenController):
                 id = token.get("token-id", "")
                 data[SIGNATURE + id] = sign(data["kubeconfig"], id, token.get("token-secret", ""))
         if data != info["data"]:
-            await self._client.update(CONFIG_MAPS, {**info, "data": data})
+            await self._client.update(api.CONFIG_MAPS, {**info, "data": data})

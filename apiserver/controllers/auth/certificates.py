@@ -22,13 +22,10 @@ from base64 import b64decode, b64encode
 from binascii import Error as Base64Error
 from typing import Any
 
-from apiserver.client import Object, Objects
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object
 from apiserver.errors import ignoring
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
-
-REQUESTS = "certificates.k8s.io/v1/certificatesigningrequests"
-REVIEWS = "authorization.k8s.io/v1/subjectaccessreviews"
 
 CLIENT, KUBELET_CLIENT = "kubernetes.io/kube-apiserver-client", "kubernetes.io/kube-apiserver-client-kubelet"
 KUBELET_SERVING, LEGACY = "kubernetes.io/kubelet-serving", "kubernetes.io/legacy-unknown"
@@ -54,21 +51,21 @@ NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
 _KEY_USAGES = {"digital signature", "key encipherment"}
 
 
-class _RequestController(ObjectController):
-    resource = REQUESTS
+class _RequestController(ObjectController[api.CertificateSigningRequest]):
+    resource = api.CERTIFICATE_SIGNING_REQUESTS
     workers = 2
 
-    async def _write(self, request: Object, subresource: str) -> None:
+    async def _write(self, request: api.CertificateSigningRequest, subresource: str) -> None:
         metadata = request["metadata"]
         patch = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "status": request["status"]}
         with ignoring("NotFound"):
-            await self._client.patch(REQUESTS, metadata["name"], patch, subresource=subresource)
+            await self._client.patch(api.CERTIFICATE_SIGNING_REQUESTS, metadata["name"], patch, subresource=subresource)
 
 
 class CertificateApprover(_RequestController):
     """Approves kubelet client certificates if the requester may create the subresource `nodeclient` or `selfnodeclient`."""
 
-    async def reconcile_object(self, key: str, request: Object) -> None:
+    async def reconcile_object(self, key: str, request: api.CertificateSigningRequest) -> None:
         if _condition_types(request) or (request.get("status") or {}).get("certificate"):
             return
         if request["spec"].get("signerName") != KUBELET_CLIENT:
@@ -86,14 +83,28 @@ class CertificateApprover(_RequestController):
                 await self._write(approved, "approval")
                 return
 
-    async def _is_authorized(self, spec: Object, subresource: str) -> bool:
+    async def _is_authorized(self, spec: api.CertificateSigningRequestSpec, subresource: str) -> bool:
         """Returns whether the requester may create this subresource of certificatesigningrequests."""
-        attributes = {"group": "certificates.k8s.io", "resource": "certificatesigningrequests", "verb": "create",
-                      "version": "*", "subresource": subresource}  # fmt: skip
-        user = {"user": spec.get("username", ""), "uid": spec.get("uid", ""), "groups": spec.get("groups") or [],
-                "extra": spec.get("extra") or {}}  # fmt: skip
-        review = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "metadata": {}}
-        response = await self._client.create(REVIEWS, {**review, "spec": {**user, "resourceAttributes": attributes}})
+        attributes: api.ResourceAttributes = {
+            "group": "certificates.k8s.io",
+            "resource": "certificatesigningrequests",
+            "verb": "create",
+            "version": "*",
+            "subresource": subresource,
+        }
+        review: api.SubjectAccessReview = {
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SubjectAccessReview",
+            "metadata": {},
+            "spec": {
+                "user": spec.get("username", ""),
+                "uid": spec.get("uid", ""),
+                "groups": spec.get("groups") or [],
+                "extra": spec.get("extra") or {},
+                "resourceAttributes": attributes,
+            },
+        }
+        response = await self._client.create(api.SUBJECT_ACCESS_REVIEWS, review)
         return bool(response["status"].get("allowed"))
 
 
@@ -104,7 +115,7 @@ class CertificateSigner(_RequestController):
         super().__init__(context)
         self._signing = context.signing
 
-    async def reconcile_object(self, key: str, request: Object) -> None:
+    async def reconcile_object(self, key: str, request: api.CertificateSigningRequest) -> None:
         if self._signing is None or (request.get("status") or {}).get("certificate"):
             return
         types = _condition_types(request)
@@ -133,23 +144,23 @@ class CertificateSigner(_RequestController):
 class CertificateCleaner(_RequestController):
     """Deletes CSRs an hour after they were decided, or a day after they were created."""
 
-    async def reconcile_object(self, key: str, request: Object) -> None:
+    async def reconcile_object(self, key: str, request: api.CertificateSigningRequest) -> None:
         remaining_s = _expires_s(request) - self._clock.now_s()
         if remaining_s > 0:
             self.queue.add_after(key, remaining_s, is_routine=True)
         else:
-            await delete_object(self._client, REQUESTS, request)
+            await delete_object(self._client, api.CERTIFICATE_SIGNING_REQUESTS, request)
 
 
-def _conditions(request: Object) -> Objects:
+def _conditions(request: api.CertificateSigningRequest) -> list[api.CertificateSigningRequestCondition]:
     return (request.get("status") or {}).get("conditions") or []
 
 
-def _condition_types(request: Object) -> set[str]:
+def _condition_types(request: api.CertificateSigningRequest) -> set[str]:
     return {condition.get("type", "") for condition in _conditions(request)}
 
 
-def _expires_s(request: Object) -> float:
+def _expires_s(request: api.CertificateSigningRequest) -> float:
     """Returns the time at which the CSR is deleted, in seconds since the epoch."""
     decided = [
         parse_time(condition["lastUpdateTime"]) for condition in _conditions(request) if condition.get("lastUpdateTime")
@@ -161,14 +172,16 @@ def _expires_s(request: Object) -> float:
     )
 
 
-def _with_condition(request: Object, condition_type: str, reason: str, message: str) -> Object:
+def _with_condition(
+    request: api.CertificateSigningRequest, condition_type: str, reason: str, message: str
+) -> api.CertificateSigningRequest:
     changed = copy.deepcopy(request)
     conditions = changed.setdefault("status", {}).setdefault("conditions", [])
     conditions.append({"type": condition_type, "status": "True", "reason": reason, "message": message})
     return changed
 
 
-def _parse(request: Object) -> Any:
+def _parse(request: api.CertificateSigningRequest) -> Any:
     """Returns the parsed certificate request, or None if it is invalid."""
     from kvcluster.support.security.pki import PkiError, parse_request  # noqa: PLC0415 - cryptography is slow to load
 
@@ -178,7 +191,7 @@ def _parse(request: Object) -> Any:
         return None
 
 
-def _validate(spec: Object, parsed: Any) -> str:
+def _validate(spec: api.CertificateSigningRequestSpec, parsed: Any) -> str:
     """Returns why the signer rejects the CSR, or "" if it is valid."""
     signer, usages = spec.get("signerName"), set(spec.get("usages") or ())
     if signer == LEGACY:

@@ -8,25 +8,25 @@ Upstream: pkg/controller/clusterroleaggregation.
 
 from __future__ import annotations
 
-from apiserver.client import Object
 from apiserver.controllers.controller import ControllerContext, ObjectController
-from apiserver.controllers.initial_objects import CLUSTER_ROLES, aggregate_role
+from apiserver.controllers.initial_objects import aggregate_role
+from apiserver.objects import api
 
 
-class ClusterRoleAggregationController(ObjectController):
+class ClusterRoleAggregationController(ObjectController[api.ClusterRole]):
     """Reconciles all ClusterRoles with an aggregationRule whenever any ClusterRole changes."""
 
-    resource = CLUSTER_ROLES
+    resource = api.CLUSTER_ROLES
     workers = 1
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._objects.add_handler(on_delete=self._changed)
 
-    def _changed(self, role: Object) -> None:
+    def _changed(self, role: api.ClusterRole) -> None:
         for other in (role, *self._objects.list()):
             if other.get("aggregationRule"):
                 self.enqueue(other)
 
-    async def reconcile_object(self, key: str, role: Object) -> None:
+    async def reconcile_object(self, key: str, role: api.ClusterRole) -> None:
         await aggregate_role(self._client, role, self._objects.list())

@@ -8,9 +8,10 @@ Upstream: k8s.io/cloud-provider, cloud.go.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, cast
 
 from apiserver.client import Object
+from apiserver.objects import api
 
 
 class Instance(NamedTuple):
@@ -65,6 +66,11 @@ class Cloud(Protocol):
     async def delete_route(self, route: CloudRoute) -> None:
         """Deletes a route that `list_routes` returned."""
         return
+
+
+def for_provider(argument: api.Node | api.Service) -> Object:
+    """Returns the same object, typed as the plain dict that the methods of a user's `Cloud` take."""
+    return cast("Object", argument)
 
 
 METHOD_ARGUMENTS = {

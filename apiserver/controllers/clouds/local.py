@@ -19,11 +19,9 @@ from typing import NamedTuple
 from apiserver.client import Object
 from apiserver.controllers import Controller, ControllerContext, delete_object
 from apiserver.controllers.clouds.interface import Cloud, Instance
+from apiserver.objects import api
 from apiserver.protocols.forwarding import forward, open_port
 from kvcluster.support.timing import unpatched
-
-NODES = "nodes"
-PODS = "pods"
 
 ADDRESSES = "127.0.1.0/24"
 SCHEME = "local://"
@@ -73,7 +71,8 @@ class LocalCloud(Cloud):
     # Instances --------------------------------------------------------------------------------------------------------
 
     async def find_instance(self, node: Object) -> Instance | None:
-        name = (node["spec"].get("providerID") or node["metadata"]["name"]).removeprefix(SCHEME)
+        spec: api.NodeSpec = node["spec"]
+        name = (spec.get("providerID") or node["metadata"]["name"]).removeprefix(SCHEME)
         if name in self._lost:
             return None
         return Instance(SCHEME + name, type="process", zone="local", region="local")
@@ -99,10 +98,9 @@ class LocalCloud(Cloud):
         return [{"ip": self._balancers[uid].address, "ipMode": "Proxy"}]
 
     def _read_ports(self, service: Object) -> Ports:
+        spec: api.ServiceSpec = service["spec"]
         protocols = ("TCP",) if self._connect_datagrams is None else ("TCP", "UDP")
-        ports = [
-            (port["port"], port.get("nodePort", 0), port.get("protocol", "TCP")) for port in service["spec"]["ports"]
-        ]
+        ports = [(port["port"], port.get("nodePort", 0), port.get("protocol", "TCP")) for port in spec["ports"]]
         return tuple(port for port in ports if port[2] in protocols)
 
     async def delete_load_balancer(self, service: Object) -> None:
@@ -175,7 +173,7 @@ class LocalInstanceController(Controller):
         self._instances = instances
         self._start = start
         self._stop = stop
-        self._nodes = context.informers.informer(NODES)
+        self._nodes = context.informers.informer(api.NODES)
         self._nodes.add_handler(on_add=self.enqueue, on_delete=self.enqueue)
 
     async def reconcile(self, key: str) -> None:
@@ -188,6 +186,6 @@ class LocalInstanceController(Controller):
 
     async def _delete_pods(self, node: str) -> None:
         """Deletes the pods of a stopped node. Otherwise PodGC would wait 40 s, in case the node returns."""
-        pods: list[Object] = (await self._client.list_all(PODS, field_selector=f"spec.nodeName={node}"))[0]
+        pods, _ = await self._client.list_all(api.PODS, field_selector=f"spec.nodeName={node}")
         for pod in pods:
-            await delete_object(self._client, PODS, pod, grace_period_s=0)
+            await delete_object(self._client, api.PODS, pod, grace_period_s=0)

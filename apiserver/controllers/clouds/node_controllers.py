@@ -7,48 +7,48 @@ Upstream: k8s.io/cloud-provider, controllers/node and controllers/nodelifecycle.
 
 from __future__ import annotations
 
-from apiserver.client import Object, is_ready
+from apiserver.client import is_ready
 from apiserver.controllers import Controller, ControllerContext, ObjectController
-from apiserver.controllers.clouds.interface import Cloud, Instance
+from apiserver.controllers.clouds.interface import Cloud, Instance, for_provider
 from apiserver.errors import ignoring
+from apiserver.objects import api
 
-NODES = "nodes"
 UNINITIALIZED = "node.cloudprovider.kubernetes.io/uninitialized"
 SHUT_DOWN = "node.cloudprovider.kubernetes.io/shutdown"
 CHECK_S = 5.0
 """cloud-controller-manager's --node-monitor-period. A deleted instance is noticed up to this much later."""
 
 
-class CloudNodeController(ObjectController):
+class CloudNodeController(ObjectController[api.Node]):
     """Sets the provider ID, labels and addresses of new nodes, then removes the taint UNINITIALIZED."""
 
-    resource = NODES
+    resource = api.NODES
     workers = 4
 
     def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context)
         self.cloud = cloud
 
-    async def reconcile_object(self, key: str, node: Object) -> None:
+    async def reconcile_object(self, key: str, node: api.Node) -> None:
         if UNINITIALIZED not in _taint_keys(node):
             return
-        instance = await self.cloud.find_instance(node)
+        instance = await self.cloud.find_instance(for_provider(node))
         if instance is None:
             self.reconcile_after(key, CHECK_S)
             return
         if instance.addresses:
-            await self._client.patch_status(NODES, key, {"status": {"addresses": [*instance.addresses]}})
-        spec = {"providerID": node["spec"].get("providerID") or instance.provider_id}
+            await self._client.patch_status(api.NODES, key, {"status": {"addresses": [*instance.addresses]}})
+        spec: api.NodeSpec = {"providerID": node["spec"].get("providerID") or instance.provider_id}
         await _patch(self, node, spec, [taint for taint in _taints(node) if taint["key"] != UNINITIALIZED], instance)
 
 
-class CloudNodeLifecycleController(ObjectController):
+class CloudNodeLifecycleController(ObjectController[api.Node]):
     """Deletes nodes whose instance is gone, and taints those whose instance is shut down.
 
     It queries the cloud every CHECK_S, and only for nodes that are not ready.
     """
 
-    resource = NODES
+    resource = api.NODES
     workers = 4
 
     def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
@@ -56,18 +56,18 @@ class CloudNodeLifecycleController(ObjectController):
         self.cloud = cloud
         self._recorder = context.recorder("cloud-node-lifecycle-controller")
 
-    async def reconcile_object(self, key: str, node: Object) -> None:
+    async def reconcile_object(self, key: str, node: api.Node) -> None:
         if is_ready(node) and SHUT_DOWN not in _taint_keys(node):
             return
         self.queue.add_after(key, CHECK_S, is_routine=True)
         if UNINITIALIZED in _taint_keys(node):
             return
-        instance = await self.cloud.find_instance(node)
+        instance = await self.cloud.find_instance(for_provider(node))
         if instance is None:
             message = f"Deleting node {key} because it does not exist in the cloud provider"
             self._recorder.event(node, "Normal", "DeletingNode", message)
             with ignoring("NotFound"):
-                await self._client.delete(NODES, key)
+                await self._client.delete(api.NODES, key)
         elif instance.is_running == (SHUT_DOWN in _taint_keys(node)):
             taints = [taint for taint in _taints(node) if taint["key"] != SHUT_DOWN]
             if not instance.is_running:
@@ -76,14 +76,18 @@ class CloudNodeLifecycleController(ObjectController):
 
 
 async def _patch(
-    controller: Controller, node: Object, spec: Object, taints: list[Object], instance: Instance | None = None
+    controller: Controller,
+    node: api.Node,
+    spec: api.NodeSpec,
+    taints: list[api.Taint],
+    instance: Instance | None = None,
 ) -> None:
     """Writes taints, spec fields and the instance's labels. Raises StatusError Conflict if the node has changed meanwhile."""
     labels = {} if instance is None else _labels(instance)
     metadata = {"resourceVersion": node["metadata"]["resourceVersion"], "labels": labels}
     patch = {"metadata": metadata, "spec": {**spec, "taints": taints or None}}
     with ignoring("NotFound"):
-        await controller._client.patch(NODES, node["metadata"]["name"], patch)
+        await controller._client.patch(api.NODES, node["metadata"]["name"], patch)
 
 
 def _labels(instance: Instance) -> dict[str, str]:
@@ -95,9 +99,9 @@ def _labels(instance: Instance) -> dict[str, str]:
     return {name: value for name, value in labels.items() if value}
 
 
-def _taints(node: Object) -> list[Object]:
+def _taints(node: api.Node) -> list[api.Taint]:
     return node["spec"].get("taints") or []
 
 
-def _taint_keys(node: Object) -> set[str]:
+def _taint_keys(node: api.Node) -> set[str]:
     return {taint["key"] for taint in _taints(node)}

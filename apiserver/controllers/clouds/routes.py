@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from apiserver.client import Object, find_condition
+from apiserver.client import find_condition
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.controllers.clouds.interface import Cloud, CloudRoute
 from apiserver.errors import ignoring
+from apiserver.objects import api
 from apiserver.objects.meta import format_time
 
-NODES = "nodes"
 CHECK_S = 10.0
 """cloud-controller-manager's --route-reconciliation-period. A lost route is restored within it."""
 
@@ -32,12 +32,12 @@ class RouteController(Controller[Task]):
     def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context)
         self.cloud = cloud
-        self._nodes = context.informers.informer(NODES)
+        self._nodes = context.informers.informer(api.NODES)
         if cloud.has_routes:
             self._nodes.add_handler(on_add=self._enqueue_sync, on_delete=self._enqueue_sync)
             self.queue.add(Task.SYNC_ALL)
 
-    def _enqueue_sync(self, node: Object) -> None:
+    def _enqueue_sync(self, node: api.Node) -> None:
         self.queue.add(Task.SYNC_ALL)
 
     async def reconcile(self, key: str | Task) -> None:
@@ -59,7 +59,7 @@ class RouteController(Controller[Task]):
         node = self._nodes.get(name)
         if node is None or (find_condition(node, "NetworkUnavailable") or {}).get("status") == "False":
             return
-        condition = {
+        condition: api.NodeCondition = {
             "type": "NetworkUnavailable",
             "status": "False",
             "reason": "RouteCreated",
@@ -67,4 +67,4 @@ class RouteController(Controller[Task]):
             "lastTransitionTime": format_time(self._clock.now_s()),
         }
         with ignoring("NotFound"):
-            await self._client.patch_status(NODES, name, {"status": {"conditions": [condition]}})
+            await self._client.patch_status(api.NODES, name, {"status": {"conditions": [condition]}})

@@ -16,6 +16,7 @@ from apiserver.controllers import Controller, ControllerContext
 from apiserver.controllers.catalog import CLOUD_AGENT
 from apiserver.controllers.clouds.interface import Cloud, Instance
 from apiserver.controllers.clouds.load_balancers import LoadBalancerController
+from apiserver.objects import api
 
 ADDRESSES = IPv4Network("192.0.2.0/24")
 """The address pool. It is reserved for documentation (RFC 5737), so no real host uses it."""
@@ -43,11 +44,12 @@ class SimulatedCloud(Cloud):
 
     async def ensure_load_balancer(self, service: Object, nodes: Sequence[Object]) -> list[Object]:
         """Assigns spec.loadBalancerIP, or else the first free address. Raises RuntimeError if none is free."""
-        key, wanted = key_of(service), service["spec"].get("loadBalancerIP")
+        spec: api.ServiceSpec = service["spec"]
+        key, wanted = key_of(service), spec.get("loadBalancerIP")
         if wanted:
             return [{"ip": wanted}]
         if key not in self._allocated:
-            services, _ = await self._client.list_all("services")
+            services, _ = await self._client.list_all(api.SERVICES)
             held = {key_of(other): _address_of(other) for other in services}
             used = {*held.values(), *self._allocated.values()}
             free = (str(address) for address in ADDRESSES.hosts() if str(address) not in used)
@@ -61,6 +63,6 @@ class SimulatedCloud(Cloud):
         self._allocated.pop(key_of(service), None)
 
 
-def _address_of(service: Object) -> str:
+def _address_of(service: api.Service) -> str:
     ingress = ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or [{}]
     return str(ingress[0].get("ip") or "")

@@ -14,11 +14,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from apiserver.client import Object, controller_of, is_deleting, is_finished, key_of
+from apiserver.client import controller_of, is_deleting, is_finished, key_of
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import StatusError, ignoring
+from apiserver.objects import api
 from apiserver.objects.placement.resource_claims import (
     CLAIM_PROTECTION,
     POD_CLAIM_NAME,
@@ -30,10 +31,6 @@ from apiserver.objects.placement.resource_claims import (
     reservation,
     uses_claims,
 )
-
-PODS = "pods"
-CLAIMS = "resource.k8s.io/v1/resourceclaims"
-TEMPLATES = "resource.k8s.io/v1/resourceclaimtemplates"
 
 _BY_CLAIM = "resource-claims"
 _BY_TEMPLATE = "resource-claim-templates"
@@ -55,11 +52,11 @@ class ResourceClaimController(Controller[ClaimKey]):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("resource_claim")
-        self._pods = context.informers.informer(PODS)
-        self._claims = context.informers.informer(CLAIMS)
-        self._templates = context.informers.informer(TEMPLATES)
+        self._pods = context.informers.informer(api.PODS)
+        self._claims = context.informers.informer(api.RESOURCE_CLAIMS)
+        self._templates = context.informers.informer(api.RESOURCE_CLAIM_TEMPLATES)
         # The claims that were created here and that the informer has not observed yet, by key.
-        self._created: dict[str, Object] = {}
+        self._created: dict[str, api.ResourceClaim] = {}
         self._pods.store.add_index(_BY_CLAIM, _claims_of)
         self._pods.store.add_index(_BY_TEMPLATE, _templates_of)
         self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._enqueue_claims)
@@ -68,7 +65,7 @@ class ResourceClaimController(Controller[ClaimKey]):
             on_change=lambda template: self._enqueue_dependent_pods(_BY_TEMPLATE, key_of(template))
         )
 
-    def _on_pod_event(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: api.Pod) -> None:
         if not uses_claims(pod):
             return
         if _is_done(pod):
@@ -76,20 +73,20 @@ class ResourceClaimController(Controller[ClaimKey]):
         elif pod["spec"].get("resourceClaims") and not is_deleting(pod):
             self.enqueue(pod)
 
-    def _enqueue_claims(self, pod: Object) -> None:
+    def _enqueue_claims(self, pod: api.Pod) -> None:
         for name in claim_names(pod):
             self.queue.add(ClaimKey(f"{pod['metadata']['namespace']}/{name}"))
         # A create that has failed may still have been applied. The pod's status does not name that claim.
         for claim in self._claims.owned_by(pod["metadata"]["uid"]):
             self.queue.add(ClaimKey(key_of(claim)))
 
-    def _on_claim_event(self, claim: Object) -> None:
+    def _on_claim_event(self, claim: api.ResourceClaim) -> None:
         key = key_of(claim)
         self._created.pop(key, None)
         self.queue.add(ClaimKey(key))
         self._enqueue_dependent_pods(_BY_CLAIM, key)
 
-    def _claim_deleted(self, claim: Object) -> None:
+    def _claim_deleted(self, claim: api.ResourceClaim) -> None:
         self._created.pop(key_of(claim), None)
         self._enqueue_dependent_pods(_BY_CLAIM, key_of(claim))
 
@@ -109,7 +106,7 @@ class ResourceClaimController(Controller[ClaimKey]):
 
     # ---- pods that need claims
 
-    async def _sync_pod(self, pod: Object) -> None:
+    async def _sync_pod(self, pod: api.Pod) -> None:
         """Creates the pod's claims, and reserves them if the pod was bound without the scheduler."""
         generated: dict[str, str] = {}
         for pod_claim in pod_claims(pod):
@@ -128,48 +125,51 @@ class ResourceClaimController(Controller[ClaimKey]):
         elif node_name_of(pod):
             await self._reserve(pod)
 
-    async def _claim_exists(self, pod: Object, pod_claim: PodClaim) -> bool:
+    async def _claim_exists(self, pod: api.Pod, pod_claim: PodClaim) -> bool:
         """Returns whether the claim in the pod's status exists and belongs to the pod. If not, a new claim is needed."""
         if not pod_claim.claim_name:
             return False
         namespace = pod["metadata"]["namespace"]
         claim = self._claims.get(pod_claim.claim_name, namespace)
         if claim is None:  # the claim informer may lag behind the pod informer
-            claim = await find_object(self._client, CLAIMS, pod_claim.claim_name, namespace)
+            claim = await find_object(self._client, api.RESOURCE_CLAIMS, pod_claim.claim_name, namespace)
         if claim is None:
             self._created.pop(f"{namespace}/{pod_claim.claim_name}", None)
         return claim is not None and is_owned_by_pod(claim, pod)
 
-    def _find_generated(self, pod: Object, pod_claim: PodClaim) -> Object | None:
+    def _find_generated(self, pod: api.Pod, pod_claim: PodClaim) -> api.ResourceClaim | None:
         """Returns a claim that was generated for the pod but is not in its status yet, or None."""
-        for claim in (*self._claims.owned_by(pod["metadata"]["uid"]), *self._created.values()):
+        candidates: list[api.ResourceClaim] = [*self._claims.owned_by(pod["metadata"]["uid"]), *self._created.values()]
+        for claim in candidates:
             recorded = (claim["metadata"].get("annotations") or {}).get(POD_CLAIM_NAME)
             if recorded == pod_claim.name and is_owned_by_pod(claim, pod) and not is_deleting(claim):
                 return claim
         return None
 
-    async def _create_claim(self, pod: Object, pod_claim: PodClaim) -> Object:
+    async def _create_claim(self, pod: api.Pod, pod_claim: PodClaim) -> api.ResourceClaim:
         template = self._templates.get(pod_claim.template_name, pod["metadata"]["namespace"])
         if template is None:
             missing = f'resourceclaimtemplate.resource.k8s.io "{pod_claim.template_name}" not found'
             raise StatusError(404, "NotFound", f'resource claim template "{pod_claim.template_name}": {missing}')
         try:
-            claim = await self._client.create(CLAIMS, _build_claim(pod, pod_claim.name, template["spec"]))
+            claim = await self._client.create(api.RESOURCE_CLAIMS, _build_claim(pod, pod_claim.name, template["spec"]))
         except StatusError as error:
             raise StatusError(error.code, error.reason, f"create ResourceClaim : {error}", error.details) from error
         if key_of(claim) not in self._claims.store:
             self._created[key_of(claim)] = claim
         return claim
 
-    async def _write_claim_statuses(self, pod: Object, generated: dict[str, str]) -> None:
+    async def _write_claim_statuses(self, pod: api.Pod, generated: dict[str, str]) -> None:
         """Writes the claims' names to the pod's status, which triggers another reconcile."""
         metadata = pod["metadata"]
         recorded = (pod.get("status") or {}).get("resourceClaimStatuses") or ()
         names = {
             entry["name"]: entry["resourceClaimName"] for entry in recorded if entry.get("resourceClaimName")
         } | generated
-        statuses = [{"name": name, "resourceClaimName": names[name]} for name in sorted(names)]
-        applied = {
+        statuses: list[api.PodResourceClaimStatus] = [
+            {"name": name, "resourceClaimName": names[name]} for name in sorted(names)
+        ]
+        applied: api.Pod = {
             "apiVersion": "v1",
             "kind": "Pod",
             "metadata": {"name": metadata["name"], "namespace": metadata["namespace"], "uid": metadata["uid"]},
@@ -177,10 +177,10 @@ class ResourceClaimController(Controller[ClaimKey]):
         }
         with ignoring("NotFound"):
             await self._client.apply(
-                PODS, applied, field_manager="ResourceClaimController", force=True, subresource="status"
+                api.PODS, applied, field_manager="ResourceClaimController", force=True, subresource="status"
             )
 
-    async def _reserve(self, pod: Object) -> None:
+    async def _reserve(self, pod: api.Pod) -> None:
         for used in pod_claims(pod):
             claim = self._claims.get(used.claim_name, pod["metadata"]["namespace"])
             if claim is None or (used.template_name and not is_owned_by_pod(claim, pod)):
@@ -188,11 +188,11 @@ class ResourceClaimController(Controller[ClaimKey]):
             status = claim.get("status") or {}
             if status.get("allocation") and not is_reserved_for(claim, pod):
                 reserved = [*(status.get("reservedFor") or ()), reservation(pod)]
-                await self._update_status(CLAIMS, claim, {**status, "reservedFor": reserved})
+                await self._update_status(api.RESOURCE_CLAIMS, claim, {**status, "reservedFor": reserved})
 
     # ---- claims that are no longer needed
 
-    async def _sync_claim(self, claim: Object) -> None:
+    async def _sync_claim(self, claim: api.ResourceClaim) -> None:
         status = claim.get("status") or {}
         reserved = status.get("reservedFor") or []
         consumers = [
@@ -202,31 +202,35 @@ class ResourceClaimController(Controller[ClaimKey]):
         if len(consumers) < len(reserved) or (is_protected and is_deleting(claim) and not consumers):
             await self._unreserve(claim, consumers, is_protected)
         if not consumers and self._is_owner_done(claim):
-            await delete_object(self._client, CLAIMS, claim)
+            await delete_object(self._client, api.RESOURCE_CLAIMS, claim)
 
-    async def _is_consumer(self, consumer: Object, namespace: str) -> bool:
+    async def _is_consumer(self, consumer: api.ResourceClaimConsumerReference, namespace: str) -> bool:
         """Returns whether an entry of `status.reservedFor` is still valid. Entries that are not pods are always valid."""
-        if consumer.get("apiGroup") or consumer["resource"] != PODS:
+        if consumer.get("apiGroup") or consumer["resource"] != api.PODS:
             return True
         pod = self._pods.get(consumer["name"], namespace)
         # the scheduler may have seen a pod that our informer has not
         if pod is None or pod["metadata"]["uid"] != consumer["uid"]:
-            pod = await find_object(self._client, PODS, consumer["name"], namespace)
+            pod = await find_object(self._client, api.PODS, consumer["name"], namespace)
         return pod is not None and pod["metadata"]["uid"] == consumer["uid"] and not _is_done(pod)
 
-    async def _unreserve(self, claim: Object, consumers: list[Object], is_protected: bool) -> None:
+    async def _unreserve(
+        self, claim: api.ResourceClaim, consumers: list[api.ResourceClaimConsumerReference], is_protected: bool
+    ) -> None:
         """Reduces `status.reservedFor` to `consumers`. If none is left, removes the allocation and the finalizer."""
-        status = {**(claim.get("status") or {}), "reservedFor": consumers}
+        status: api.ResourceClaimStatus = {**(claim.get("status") or {}), "reservedFor": consumers}
         if is_protected and not consumers:
             status.pop("allocation", None)
         with ignoring("NotFound"):
             if status != claim.get("status"):
-                claim = await self._client.update_status(CLAIMS, {**claim, "status": status})
+                claim = await self._client.update_status(api.RESOURCE_CLAIMS, {**claim, "status": status})
             if is_protected and not consumers:
                 kept = [name for name in claim["metadata"].get("finalizers") or () if name != CLAIM_PROTECTION]
-                await self._client.update(CLAIMS, {**claim, "metadata": {**claim["metadata"], "finalizers": kept}})
+                await self._client.update(
+                    api.RESOURCE_CLAIMS, {**claim, "metadata": {**claim["metadata"], "finalizers": kept}}
+                )
 
-    def _is_owner_done(self, claim: Object) -> bool:
+    def _is_owner_done(self, claim: api.ResourceClaim) -> bool:
         """Returns whether the claim's owning pod has finished or was replaced.
 
         The garbage collector handles missing pods.
@@ -238,12 +242,12 @@ class ResourceClaimController(Controller[ClaimKey]):
         return pod is not None and (pod["metadata"]["uid"] != owner["uid"] or _is_done(pod))
 
 
-def _is_done(pod: Object) -> bool:
+def _is_done(pod: api.Pod) -> bool:
     """Returns whether no container of the pod runs or will run."""
     return is_finished(pod) or (is_deleting(pod) and not node_name_of(pod))
 
 
-def _claims_of(pod: Object) -> Iterable[str]:
+def _claims_of(pod: api.Pod) -> Iterable[str]:
     """Returns the keys of the pod's claims, as far as their names are known."""
     if not uses_claims(pod):
         return ()
@@ -251,7 +255,7 @@ def _claims_of(pod: Object) -> Iterable[str]:
     return [f"{namespace}/{claim.claim_name}" for claim in pod_claims(pod) if claim.claim_name]
 
 
-def _templates_of(pod: Object) -> Iterable[str]:
+def _templates_of(pod: api.Pod) -> Iterable[str]:
     """Returns the keys of the templates that the pod needs."""
     if not uses_claims(pod):
         return ()
@@ -259,11 +263,11 @@ def _templates_of(pod: Object) -> Iterable[str]:
     return [f"{namespace}/{claim.template_name}" for claim in pod_claims(pod) if claim.template_name]
 
 
-def _build_claim(pod: Object, name: str, template: Object) -> Object:
+def _build_claim(pod: api.Pod, name: str, template: api.ResourceClaimTemplateSpec) -> api.ResourceClaim:
     """Builds the claim for the pod's entry `name` in spec.resourceClaims, from the spec of a ResourceClaimTemplate."""
     template_metadata, owner = template.get("metadata") or {}, controller_reference(pod)
     del owner["blockOwnerDeletion"]
-    metadata = {
+    metadata: api.ObjectMeta = {
         "generateName": _prefix(pod["metadata"]["name"], name),
         "namespace": pod["metadata"]["namespace"],
         "ownerReferences": [owner],

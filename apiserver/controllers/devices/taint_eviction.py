@@ -12,21 +12,20 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
-from apiserver.client import Indexer, Object, Objects, find_condition, is_deleting, key_of, split_key
+from apiserver.client import Indexer, Informer, find_condition, is_deleting, key_of, split_key
 from apiserver.controllers.controller import ControllerContext
-from apiserver.controllers.devices.resource_claims import CLAIMS
-from apiserver.controllers.node.taint_eviction import NO_EXECUTE, PODS, PodEviction
+from apiserver.controllers.node.taint_eviction import NO_EXECUTE, PodEviction
 from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import ignoring
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import format_time, parse_time
 from apiserver.objects.placement.devices import rule_selects, taint_rule_resource, taint_rule_version
 from apiserver.objects.placement.nodes import toleration_matches
 from apiserver.objects.placement.resource_claims import claim_devices, claim_names, is_reserved_for, uses_claims
 
-SLICES = "resource.k8s.io/v1/resourceslices"
 STATUS_S = 10.0
 """The minimum interval between status updates of a DeviceTaintRule, in seconds. Upstream: ruleStatusPeriod."""
 _IN_PROGRESS = "EvictionInProgress"
@@ -48,9 +47,9 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._claims = context.informers.informer(CLAIMS)
-        self._slices = context.informers.informer(SLICES)
-        self._rules = Indexer()
+        self._claims = context.informers.informer(api.RESOURCE_CLAIMS)
+        self._slices = context.informers.informer(api.RESOURCE_SLICES)
+        self._rules: Indexer[api.DeviceTaintRule] = Indexer()
         self._evicted: Counter[str] = Counter()  # the number of evicted pods, by rule UID
         self._claims.store.add_index(_POOL, lambda claim: {_pool(device) for device in claim_devices(claim)})
         self._slices.store.add_index(_POOL, lambda resource_slice: (_pool_of(resource_slice),))
@@ -62,30 +61,31 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
             on_add=self._on_slice_event, on_update=self._on_slice_event, on_delete=self._on_slice_event
         )
         if is_enabled("DRADeviceTaintRules"):
-            rules = context.informers.informer(taint_rule_resource())
+            # The served version depends on the cluster, so api.DEVICE_TAINT_RULES does not fit.
+            rules = cast("Informer[api.DeviceTaintRule]", context.informers.informer(taint_rule_resource()))
             rules.add_handler(on_add=self._on_rule_event, on_update=self._rule_updated, on_delete=self._rule_deleted)
             self._rules = rules.store
 
     # ---- events that may change a pod's eviction time
 
-    def _on_pod_event(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: api.Pod) -> None:
         if node_name_of(pod) and claim_names(pod):
             self.enqueue(pod)
 
-    def _pod_updated(self, old: Object, pod: Object) -> None:
+    def _pod_updated(self, old: api.Pod, pod: api.Pod) -> None:
         if uses_claims(pod) and (node_name_of(old) != node_name_of(pod) or claim_names(old) != claim_names(pod)):
             self._on_pod_event(pod)
 
-    def _claim_updated(self, old: Object, claim: Object) -> None:
+    def _claim_updated(self, old: api.ResourceClaim, claim: api.ResourceClaim) -> None:
         if old.get("status") != claim.get("status"):
             self._enqueue_consumers(old)
             self._enqueue_consumers(claim)
 
-    def _enqueue_consumers(self, claim: Object) -> None:
+    def _enqueue_consumers(self, claim: api.ResourceClaim) -> None:
         for key in _consumers(claim):
             self.queue.add(key)
 
-    def _on_slice_event(self, *changed: Object) -> None:
+    def _on_slice_event(self, *changed: api.ResourceSlice) -> None:
         pool = _pool_of(changed[0])
         devices = chain.from_iterable(
             _devices(resource_slice) for resource_slice in (*changed, *self._slices.store.by_index(_POOL, pool))
@@ -94,18 +94,18 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
             for claim in self._claims.store.by_index(_POOL, pool):
                 self._enqueue_consumers(claim)
 
-    def _on_rule_event(self, rule: Object) -> None:
+    def _on_rule_event(self, rule: api.DeviceTaintRule) -> None:
         self.queue.add(RuleKey(key_of(rule)))
         if _is_evicting(rule["spec"]["taint"]):
             for claim in self._claims.list():
                 self._enqueue_consumers(claim)
 
-    def _rule_updated(self, old: Object, rule: Object) -> None:
+    def _rule_updated(self, old: api.DeviceTaintRule, rule: api.DeviceTaintRule) -> None:
         if old["spec"] != rule["spec"]:
             self._on_rule_event(old)
             self._on_rule_event(rule)
 
-    def _rule_deleted(self, rule: Object) -> None:
+    def _rule_deleted(self, rule: api.DeviceTaintRule) -> None:
         self._evicted.pop(rule["metadata"]["uid"], None)
         self._on_rule_event(rule)
 
@@ -117,26 +117,28 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
         elif (rule := self._rules.find(key.name)) is not None:
             await self._update_rule_status(rule)
 
-    def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
+    def _remaining_s(self, pod: api.Pod, waited_s: float) -> float | None:
         evictions = list(self._eviction_times(pod, self._evicting_rules()))
         self._requeue_rules(evictions)
         return min(evict_s for evict_s, _ in evictions) - self._clock.now_s() if evictions else None
 
-    async def _evict(self, pod: Object) -> None:
+    async def _evict(self, pod: api.Pod) -> None:
         evictions = list(self._eviction_times(pod, self._evicting_rules()))
         await super()._evict(pod)
         self._evicted.update({rule["metadata"]["uid"] for _, rule in evictions if rule is not None})
         self._requeue_rules(evictions)
 
-    def _requeue_rules(self, evictions: list[tuple[float, Object | None]]) -> None:
+    def _requeue_rules(self, evictions: list[tuple[float, api.DeviceTaintRule | None]]) -> None:
         for _, rule in evictions:
             if rule is not None:
                 self.queue.add_after(RuleKey(key_of(rule)), STATUS_S)
 
-    def _evicting_rules(self) -> Objects:
+    def _evicting_rules(self) -> list[api.DeviceTaintRule]:
         return [rule for rule in self._rules.objects() if _is_evicting(rule["spec"]["taint"])]
 
-    def _eviction_times(self, pod: Object, rules: Objects) -> Iterator[tuple[float, Object | None]]:
+    def _eviction_times(
+        self, pod: api.Pod, rules: list[api.DeviceTaintRule]
+    ) -> Iterator[tuple[float, api.DeviceTaintRule | None]]:
         """Yields the eviction time (seconds since the epoch) and the source rule for each taint of the pod's devices.
 
         The `rules` are treated as if their effect were NoExecute.
@@ -154,7 +156,9 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
                         added = taint.get("timeAdded")
                         yield (parse_time(added) if added else 0.0) + stay_s, rule
 
-    def _taints(self, allocated: Object, rules: Objects) -> Iterator[tuple[Object, Object | None]]:
+    def _taints(
+        self, allocated: api.DeviceRequestAllocationResult, rules: list[api.DeviceTaintRule]
+    ) -> Iterator[tuple[api.DeviceTaint, api.DeviceTaintRule | None]]:
         names = allocated["driver"], allocated["pool"], allocated["device"]
         for device in self._published_devices(_pool(allocated)):
             if device["name"] == allocated["device"]:
@@ -163,7 +167,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
             if rule_selects(rule, *names):
                 yield {**rule["spec"]["taint"], "effect": NO_EXECUTE}, rule
 
-    def _published_devices(self, pool: str) -> Iterator[Object]:
+    def _published_devices(self, pool: str) -> Iterator[api.Device]:
         """Returns the devices in the newest generation of a pool's ResourceSlices."""
         slices = self._slices.store.by_index(_POOL, pool)
         newest = max((resource_slice["spec"]["pool"]["generation"] for resource_slice in slices), default=0)
@@ -175,7 +179,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
 
     # ---- the status of DeviceTaintRules
 
-    async def _update_rule_status(self, rule: Object) -> None:
+    async def _update_rule_status(self, rule: api.DeviceTaintRule) -> None:
         metadata, now_s = rule["metadata"], self._clock.now_s()
         old = find_condition(rule, _IN_PROGRESS) or {}
         if old.get("observedGeneration") == metadata["generation"]:
@@ -187,7 +191,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
         evicted = self._evicted[metadata["uid"]]
         if evicted:
             message = f"{message} {_count(evicted, 'pod')} evicted since starting the controller.".lstrip()
-        condition = {
+        condition: api.Condition = {
             "type": _IN_PROGRESS,
             "status": status,
             "reason": reason,
@@ -197,7 +201,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
         if condition == {field: value for field, value in old.items() if field != "lastTransitionTime"}:
             return
         condition["lastTransitionTime"] = format_time(now_s)
-        applied = {
+        applied: api.DeviceTaintRule = {
             "apiVersion": taint_rule_version(),
             "kind": "DeviceTaintRule",
             "metadata": {"name": metadata["name"], "uid": metadata["uid"]},
@@ -208,7 +212,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
                 taint_rule_resource(), applied, field_manager=self.component, force=True, subresource="status"
             )
 
-    def _describe_rule(self, rule: Object) -> tuple[str, str, str]:
+    def _describe_rule(self, rule: api.DeviceTaintRule) -> tuple[str, str, str]:
         """Returns the status, reason and message of the rule's condition EvictionInProgress."""
         effect = rule["spec"]["taint"]["effect"]
         if effect not in (NO_EXECUTE, "None"):
@@ -228,7 +232,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
         )
         return "False", "NoEffect", message
 
-    def _pods_to_evict(self, rule: Object) -> Iterator[str]:
+    def _pods_to_evict(self, rule: api.DeviceTaintRule) -> Iterator[str]:
         """Yields the keys of the pods that the rule evicts and that are not yet being deleted."""
         for key in dict.fromkeys(chain.from_iterable(map(_consumers, self._claims.list()))):
             pod = self._pods.store.find(key)
@@ -239,7 +243,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
             ):
                 yield key
 
-    def _count_devices(self, rule: Object) -> tuple[int, int]:
+    def _count_devices(self, rule: api.DeviceTaintRule) -> tuple[int, int]:
         """Returns the numbers of published and of allocated devices that the rule selects."""
         pools = {_pool_of(resource_slice): resource_slice["spec"] for resource_slice in self._slices.list()}
         published = sum(
@@ -254,32 +258,32 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
         )
 
 
-def _consumers(claim: Object) -> Iterator[str]:
+def _consumers(claim: api.ResourceClaim) -> Iterator[str]:
     """Yields the keys of the pods that an allocated ResourceClaim is reserved for."""
     if claim_devices(claim):
         for user in claim["status"].get("reservedFor") or ():
-            if user["resource"] == PODS and not user.get("apiGroup"):
+            if user["resource"] == api.PODS and not user.get("apiGroup"):
                 yield f"{claim['metadata']['namespace']}/{user['name']}"
 
 
-def _devices(resource_slice: Object) -> Objects:
+def _devices(resource_slice: api.ResourceSlice) -> list[api.Device]:
     return resource_slice["spec"].get("devices") or []
 
 
-def _pool(allocated: Object) -> str:
+def _pool(allocated: api.DeviceRequestAllocationResult) -> str:
     return f"{allocated['driver']}/{allocated['pool']}"
 
 
-def _pool_of(resource_slice: Object) -> str:
+def _pool_of(resource_slice: api.ResourceSlice) -> str:
     spec = resource_slice["spec"]
     return f"{spec['driver']}/{spec['pool']['name']}"
 
 
-def _is_evicting(taint: Object) -> bool:
-    return bool(taint.get("effect") == NO_EXECUTE)
+def _is_evicting(taint: api.DeviceTaint | api.DeviceToleration) -> bool:
+    return taint.get("effect") == NO_EXECUTE
 
 
-def _tolerated_s(tolerations: Iterable[Object], taint: Object) -> float | None:
+def _tolerated_s(tolerations: Iterable[api.DeviceToleration], taint: api.DeviceTaint) -> float | None:
     """Returns the seconds for which the taint is tolerated after it was added, or None for no limit."""
     times = [
         toleration.get("tolerationSeconds")

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from apiserver.client import Object, Objects, PropagationPolicy, is_deleting, key_of
+from apiserver.client import Object, PropagationPolicy, is_deleting, key_of
 from apiserver.controllers.controller import (
     Controller,
     ControllerContext,
@@ -34,6 +34,7 @@ from apiserver.controllers.garbage_collector.dependency_graph import (
 )
 from apiserver.controllers.polls import DISCOVERY, Polls
 from apiserver.errors import StatusError
+from apiserver.objects import api
 
 ORPHAN = "orphan"
 
@@ -87,7 +88,7 @@ class GarbageCollector(Controller[Task]):
         # the client's next request would otherwise come after the reaction to that deletion.
         self.queue.add_after(Task.REDISCOVER, self._delays.controller_reaction_s)
 
-    def _crd_changed(self, crd: Object) -> None:
+    def _crd_changed(self, crd: api.PartialObjectMetadata) -> None:
         self.queue.add_after(Task.REDISCOVER, REDISCOVER_SOON_S)
 
     async def reconcile(self, key: str | Task) -> None:
@@ -112,17 +113,17 @@ class GarbageCollector(Controller[Task]):
             return
         await self._check_owners(location, obj)
 
-    async def _check_owners(self, location: ObjectLocation, obj: Object) -> None:
+    async def _check_owners(self, location: ObjectLocation, dependent: api.PartialObjectMetadata) -> None:
         """Deletes the object if all its owners are gone or in foreground deletion.
 
         If the object still has a live owner, it is kept, and only its references to the other owners are removed.
         """
         solid, waiting, dangling = [], [], []
-        for reference in obj["metadata"].get("ownerReferences") or ():
+        for reference in dependent["metadata"].get("ownerReferences") or ():
             try:
-                owner = await self._find_owner(reference, location, obj)
+                owner = await self._find_owner(reference, location, dependent)
             except _InvalidOwnerNamespaceError:
-                self._report_invalid_namespace(location, obj, reference)
+                self._report_invalid_namespace(location, dependent, reference)
                 return
             if owner is None:
                 dangling.append(reference)
@@ -132,49 +133,51 @@ class GarbageCollector(Controller[Task]):
                 solid.append(reference)
         if solid:
             if dangling or waiting:
-                await self._set_owner_references(location, obj, solid)
+                await self._set_owner_references(location, dependent, solid)
             if any(self._graph.find(reference["uid"]) is None for reference in solid):
-                self.queue.add_after(_uid(obj), UNOBSERVED_OWNER_S, is_routine=True)
+                self.queue.add_after(_uid(dependent), UNOBSERVED_OWNER_S, is_routine=True)
             return
         if not waiting and not dangling:
             return
         owner_uid = (waiting or dangling)[0]["uid"]
-        delay_s = self._find_delay_s(obj, owner_uid)
+        delay_s = self._find_delay_s(dependent, owner_uid)
         if delay_s > 0:
-            self.queue.add_after(_uid(obj), delay_s)
+            self.queue.add_after(_uid(dependent), delay_s)
             return
-        dependents = self._graph.dependents(_uid(obj)) if waiting else []
-        if dependents:
-            if any(waits_for_dependents(dependent) for _, dependent in dependents):
-                await self._clear_block_owner_deletion(location, obj)  # a cycle: each would wait for the other
-            await self._delete(location, obj, "Foreground")
+        children = self._graph.dependents(_uid(dependent)) if waiting else []
+        if children:
+            if any(waits_for_dependents(child) for _, child in children):
+                await self._clear_block_owner_deletion(location, dependent)  # a cycle: each would wait for the other
+            await self._delete(location, dependent, "Foreground")
         else:
-            finalizers = obj["metadata"].get("finalizers") or ()
+            finalizers = dependent["metadata"].get("finalizers") or ()
             policy: PropagationPolicy = (
                 "Orphan" if ORPHAN in finalizers else "Foreground" if FOREGROUND in finalizers else "Background"
             )
-            await self._delete(location, obj, policy)
-        self._deletable_from_s.get(owner_uid, {}).pop(_uid(obj), None)
+            await self._delete(location, dependent, policy)
+        self._deletable_from_s.get(owner_uid, {}).pop(_uid(dependent), None)
 
-    def _find_delay_s(self, obj: Object, owner_uid: str) -> float:
+    def _find_delay_s(self, dependent: api.PartialObjectMetadata, owner_uid: str) -> float:
         """Returns how long the deletion of a dependent must still wait. Only a replacement waits."""
         now_s = self._clock.monotonic_s()
         times_s = self._deletable_from_s.get(owner_uid)
         if times_s is None:
-            times_s = {_uid(dependent): now_s for _, dependent in self._graph.dependents(owner_uid)}
+            times_s = {_uid(sibling): now_s for _, sibling in self._graph.dependents(owner_uid)}
             self._deletable_from_s[owner_uid] = times_s
             if len(self._deletable_from_s) > MAX_REMEMBERED_OWNERS:
                 del self._deletable_from_s[next(iter(self._deletable_from_s))]
-        return times_s.setdefault(_uid(obj), now_s + REPLACEMENT_DELAY_S) - now_s
+        return times_s.setdefault(_uid(dependent), now_s + REPLACEMENT_DELAY_S) - now_s
 
-    async def _clear_block_owner_deletion(self, location: ObjectLocation, obj: Object) -> None:
-        references = [
-            {**r, "blockOwnerDeletion": False} if r.get("blockOwnerDeletion") else r
-            for r in obj["metadata"]["ownerReferences"]
+    async def _clear_block_owner_deletion(self, location: ObjectLocation, dependent: api.PartialObjectMetadata) -> None:
+        references: list[api.OwnerReference] = [
+            {**reference, "blockOwnerDeletion": False} if reference.get("blockOwnerDeletion") else reference
+            for reference in dependent["metadata"]["ownerReferences"]
         ]
-        await self._set_owner_references(location, obj, references)
+        await self._set_owner_references(location, dependent, references)
 
-    async def _find_owner(self, reference: Object, location: ObjectLocation, obj: Object) -> Object | None:
+    async def _find_owner(
+        self, reference: api.OwnerReference, location: ObjectLocation, dependent: api.PartialObjectMetadata
+    ) -> api.PartialObjectMetadata | Object | None:
         """Returns the owner from an informer or else from the server, or None if it does not exist.
 
         Raises _InvalidOwnerNamespaceError if a cluster-scoped object references a namespaced owner.
@@ -183,7 +186,7 @@ class GarbageCollector(Controller[Task]):
         if resource is None:
             # The kind may be served again later, so nothing is deleted.
             raise StatusError(404, "NotFound", f"{reference['apiVersion']} {reference['kind']} is not served")
-        namespace = obj["metadata"].get("namespace")
+        namespace = dependent["metadata"].get("namespace")
         cached = self._graph.find(reference["uid"])
         if cached is not None:
             owner_namespace = cached["metadata"].get("namespace")
@@ -192,58 +195,66 @@ class GarbageCollector(Controller[Task]):
             if (not owner_namespace or owner_namespace == namespace) and self._graph.matches_owner(cached, reference):
                 return cached
             if owner_namespace and owner_namespace != namespace:
-                self._report_invalid_namespace(location, obj, reference)
+                self._report_invalid_namespace(location, dependent, reference)
         if resource.namespaced and not namespace:
             raise _InvalidOwnerNamespaceError
         owner_namespace = namespace if resource.namespaced else None
         owner = await find_object(self._client, resource.name, reference["name"], owner_namespace)
         return owner if owner is not None and owner["metadata"]["uid"] == reference["uid"] else None
 
-    def _report_invalid_namespace(self, location: ObjectLocation, obj: Object, reference: Object) -> None:
+    def _report_invalid_namespace(
+        self, location: ObjectLocation, dependent: api.PartialObjectMetadata, reference: api.OwnerReference
+    ) -> None:
         """Records an Event that the owner does not exist in the object's namespace."""
-        namespace = obj["metadata"].get("namespace") or ""
+        namespace = dependent["metadata"].get("namespace") or ""
         identity = f"{reference['apiVersion']}/{reference['kind']}, namespace: {namespace}, name: {reference['name']}"
         message = f'ownerRef [{identity}, uid: {reference["uid"]}] does not exist in namespace "{namespace}"'
-        involved = {
+        involved: api.PartialObjectMetadata = {
             "apiVersion": location.resource.api_version,
             "kind": location.resource.kind,
-            "metadata": obj["metadata"],
+            "metadata": dependent["metadata"],
         }
         self._recorder.event(involved, "Warning", "OwnerRefInvalidNamespace", message)
 
     # ------------------------------------------------------------------------------------------------ the policies
 
-    async def _delete_dependents_first(self, location: ObjectLocation, obj: Object) -> None:
+    async def _delete_dependents_first(self, location: ObjectLocation, owner: api.PartialObjectMetadata) -> None:
         """Foreground deletion: queues the dependents, and removes the finalizer when none of them blocks."""
-        dependents = [dependent for _, dependent in self._graph.dependents(_uid(obj))]
-        blocking = [dependent for dependent in dependents if self._blocks_owner_deletion(dependent, _uid(obj))]
+        dependents = [dependent for _, dependent in self._graph.dependents(_uid(owner))]
+        blocking = [dependent for dependent in dependents if self._blocks_owner_deletion(dependent, _uid(owner))]
         for dependent in dependents:
             if not is_deleting(dependent):
                 self.queue.add(_uid(dependent))
         if not blocking:
-            await set_finalizer(self._client, location.resource.name, obj, FOREGROUND, present=False)
+            await set_finalizer(self._client, location.resource.name, owner, FOREGROUND, present=False)
 
-    async def _orphan(self, location: ObjectLocation, obj: Object) -> None:
-        for resource, dependent in self._graph.dependents(_uid(obj)):
-            kept = [r for r in dependent["metadata"]["ownerReferences"] if r["uid"] != _uid(obj)]
+    async def _orphan(self, location: ObjectLocation, owner: api.PartialObjectMetadata) -> None:
+        for resource, dependent in self._graph.dependents(_uid(owner)):
+            kept = [
+                reference for reference in dependent["metadata"]["ownerReferences"] if reference["uid"] != _uid(owner)
+            ]
             await self._set_owner_references(ObjectLocation(resource, key_of(dependent)), dependent, kept)
-        await set_finalizer(self._client, location.resource.name, obj, ORPHAN, present=False)
+        await set_finalizer(self._client, location.resource.name, owner, ORPHAN, present=False)
 
-    def _blocks_owner_deletion(self, dependent: Object, uid: str) -> bool:
+    def _blocks_owner_deletion(self, dependent: api.PartialObjectMetadata, uid: str) -> bool:
         references = dependent["metadata"].get("ownerReferences") or ()
         return any(reference["uid"] == uid and reference.get("blockOwnerDeletion") for reference in references)
 
     # ------------------------------------------------------------------------------------------------ writes
 
-    async def _delete(self, location: ObjectLocation, obj: Object, policy: PropagationPolicy) -> None:
-        version = obj["metadata"]["resourceVersion"]
+    async def _delete(
+        self, location: ObjectLocation, dependent: api.PartialObjectMetadata, policy: PropagationPolicy
+    ) -> None:
+        version = dependent["metadata"]["resourceVersion"]
         await delete_object(
-            self._client, location.resource.name, obj, resource_version=version, propagation_policy=policy
+            self._client, location.resource.name, dependent, resource_version=version, propagation_policy=policy
         )
 
-    async def _set_owner_references(self, location: ObjectLocation, obj: Object, references: Objects) -> None:
-        await patch_metadata(self._client, location.resource.name, obj, {"ownerReferences": references})
+    async def _set_owner_references(
+        self, location: ObjectLocation, dependent: api.PartialObjectMetadata, references: list[api.OwnerReference]
+    ) -> None:
+        await patch_metadata(self._client, location.resource.name, dependent, {"ownerReferences": references})
 
 
-def _uid(obj: Object) -> str:
-    return str(obj["metadata"]["uid"])
+def _uid(obj: api.PartialObjectMetadata) -> str:
+    return obj["metadata"]["uid"]

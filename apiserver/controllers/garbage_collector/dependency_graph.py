@@ -12,7 +12,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from apiserver.client import (
     Client,
@@ -25,6 +25,7 @@ from apiserver.client import (
     is_deleting,
     key_of,
 )
+from apiserver.objects import api
 
 log = logging.getLogger(__name__)
 
@@ -58,14 +59,14 @@ class DependencyGraph:
         client: Client,
         informers: InformerFactory,
         enqueue: Callable[[str], object],
-        on_crd_changed: Callable[[Object], object],
+        on_crd_changed: Callable[[api.PartialObjectMetadata], object],
     ) -> None:
         self._client = client
         self._informers = informers
         self._enqueue = enqueue
         self._on_crd_changed = on_crd_changed
         self._discovery = Discovery([], [])
-        self._monitors: dict[tuple[str, str], tuple[ServedResource, Informer]] = {}
+        self._monitors: dict[tuple[str, str], tuple[ServedResource, Informer[api.PartialObjectMetadata]]] = {}
         self._locations: dict[str, ObjectLocation] = {}
         self._synced = asyncio.Event()
 
@@ -75,7 +76,7 @@ class DependencyGraph:
         """Waits until the informers of all resources have synced."""
         await self._synced.wait()
 
-    def find(self, uid: str) -> Object | None:
+    def find(self, uid: str) -> api.PartialObjectMetadata | None:
         location = self._locations.get(uid)
         if location is None:
             return None
@@ -87,7 +88,7 @@ class DependencyGraph:
         """Returns the resource and key of an object that `find` returns."""
         return self._locations[uid]
 
-    def dependents(self, uid: str) -> list[tuple[ServedResource, Object]]:
+    def dependents(self, uid: str) -> list[tuple[ServedResource, api.PartialObjectMetadata]]:
         """Returns the objects that reference this owner, each with its resource."""
         dependents = []
         for _, monitor in self._monitors.values():
@@ -104,7 +105,7 @@ class DependencyGraph:
             return None
         return resource
 
-    def matches_owner(self, owner: Object, reference: Object) -> bool:
+    def matches_owner(self, owner: api.PartialObjectMetadata, reference: api.OwnerReference) -> bool:
         """Returns whether an owner reference, whose UID matches `owner`, also matches its group, kind and name."""
         resource = self.location_of(owner["metadata"]["uid"]).resource
         identity = (resource.name.group, resource.kind, owner["metadata"]["name"])
@@ -144,8 +145,11 @@ class DependencyGraph:
             log.warning("some resources cannot be listed, so their objects are not garbage-collected")
         self._synced.set()
 
-    def _start_monitor(self, key: tuple[str, str], resource: ServedResource) -> Informer:
-        monitor = self._informers.informer(resource.name, metadata_only=True)
+    def _start_monitor(self, key: tuple[str, str], resource: ServedResource) -> Informer[api.PartialObjectMetadata]:
+        # The resource is known only at run time, but all kinds have the same metadata.
+        monitor = cast(
+            "Informer[api.PartialObjectMetadata]", self._informers.informer(resource.name, metadata_only=True)
+        )
         self._monitors[key] = (resource, monitor)
         monitor.add_handler(
             on_add=partial(self._on_add, resource),
@@ -156,7 +160,7 @@ class DependencyGraph:
             monitor.add_handler(on_change=self._on_crd_changed, on_delete=self._on_crd_changed)
         return monitor
 
-    def _stop_monitor(self, key: tuple[str, str], monitor: Informer) -> None:
+    def _stop_monitor(self, key: tuple[str, str], monitor: Informer[api.PartialObjectMetadata]) -> None:
         """Stops watching a resource that is no longer served, and treats all its objects as deleted."""
         del self._monitors[key]
         self._informers.drop(monitor)
@@ -165,11 +169,11 @@ class DependencyGraph:
 
     # ---- informer events ----
 
-    def _on_add(self, resource: ServedResource, obj: Object) -> None:
+    def _on_add(self, resource: ServedResource, obj: api.PartialObjectMetadata) -> None:
         self._locations[obj["metadata"]["uid"]] = ObjectLocation(resource, key_of(obj))
         self._enqueue_if_needed(obj)
 
-    def _enqueue_if_needed(self, obj: Object) -> None:
+    def _enqueue_if_needed(self, obj: api.PartialObjectMetadata) -> None:
         metadata = obj["metadata"]
         # Most objects need no check, because they have no owner or their owners exist.
         owners, namespace = metadata.get("ownerReferences"), metadata.get("namespace")
@@ -177,7 +181,7 @@ class DependencyGraph:
         if is_dangling or (is_deleting(obj) and metadata.get("finalizers")):
             self._enqueue(metadata["uid"])
 
-    def _on_update(self, old: Object, obj: Object) -> None:
+    def _on_update(self, old: api.PartialObjectMetadata, obj: api.PartialObjectMetadata) -> None:
         self._enqueue_if_needed(obj)
         before, now = old["metadata"].get("ownerReferences"), obj["metadata"].get("ownerReferences")
         if before and before != now:
@@ -186,7 +190,7 @@ class DependencyGraph:
                 if owner.get("blockOwnerDeletion") and owner["uid"] not in blocked:
                     self._enqueue(owner["uid"])  # the owner may have been waiting for this dependent
 
-    def _on_delete(self, obj: Object) -> None:
+    def _on_delete(self, obj: api.PartialObjectMetadata) -> None:
         uid = obj["metadata"]["uid"]
         self._locations.pop(uid, None)
         for _, dependent in self.dependents(uid):
@@ -196,7 +200,7 @@ class DependencyGraph:
             if waiting is not None and waits_for_dependents(waiting):
                 self._enqueue(owner["uid"])
 
-    def _is_valid_owner(self, reference: Object, namespace: str | None) -> bool:
+    def _is_valid_owner(self, reference: api.OwnerReference, namespace: str | None) -> bool:
         """Returns whether the owner exists, may own objects of this namespace, and is not waiting for dependents."""
         owner = self.find(reference["uid"])
         if owner is None or waits_for_dependents(owner) or not self.matches_owner(owner, reference):
@@ -204,6 +208,6 @@ class DependencyGraph:
         return owner["metadata"].get("namespace") in (None, namespace)
 
 
-def waits_for_dependents(obj: Object) -> bool:
+def waits_for_dependents(owner: api.PartialObjectMetadata | Object) -> bool:
     """Returns whether an object is in foreground deletion, and so waits for its dependents."""
-    return is_deleting(obj) and FOREGROUND in (obj["metadata"].get("finalizers") or ())
+    return is_deleting(owner) and FOREGROUND in (owner["metadata"].get("finalizers") or ())

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from apiserver.client import Object, ServedResource, discover, is_deleting, key_of
+from apiserver.client import ServedResource, discover, is_deleting, key_of
 from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.errors import StatusError, ignoring
+from apiserver.objects import api
 from apiserver.objects.meta import format_time, set_condition
 from kvcluster.support.timing.clock import backoff_s
 
-NAMESPACES = "namespaces"
 FINALIZER = "kubernetes"
 
 RETRY_S = 0.2
@@ -36,20 +36,20 @@ class _Blockers(NamedTuple):
     finalizers: dict[str, int]
 
 
-class NamespaceController(ObjectController):
-    resource = NAMESPACES
+class NamespaceController(ObjectController[api.Namespace]):
+    resource = api.NAMESPACES
     workers = 10
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, base_delay_s=RETRY_S, max_delay_s=MAX_RETRY_S)
         self._attempts: dict[str, int] = {}
-        self._objects.add_handler(on_delete=lambda obj: self._attempts.pop(key_of(obj), None))
+        self._objects.add_handler(on_delete=lambda namespace: self._attempts.pop(key_of(namespace), None))
 
-    def _changed(self, namespace: Object) -> None:
+    def _changed(self, namespace: api.Namespace) -> None:
         if is_deleting(namespace):
             self.queue.add_after(key_of(namespace), self._delays.namespace_deletion_s)
 
-    async def reconcile_object(self, key: str, cached: Object) -> None:
+    async def reconcile_object(self, key: str, cached: api.Namespace) -> None:
         if not is_deleting(cached) or FINALIZER not in ((cached.get("spec") or {}).get("finalizers") or ()):
             return
         # Discovery runs each time, because the objects of a new CRD must be deleted too.
@@ -76,51 +76,52 @@ class NamespaceController(ObjectController):
             if not (await self._client.list(resource.name, namespace, limit=1, metadata_only=True)).get("items"):
                 return
             await self._delete_all(namespace, resource)
-            items, _ = await self._client.list_all(resource.name, namespace, metadata_only=True)
+            contents, _ = await self._client.list_all(resource.name, namespace, metadata_only=True)
         except StatusError as error:
             if error.code in (404, 405):
                 return  # no longer served
             raise
-        if items:
-            blockers.remaining[f"{resource.name.plural}.{resource.name.group}"] = len(items)
-        for item in items:
-            for finalizer in item["metadata"].get("finalizers") or ():
+        if contents:
+            blockers.remaining[f"{resource.name.plural}.{resource.name.group}"] = len(contents)
+        for content in contents:
+            metadata: api.ObjectMeta = content["metadata"]
+            for finalizer in metadata.get("finalizers") or ():
                 blockers.finalizers[finalizer] = blockers.finalizers.get(finalizer, 0) + 1
 
     async def _delete_all(self, namespace: str, resource: ServedResource) -> None:
         if "deletecollection" in resource.verbs:
             await self._client.delete_collection(resource.name, namespace, propagation_policy="Background")
             return
-        items, _ = await self._client.list_all(resource.name, namespace, metadata_only=True)
-        for item in items:
+        contents, _ = await self._client.list_all(resource.name, namespace, metadata_only=True)
+        for content in contents:
             with ignoring("NotFound"):
-                await self._client.delete(resource.name, item["metadata"]["name"], namespace)
+                await self._client.delete(resource.name, content["metadata"]["name"], namespace)
 
     async def _finalize(self, key: str) -> None:
         # Read again, because /finalize needs the latest resourceVersion and the status may just have been written.
         with ignoring("NotFound"):
-            namespace = await self._client.get(NAMESPACES, key)
+            namespace = await self._client.get(api.NAMESPACES, key)
             if not is_deleting(namespace):
                 return
             namespace["spec"]["finalizers"] = [name for name in namespace["spec"]["finalizers"] if name != FINALIZER]
             await self._client.finalize(namespace)
 
-    async def _update_conditions(self, cached: Object, blockers: _Blockers) -> None:
-        status = {**(cached.get("status") or {}), "phase": "Terminating"}
+    async def _update_conditions(self, cached: api.Namespace, blockers: _Blockers) -> None:
+        status: api.NamespaceStatus = {**(cached.get("status") or {}), "phase": "Terminating"}
         now = format_time(self._clock.now_s())
         for type, value, reason, message in _conditions(blockers):
             set_condition(status, {"type": type, "status": value, "reason": reason, "message": message}, now)
         if status == cached.get("status"):
             return
         with ignoring("Conflict", "NotFound"):
-            await self._client.update_status(NAMESPACES, {**cached, "status": status})
+            await self._client.update_status(api.NAMESPACES, {**cached, "status": status})
 
 
 def _deletion_order(resources: Iterable[ServedResource]) -> tuple[list[ServedResource], list[ServedResource]]:
     """Returns pods, and then every other namespaced resource that can be listed and deleted."""
-    deletable = [r for r in resources if r.namespaced and {"list", "delete"} <= r.verbs]
-    pods = [r for r in deletable if r.name.plural == "pods" and not r.name.group]
-    return pods, [r for r in deletable if r not in pods]
+    deletable = [resource for resource in resources if resource.namespaced and {"list", "delete"} <= resource.verbs]
+    pods = [resource for resource in deletable if resource.name.plural == "pods" and not resource.name.group]
+    return pods, [resource for resource in deletable if resource not in pods]
 
 
 # Each entry has the condition type, the reason and message prefix for a failure, and the reason and message for

@@ -7,20 +7,19 @@ from __future__ import annotations
 
 import copy
 from abc import abstractmethod
+from typing import Generic
 
-from apiserver.client import Informer, Object, is_deleting
+from apiserver.client import Informer, ObjectT, is_deleting
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.initial_objects import ROOT_CA, build_root_ca
 from apiserver.controllers.workload.pod_control import ignoring_namespace_termination
 from apiserver.errors import ignoring
+from apiserver.objects import api
 
-NAMESPACES = "namespaces"
-SERVICE_ACCOUNTS = "serviceaccounts"
 ACCOUNT_NAME = "default"
-CONFIG_MAPS = "configmaps"
 
 
-class _NamespaceDefaultController(Controller):
+class _NamespaceDefaultController(Controller, Generic[ObjectT]):
     """Keeps one object in each namespace. Queue keys are namespaces.
 
     A create that has passed admission can be applied after the namespace controller has emptied the namespace. Kubernetes
@@ -33,62 +32,62 @@ class _NamespaceDefaultController(Controller):
         objects: An informer that has the objects with this name.
     """
 
-    def __init__(self, context: ControllerContext, resource: str, name: str, objects: Informer) -> None:
+    def __init__(self, context: ControllerContext, resource: str, name: str, objects: Informer[ObjectT]) -> None:
         super().__init__(context)
         self._resource = resource
         self._name = name
         self._objects = objects
-        self._namespaces = context.informers.informer(NAMESPACES)
+        self._namespaces = context.informers.informer(api.NAMESPACES)
         self._namespaces.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
         self._objects.add_handler(on_change=self._object_changed, on_delete=self._object_changed)
 
-    def _object_changed(self, obj: Object) -> None:
-        if obj["metadata"]["name"] == self._name:
-            self.queue.add(obj["metadata"]["namespace"])
+    def _object_changed(self, changed: ObjectT) -> None:
+        if changed["metadata"]["name"] == self._name:
+            self.queue.add(changed["metadata"]["namespace"])
 
     async def reconcile(self, key: str) -> None:
         namespace = self._namespaces.get(key)
         current = self._objects.get(self._name, key)
         if namespace is None:
             # The server confirms that the namespace is gone, because its informer may lag behind that of the object.
-            if current is not None and await find_object(self._client, NAMESPACES, key) is None:
+            if current is not None and await find_object(self._client, api.NAMESPACES, key) is None:
                 await delete_object(self._client, self._resource, current)
         elif not is_deleting(namespace):
             with ignoring("AlreadyExists", "NotFound"), ignoring_namespace_termination():
                 await self._ensure(key, current)
 
     @abstractmethod
-    async def _ensure(self, namespace: str, current: Object | None) -> None:
+    async def _ensure(self, namespace: str, current: ObjectT | None) -> None:
         """Creates or restores the object in an active namespace. `current` is the cached object, if there is one."""
 
 
-class RootCaController(_NamespaceDefaultController):
+class RootCaController(_NamespaceDefaultController[api.ConfigMap]):
     """Publishes the CA certificate in a ConfigMap, with which pods verify the API server.
 
     A changed ConfigMap is restored. Without TLS, it is published with an empty certificate, because pods still mount it.
     """
 
     def __init__(self, context: ControllerContext) -> None:
-        config_maps = context.informers.informer(CONFIG_MAPS, field_selector=f"metadata.name={ROOT_CA}")
-        super().__init__(context, CONFIG_MAPS, ROOT_CA, config_maps)
+        config_maps = context.informers.informer(api.CONFIG_MAPS, field_selector=f"metadata.name={ROOT_CA}")
+        super().__init__(context, api.CONFIG_MAPS, ROOT_CA, config_maps)
         self._data = {"ca.crt": context.root_ca}
 
-    async def _ensure(self, namespace: str, current: Object | None) -> None:
+    async def _ensure(self, namespace: str, current: api.ConfigMap | None) -> None:
         if current is None:
-            await self._client.create(CONFIG_MAPS, build_root_ca(namespace, self._data["ca.crt"]))
+            await self._client.create(api.CONFIG_MAPS, build_root_ca(namespace, self._data["ca.crt"]))
         elif current.get("data") != self._data:
-            await self._client.update(CONFIG_MAPS, {**copy.deepcopy(current), "data": dict(self._data)})
+            await self._client.update(api.CONFIG_MAPS, {**copy.deepcopy(current), "data": dict(self._data)})
 
 
-class ServiceAccountController(_NamespaceDefaultController):
+class ServiceAccountController(_NamespaceDefaultController[api.ServiceAccount]):
     """Creates the ServiceAccount "default", for pods without a serviceAccountName."""
 
     def __init__(self, context: ControllerContext) -> None:
-        super().__init__(context, SERVICE_ACCOUNTS, ACCOUNT_NAME, context.informers.informer(SERVICE_ACCOUNTS))
+        super().__init__(context, api.SERVICE_ACCOUNTS, ACCOUNT_NAME, context.informers.informer(api.SERVICE_ACCOUNTS))
 
-    async def _ensure(self, namespace: str, current: Object | None) -> None:
+    async def _ensure(self, namespace: str, current: api.ServiceAccount | None) -> None:
         if current is None:
-            metadata = {"name": ACCOUNT_NAME, "namespace": namespace}
+            metadata: api.ObjectMeta = {"name": ACCOUNT_NAME, "namespace": namespace}
             await self._client.create(
-                SERVICE_ACCOUNTS, {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata}
+                api.SERVICE_ACCOUNTS, {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata}
             )

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from ipaddress import IPv4Network
 
-from apiserver.client import Object, is_deleting
+from apiserver.client import is_deleting
 from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.errors import ignoring
+from apiserver.objects import api
 
-NODES = "nodes"
 RANGE, NODE_BITS = IPv4Network("10.128.0.0/9"), 24
 
 
@@ -25,12 +25,12 @@ class NodeIpamController(Controller):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._nodes = context.informers.informer(NODES)
+        self._nodes = context.informers.informer(api.NODES)
         self._nodes.add_handler(on_add=self._added)
         self._allocated: dict[str, str] = {}  # pod CIDRs by node name; the informer may not show them yet
         self._recorder = context.recorder("cidrAllocator")
 
-    def _added(self, node: Object) -> None:
+    def _added(self, node: api.Node) -> None:
         if not node["spec"].get("podCIDR"):
             self.enqueue(node)
 
@@ -51,7 +51,7 @@ class NodeIpamController(Controller):
             return
         self._allocated[key] = network
         with ignoring("NotFound"):
-            await self._client.patch(NODES, key, {"spec": {"podCIDR": network, "podCIDRs": [network]}})
+            await self._client.patch(api.NODES, key, {"spec": {"podCIDR": network, "podCIDRs": [network]}})
 
 
 def _find_free_network(taken: set[str]) -> str:

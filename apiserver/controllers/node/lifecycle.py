@@ -28,18 +28,16 @@ from __future__ import annotations
 from collections.abc import Hashable
 from math import inf
 
-from apiserver.client import Object, Objects, find_condition, is_deleting, is_ready
+from apiserver.client import find_condition, is_deleting, is_ready
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from apiserver.controllers.initial_objects import NODE_CONTROLLER, describe_registration
 from apiserver.controllers.node.zones import Zones, zone_of
 from apiserver.controllers.workload.pods import index_by_node, pods_on
 from apiserver.errors import ignoring
+from apiserver.objects import api
 from apiserver.objects.meta import build_conditions_patch, format_time, is_condition_true, parse_time
 from kvcluster.support.timing.skipping import find_skipper
 
-NODES = "nodes"
-LEASES = "coordination.k8s.io/v1/leases"
-PODS = "pods"
 LEASE_NAMESPACE = "kube-node-lease"
 
 GRACE_S = 50.0
@@ -80,9 +78,9 @@ class NodeLifecycleController(Controller):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, max_delay_s=LATE_S)
-        self._nodes = context.informers.informer(NODES)
-        self._leases = context.informers.informer(LEASES)
-        self._pods = context.informers.informer(PODS)
+        self._nodes = context.informers.informer(api.NODES)
+        self._leases = context.informers.informer(api.LEASES)
+        self._pods = context.informers.informer(api.PODS)
         self._recorder = context.recorder(NODE_CONTROLLER)
         resumption = context.resumption or Resumption(0.0, ())
         self._heartbeats_s = dict.fromkeys(resumption.nodes, resumption.since_s)
@@ -99,7 +97,7 @@ class NodeLifecycleController(Controller):
         self._nodes.add_handler(on_add=self._node_added, on_update=self._node_updated, on_delete=self._node_deleted)
         self._leases.add_handler(on_add=self._lease_added, on_change=self._lease_renewed)
 
-    def _node_added(self, node: Object) -> None:
+    def _node_added(self, node: api.Node) -> None:
         name = node["metadata"]["name"]
         if name not in self._heartbeats_s:
             self._heartbeats_s[name] = self._clock.monotonic_s()
@@ -108,7 +106,7 @@ class NodeLifecycleController(Controller):
         self._record_readiness(node)
         self.queue.add(name)
 
-    def _record_readiness(self, node: Object) -> None:
+    def _record_readiness(self, node: api.Node) -> None:
         """Records the node's readiness, and enqueues the nodes whose eviction rate limit has changed."""
         name = node["metadata"]["name"]
         if is_ready(node):
@@ -118,7 +116,7 @@ class NodeLifecycleController(Controller):
         for affected in self._zones.update(name, zone_of(node), is_ready=is_ready(node)):
             self.queue.add(affected)
 
-    def _node_updated(self, old: Object, node: Object) -> None:
+    def _node_updated(self, old: api.Node, node: api.Node) -> None:
         self._record_readiness(node)
         before, ready = find_condition(old, "Ready") or {}, find_condition(node, "Ready") or {}
         is_report = (
@@ -127,12 +125,15 @@ class NodeLifecycleController(Controller):
         if is_report and not self._is_counted(node["metadata"]["name"], ready.get("lastHeartbeatTime")):
             # Nodes arrive later than Leases. The deadline must not depend on whether the last renewal had a report with it.
             self._record_heartbeat(node["metadata"]["name"], age_s=self._delays.controller_reaction_s)
-        if (old.get("status") or {}).get("conditions") != (node.get("status") or {}).get("conditions") or any(
-            (old.get("spec") or {}).get(f) != (node.get("spec") or {}).get(f) for f in ("taints", "unschedulable")
+        old_spec, spec = old.get("spec") or {}, node.get("spec") or {}
+        if (
+            (old.get("status") or {}).get("conditions") != (node.get("status") or {}).get("conditions")
+            or old_spec.get("taints") != spec.get("taints")
+            or old_spec.get("unschedulable") != spec.get("unschedulable")
         ):
             self.queue.add(node["metadata"]["name"])
 
-    def _node_deleted(self, node: Object) -> None:
+    def _node_deleted(self, node: api.Node) -> None:
         name = node["metadata"]["name"]
         message = f"Node {name} event: Removing Node {name} from Controller"
         self._recorder.event(node, "Normal", "RemovingNode", message)
@@ -164,14 +165,14 @@ class NodeLifecycleController(Controller):
             return False
         return -ROUNDING_S <= self._skipped_until_s[name] - parse_time(sent) < 1  # a report has whole seconds
 
-    def _lease_added(self, lease: Object) -> None:
+    def _lease_added(self, lease: api.Lease) -> None:
         name = lease["metadata"]["name"]
         if lease["metadata"]["namespace"] == LEASE_NAMESPACE and name in self._unlisted:
             self._unlisted.remove(name)
         else:
             self._lease_renewed(lease)
 
-    def _lease_renewed(self, lease: Object) -> None:
+    def _lease_renewed(self, lease: api.Lease) -> None:
         if lease["metadata"]["namespace"] != LEASE_NAMESPACE:
             return
         name = lease["metadata"]["name"]
@@ -201,7 +202,7 @@ class NodeLifecycleController(Controller):
             self.queue.add_after(key, remaining_s, is_routine=True)
         await self._set_taints(node, ready, now_s)
 
-    def _deadline_s(self, node: Object) -> float:
+    def _deadline_s(self, node: api.Node) -> float:
         """Returns the time at which the node's grace period expires, on the monotonic clock."""
         name = node["metadata"]["name"]
         if self._skipper.is_skipping_beat(name):
@@ -211,12 +212,12 @@ class NodeLifecycleController(Controller):
             since_s = max(since_s, self._resumed_s)
         return since_s + self._grace_s.get(name, STARTUP_GRACE_S)
 
-    async def _confirm_missed_heartbeats(self, node: Object) -> None:
+    async def _confirm_missed_heartbeats(self, node: api.Node) -> None:
         """Extends the node's deadline if the controller may have missed its heartbeats."""
         name, lease = node["metadata"]["name"], None
         due_s = max(self._deadline_s(node), self._marked_s)  # if many nodes stop together, their checks queue up
         with ignoring("NotFound"):
-            lease = await self._client.get(LEASES, name, LEASE_NAMESPACE)
+            lease = await self._client.get(api.LEASES, name, LEASE_NAMESPACE)
         now_s = self._clock.monotonic_s()
         if now_s - due_s > LATE_S:
             self._resumed_s = now_s
@@ -224,7 +225,7 @@ class NodeLifecycleController(Controller):
         if lease is not None and lease.get("spec") != cached.get("spec") and self._nodes.get(name) is not None:
             self._record_heartbeat(name)
 
-    async def _add_default_metadata(self, node: Object) -> None:
+    async def _add_default_metadata(self, node: api.Node) -> None:
         """Adds the legacy labels and the TTL annotation, which simulated nodes have but manually created nodes lack."""
         metadata, name = node["metadata"], node["metadata"]["name"]
         labels = metadata.get("labels") or {}
@@ -233,12 +234,12 @@ class NodeLifecycleController(Controller):
         }
         if missing or TTL not in (metadata.get("annotations") or {}):
             with ignoring("NotFound"):
-                await self._client.patch(NODES, name, {"metadata": {"labels": missing, "annotations": {TTL: "0"}}})
+                await self._client.patch(api.NODES, name, {"metadata": {"labels": missing, "annotations": {TTL: "0"}}})
 
-    async def _mark_unknown(self, node: Object) -> None:
+    async def _mark_unknown(self, node: api.Node) -> None:
         """Sets the conditions that the kubelet reports to Unknown."""
         now = format_time(self._clock.now_s())
-        conditions = []
+        conditions: list[api.NodeCondition] = []
         for type in ("Ready", "MemoryPressure", "DiskPressure", "PIDPressure"):
             old = find_condition(node, type)
             if old is not None and old.get("status") == "Unknown":
@@ -246,26 +247,30 @@ class NodeLifecycleController(Controller):
             reason, message = "NodeStatusUnknown", "Kubelet stopped posting node status."
             if old is None:
                 reason, message = "NodeStatusNeverUpdated", "Kubelet never posted node status."
-            last_heartbeat = (old or {}).get("lastHeartbeatTime") or node["metadata"].get("creationTimestamp")
-            times = {"lastHeartbeatTime": last_heartbeat, "lastTransitionTime": now}
+            last_heartbeat = (old or {}).get("lastHeartbeatTime") or node["metadata"]["creationTimestamp"]
+            times: api.NodeCondition = {"lastHeartbeatTime": last_heartbeat, "lastTransitionTime": now}
             conditions.append({"type": type, "status": "Unknown", "reason": reason, "message": message, **times})
         if conditions:
             name = node["metadata"]["name"]
-            await self._client.patch_status(NODES, name, {"status": build_conditions_patch(node, conditions)})
+            await self._client.patch_status(api.NODES, name, {"status": build_conditions_patch(node, conditions)})
             self._marked_s = self._clock.monotonic_s()
             self._recorder.event(node, "Normal", "NodeNotReady", f"Node {name} status is now: NodeNotReady")
 
-    async def _mark_not_ready(self, pod: Object) -> None:
+    async def _mark_not_ready(self, pod: api.Pod) -> None:
         if not is_ready(pod):
             return
         self._recorder.event(pod, "Warning", "NodeNotReady", "Node is not ready")
-        condition = {"type": "Ready", "status": "False", "lastTransitionTime": format_time(self._clock.now_s())}
+        condition: api.PodCondition = {
+            "type": "Ready",
+            "status": "False",
+            "lastTransitionTime": format_time(self._clock.now_s()),
+        }
         with ignoring("NotFound"):
             await self._client.patch_status(
-                PODS, pod["metadata"]["name"], {"status": {"conditions": [condition]}}, pod["metadata"]["namespace"]
+                api.PODS, pod["metadata"]["name"], {"status": {"conditions": [condition]}}, pod["metadata"]["namespace"]
             )
 
-    def _may_evict(self, node: Object, now_s: float) -> bool:
+    def _may_evict(self, node: api.Node, now_s: float) -> bool:
         """Returns whether an unready node may get its NoExecute taint now. If it is rate-limited, it is requeued."""
         name, taints = node["metadata"]["name"], (node.get("spec") or {}).get("taints") or ()
         if self._zones.is_fully_disrupted:
@@ -278,9 +283,9 @@ class NodeLifecycleController(Controller):
         self.reconcile_after(name, wait_s)
         return wait_s == 0
 
-    async def _set_taints(self, node: Object, ready: str, now_s: float) -> None:
+    async def _set_taints(self, node: api.Node, ready: str, now_s: float) -> None:
         """Replaces the taints that this controller manages. `ready` is the status of the condition Ready, or ""."""
-        current: Objects = (node.get("spec") or {}).get("taints") or []
+        current: list[api.Taint] = (node.get("spec") or {}).get("taints") or []
         kept = [taint for taint in current if taint["key"] not in _MANAGED_TAINTS]
         wanted = [(key, "NoSchedule") for key in _condition_taints(node)]
         unready = {"False": NOT_READY, "Unknown": UNREACHABLE}.get(ready)
@@ -299,19 +304,19 @@ class NodeLifecycleController(Controller):
             "spec": {"taints": taints or None},
         }
         with ignoring("NotFound"):
-            await self._client.patch(NODES, node["metadata"]["name"], patch)
+            await self._client.patch(api.NODES, node["metadata"]["name"], patch)
 
 
-def _readiness(node: Object) -> str:
+def _readiness(node: api.Node) -> str:
     """Returns the status of the condition Ready, or "" if the node has none."""
-    return str((find_condition(node, "Ready") or {}).get("status", ""))
+    return (find_condition(node, "Ready") or {}).get("status", "")
 
 
-def _condition_taints(node: Object) -> list[str]:
+def _condition_taints(node: api.Node) -> list[str]:
     """Returns the taint keys for the node's conditions and spec.unschedulable."""
     held = [key for type, key in _CONDITION_TAINTS.items() if is_condition_true(node, type)]
     return [*held, UNSCHEDULABLE] if (node.get("spec") or {}).get("unschedulable") else held
 
 
-def _identity(taint: Object) -> tuple[str, str]:
+def _identity(taint: api.Taint) -> tuple[str, str]:
     return taint["key"], taint["effect"]

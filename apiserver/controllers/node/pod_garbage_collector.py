@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from apiserver.client import Object, is_deleting, is_finished, key_of
+from apiserver.client import is_deleting, is_finished, key_of
 from apiserver.controllers.controller import (
     Controller,
     ControllerContext,
@@ -23,9 +23,8 @@ from apiserver.controllers.controller import (
 )
 from apiserver.controllers.polls import Polls
 from apiserver.controllers.workload.pods import index_by_node, node_name_of, oldest_first, pods_on
+from apiserver.objects import api
 
-PODS = "pods"
-NODES = "nodes"
 QUARANTINE_S = 40.0
 """Upstream's quarantineTime."""
 THRESHOLD = 12_500
@@ -49,8 +48,8 @@ class PodGarbageCollector(Controller[Task]):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._polls = Polls(context, self.queue)
-        self._pods = context.informers.informer(PODS)
-        self._nodes = context.informers.informer(NODES)
+        self._pods = context.informers.informer(api.PODS)
+        self._nodes = context.informers.informer(api.NODES)
         self._missing_since_s: dict[str, float] = {}
         index_by_node(self._pods)
         self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._pod_deleted)
@@ -61,25 +60,25 @@ class PodGarbageCollector(Controller[Task]):
         )
         self.queue.add_after(Task.COUNT_FINISHED, CHECK_S, is_routine=True)
 
-    def _on_pod_event(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: api.Pod) -> None:
         name = node_name_of(pod)
         node = self._nodes.get(name) if name else None
         deleting = is_deleting(pod)
         if (name and node is None) or (deleting and (node is None or _is_out_of_service(node))):
             self._enqueue_at_resync(key_of(pod), self._delays.pod_collection_s)
 
-    def _pod_deleted(self, pod: Object) -> None:
+    def _pod_deleted(self, pod: api.Pod) -> None:
         if self._delays.pod_collection_s:
             self.enqueue(pod)  # drops its timer, which `settle` would wait for
         name = node_name_of(pod)
         if name in self._missing_since_s and not pods_on(name, self._pods):
             del self._missing_since_s[name]
 
-    def _node_updated(self, old: Object, node: Object) -> None:
+    def _node_updated(self, old: api.Node, node: api.Node) -> None:
         if _is_out_of_service(node) and not _is_out_of_service(old):
             self._node_deleted(node)
 
-    def _node_deleted(self, node: Object) -> None:
+    def _node_deleted(self, node: api.Node) -> None:
         for pod in pods_on(node["metadata"]["name"], self._pods):
             self._enqueue_at_resync(key_of(pod), self._delays.pod_collection_s)
 
@@ -94,7 +93,7 @@ class PodGarbageCollector(Controller[Task]):
         if not node_name:
             if is_deleting(pod):
                 if not is_finished(pod):
-                    await patch_status(self._client, PODS, pod, {"phase": "Failed"})
+                    await patch_status(self._client, api.PODS, pod, {"phase": "Failed"})
                 await self._delete(pod)
             return
         node = self._nodes.get(node_name)
@@ -106,7 +105,7 @@ class PodGarbageCollector(Controller[Task]):
         missing_s = now_s - self._missing_since_s.setdefault(node_name, now_s)
         if missing_s < QUARANTINE_S:
             self.queue.add_after(key, QUARANTINE_S - missing_s)
-        elif await find_object(self._client, NODES, node_name) is None:
+        elif await find_object(self._client, api.NODES, node_name) is None:
             await self._fail_and_delete(pod, "PodGC: node no longer exists")
 
     async def _collect_terminated(self) -> None:
@@ -119,15 +118,15 @@ class PodGarbageCollector(Controller[Task]):
                 await self._delete(pod)
         self._polls.mark_idle(Task.COUNT_FINISHED, CHECK_S)
 
-    async def _fail_and_delete(self, pod: Object, message: str) -> None:
+    async def _fail_and_delete(self, pod: api.Pod, message: str) -> None:
         if not is_finished(pod):
             now_s = self._clock.now_s()
             await mark_disrupted(self._client, pod, "DeletionByPodGC", message, now_s, phase="Failed")
         await self._delete(pod)
 
-    async def _delete(self, pod: Object) -> None:
-        await delete_object(self._client, PODS, pod, grace_period_s=0)
+    async def _delete(self, pod: api.Pod) -> None:
+        await delete_object(self._client, api.PODS, pod, grace_period_s=0)
 
 
-def _is_out_of_service(node: Object) -> bool:
+def _is_out_of_service(node: api.Node) -> bool:
     return any(taint.get("key") == OUT_OF_SERVICE for taint in (node.get("spec") or {}).get("taints") or ())

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 
-from apiserver.client import Object, Objects, find_condition, is_deleting, key_of
+from apiserver.client import find_condition, is_deleting, key_of
 from apiserver.controllers.controller import (
     Controller,
     ControllerContext,
@@ -24,10 +24,9 @@ from apiserver.controllers.controller import (
     mark_disrupted,
 )
 from apiserver.controllers.workload.pods import index_by_node, node_name_of, pods_on
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import toleration_matches
 
-PODS = "pods"
-NODES = "nodes"
 NO_EXECUTE = "NoExecute"
 CANCELLING = "Cancelling deletion"
 ARRIVAL_DELAY_S = 0.5
@@ -50,24 +49,24 @@ class PodEviction(Controller[OtherKey]):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._pods = context.informers.informer(PODS)
+        self._pods = context.informers.informer(api.PODS)
         self._recorder = context.recorder(self.component)
         # The time at which each pending eviction began, by key. A pod of the same name does not inherit it, because an
         # informer reports every replacement as a deletion and an addition.
         self._since_s: dict[str, float] = {}
         self._pods.add_handler(on_delete=self._pod_deleted)
 
-    def _pod_deleted(self, pod: Object) -> None:
+    def _pod_deleted(self, pod: api.Pod) -> None:
         """Records the cancellation if another client deletes the pod before its eviction."""
         disruption = find_condition(pod, "DisruptionTarget") or {}
         if self._since_s.pop(key_of(pod), None) is not None and disruption.get("reason") != self.disruption[0]:
             self._record_event(pod, CANCELLING)
 
     @abstractmethod
-    def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
+    def _remaining_s(self, pod: api.Pod, waited_s: float) -> float | None:
         """Returns the seconds until the pod's eviction, or None for never. `waited_s` seconds have already passed."""
 
-    def _describe(self, action: str, pod: Object) -> str:
+    def _describe(self, action: str, pod: api.Pod) -> str:
         """Returns the Event message for an action on the pod."""
         return action
 
@@ -90,12 +89,12 @@ class PodEviction(Controller[OtherKey]):
         await self._evict(pod)
         self._since_s.pop(key, None)
 
-    def _record_event(self, pod: Object, action: str) -> None:
+    def _record_event(self, pod: api.Pod, action: str) -> None:
         self._recorder.event(pod, "Normal", self.event_reason, self._describe(action, pod))
 
-    async def _evict(self, pod: Object) -> None:
+    async def _evict(self, pod: api.Pod) -> None:
         await mark_disrupted(self._client, pod, *self.disruption, self._clock.now_s())
-        await delete_object(self._client, PODS, pod)
+        await delete_object(self._client, api.PODS, pod)
 
 
 class TaintEvictionController(PodEviction):
@@ -105,20 +104,20 @@ class TaintEvictionController(PodEviction):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._nodes = context.informers.informer(NODES)
+        self._nodes = context.informers.informer(api.NODES)
         index_by_node(self._pods)
         self._nodes.add_handler(on_add=self._on_node_event, on_update=if_changed(no_execute_taints, self._enqueue_pods))
         self._pods.add_handler(on_add=self._on_pod_event, on_update=self._pod_updated)
 
-    def _on_node_event(self, node: Object) -> None:
+    def _on_node_event(self, node: api.Node) -> None:
         if no_execute_taints(node):
             self._enqueue_pods(node)
 
-    def _enqueue_pods(self, node: Object) -> None:
+    def _enqueue_pods(self, node: api.Node) -> None:
         for pod in pods_on(node["metadata"]["name"], self._pods):
             self.enqueue(pod)
 
-    def _on_pod_event(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: api.Pod) -> None:
         node = self._nodes.get(node_name_of(pod))
         taints = [] if node is None else no_execute_taints(node)
         if _min_toleration_s(pod, taints) == 0:
@@ -126,7 +125,7 @@ class TaintEvictionController(PodEviction):
         elif taints:
             self.enqueue(pod)
 
-    def _pod_updated(self, old: Object, pod: Object) -> None:
+    def _pod_updated(self, old: api.Pod, pod: api.Pod) -> None:
         before, now = old.get("spec") or {}, pod.get("spec") or {}
         if (before.get("nodeName"), before.get("tolerations")) != (now.get("nodeName"), now.get("tolerations")):
             self._on_pod_event(pod)
@@ -134,21 +133,21 @@ class TaintEvictionController(PodEviction):
     async def reconcile(self, key: str) -> None:
         await self._reconcile_pod(key)
 
-    def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
+    def _remaining_s(self, pod: api.Pod, waited_s: float) -> float | None:
         node = self._nodes.get(node_name_of(pod))
         stay_s = None if node is None else _min_toleration_s(pod, no_execute_taints(node))
         return None if stay_s is None else stay_s - waited_s
 
-    def _describe(self, action: str, pod: Object) -> str:
+    def _describe(self, action: str, pod: api.Pod) -> str:
         return f"{action}{' of' if action == CANCELLING else ''} Pod {key_of(pod)}"
 
 
-def no_execute_taints(node: Object) -> Objects:
+def no_execute_taints(node: api.Node) -> list[api.Taint]:
     taints = (node.get("spec") or {}).get("taints") or ()
     return [taint for taint in taints if taint.get("effect") == NO_EXECUTE]
 
 
-def _min_toleration_s(pod: Object, taints: Objects) -> float | None:
+def _min_toleration_s(pod: api.Pod, taints: list[api.Taint]) -> float | None:
     """Returns the seconds that the pod may stay: 0 if it does not tolerate a taint, None if there is no limit.
 
     If several tolerations match a taint, the first applies.

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from apiserver.client import Object
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import topology_labels
 
 NORMAL_INTERVAL_S, SECONDARY_INTERVAL_S = 10.0, 100.0
@@ -24,7 +24,7 @@ UNHEALTHY_ZONE_THRESHOLD = 0.55
 Zone = tuple[tuple[str, str], ...]
 
 
-def zone_of(node: Object) -> Zone:
+def zone_of(node: api.Node) -> Zone:
     """Returns the node's zone and region labels. Nodes without them form a zone of their own."""
     return tuple(topology_labels(node["metadata"].get("labels") or {}).items())
 

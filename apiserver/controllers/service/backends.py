@@ -5,11 +5,12 @@ Upstream: endpointslice/utils.go (podToEndpoint, getEndpointPorts) and pkg/contr
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import NamedTuple, TypedDict
 
-from apiserver.client import Informer, Object, find_condition, is_deleting, is_finished, is_ready, key_of
+from apiserver.client import Informer, find_condition, is_deleting, is_finished, is_ready, key_of
 from apiserver.client.selection import find_selected
 from apiserver.controllers.workload.pods import long_running_containers
+from apiserver.objects import api
 from apiserver.objects.meta import NOTHING, LabelSelector, label_selector_of
 
 TRIGGER_TIME = "endpoints.kubernetes.io/last-change-trigger-time"
@@ -18,48 +19,65 @@ BackendPort = tuple[str, int, str, str | None]
 """A backend's port: (name, port, protocol, appProtocol)."""
 
 
+class EndpointFields(TypedDict, total=False):
+    """The fields that `api.Endpoint` and `api.EndpointAddress` share."""
+
+    targetRef: api.ObjectReference
+    nodeName: str
+    hostname: str
+
+
 class Backend(NamedTuple):
     """A pod with an IP address. It is `ready` if it is serving and not terminating."""
 
-    pod: Object
+    pod: api.Pod
     address: str
     ready: bool
     serving: bool
     terminating: bool
     ports: tuple[BackendPort, ...]
 
-    def endpoint_fields(self, service: Object) -> Object:
+    def endpoint_fields(self, service: api.Service) -> EndpointFields:
         """Returns the fields that EndpointSlices and Endpoints share: targetRef, nodeName and hostname.
 
         The hostname is set only if the pod's subdomain is the Service's name.
         """
         spec, metadata = self.pod["spec"], self.pod["metadata"]
-        reference = {"kind": "Pod", **{field: metadata[field] for field in ("namespace", "name", "uid")}}
-        hostname = spec.get("hostname") if spec.get("subdomain") == service["metadata"]["name"] else None
-        fields = {"targetRef": reference, "nodeName": spec.get("nodeName"), "hostname": hostname}
-        return {name: value for name, value in fields.items() if value}
+        fields: EndpointFields = {
+            "targetRef": {
+                "kind": "Pod",
+                "namespace": metadata["namespace"],
+                "name": metadata["name"],
+                "uid": metadata["uid"],
+            }
+        }
+        if spec.get("nodeName"):
+            fields["nodeName"] = spec["nodeName"]
+        if spec.get("hostname") and spec.get("subdomain") == service["metadata"]["name"]:
+            fields["hostname"] = spec["hostname"]
+        return fields
 
 
-def has_selector(service: Object) -> bool:
+def has_selector(service: api.Service) -> bool:
     """Returns whether endpoints are computed for the Service: it has a selector and is not an ExternalName."""
     spec = service.get("spec") or {}
     return bool(spec.get("selector")) and spec.get("type") != "ExternalName"
 
 
-def backend_selector(service: Object) -> LabelSelector:
+def backend_selector(service: api.Service) -> LabelSelector:
     """Returns the selector of the Service's backends. It matches nothing if no endpoints are computed for the Service."""
     if not has_selector(service):
         return NOTHING
     return label_selector_of({"matchLabels": service["spec"]["selector"]})
 
 
-def address_family(service: Object) -> str:
+def address_family(service: api.Service) -> str:
     """Returns the Service's primary IP family, "IPv4" or "IPv6"."""
-    families: list[str] = service["spec"].get("ipFamilies") or ["IPv4"]
+    families = service["spec"].get("ipFamilies") or ["IPv4"]
     return families[0]
 
 
-def find_backends(service: Object, pods: Informer) -> list[Backend]:
+def find_backends(service: api.Service, pods: Informer[api.Pod]) -> list[Backend]:
     """Returns the Service's unfinished pods that have an address of its IP family, sorted by name."""
     spec = service["spec"]
     publish_all = bool(spec.get("publishNotReadyAddresses"))
@@ -67,7 +85,7 @@ def find_backends(service: Object, pods: Informer) -> list[Backend]:
     backends = []
     for pod in find_selected(pods, service["metadata"]["namespace"], backend_selector(service)):
         status = pod.get("status") or {}
-        addresses = [status.get("podIP"), *(entry.get("ip") for entry in status.get("podIPs") or ())]
+        addresses = [status.get("podIP"), *(pod_ip.get("ip") for pod_ip in status.get("podIPs") or ())]
         address = next((ip for ip in addresses if ip and (":" in ip) == is_v6), None)
         if address is None or is_finished(pod):
             continue
@@ -78,7 +96,7 @@ def find_backends(service: Object, pods: Informer) -> list[Backend]:
     return sorted(backends, key=lambda backend: backend.pod["metadata"]["name"])
 
 
-def _ports(service: Object, pod: Object) -> tuple[BackendPort, ...]:
+def _ports(service: api.Service, pod: api.Pod) -> tuple[BackendPort, ...]:
     """Returns the Service's ports on this pod, without named target ports that the pod does not have."""
     ports: list[BackendPort] = []
     for port in service["spec"].get("ports") or ():
@@ -89,7 +107,7 @@ def _ports(service: Object, pod: Object) -> tuple[BackendPort, ...]:
     return tuple(ports)
 
 
-def _target_port(port: Object, protocol: str, pod: Object) -> int | None:
+def _target_port(port: api.ServicePort, protocol: str, pod: api.Pod) -> int | None:
     target = port.get("targetPort")
     if not target:
         return int(port["port"])
@@ -109,12 +127,12 @@ class TriggerTimes:
     endpointslice/util.
     """
 
-    def __init__(self, services: Informer) -> None:
+    def __init__(self, services: Informer[api.Service]) -> None:
         # The last change times by Service key, then by pod name. The name "" stands for the Service.
         self._known: dict[str, dict[str, str]] = {}
         services.add_handler(on_delete=lambda service: self._known.pop(key_of(service), None))
 
-    def take(self, service: Object, backends: list[Backend]) -> dict[str, str]:
+    def take(self, service: api.Service, backends: list[Backend]) -> dict[str, str]:
         """Returns the annotation for the changes since the last call, or {} if there are none."""
         times = {"": service["metadata"].get("creationTimestamp") or ""}
         for backend in backends:
@@ -126,9 +144,9 @@ class TriggerTimes:
         return {TRIGGER_TIME: min(changed)} if changed else {}
 
 
-def annotate(obj: Object, trigger_time: dict[str, str]) -> None:
+def annotate(outgoing: api.Endpoints | api.EndpointSlice, trigger_time: dict[str, str]) -> None:
     """Replaces the trigger time annotation in place, on a copy that is about to be written."""
-    annotations = obj["metadata"].pop("annotations", None) or {}
+    annotations = outgoing["metadata"].pop("annotations", None) or {}
     annotations = {name: value for name, value in annotations.items() if name != TRIGGER_TIME} | trigger_time
     if annotations:
-        obj["metadata"]["annotations"] = annotations
+        outgoing["metadata"]["annotations"] = annotations

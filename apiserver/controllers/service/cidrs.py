@@ -10,8 +10,9 @@ from __future__ import annotations
 from functools import cached_property
 from ipaddress import ip_address
 
-from apiserver.client import Informer, Object, find_condition, is_deleting, key_of
+from apiserver.client import Informer, find_condition, is_deleting, key_of
 from apiserver.controllers.controller import ControllerContext, ObjectController, set_finalizer
+from apiserver.objects import api
 from apiserver.objects.meta import format_time, parse_time
 from apiserver.objects.placement.services import (
     IP_ALLOCATOR,
@@ -26,8 +27,8 @@ DELETION_GRACE_S = 5.0
 
 It must outlast the lag of their caches. Upstream's deletionGracePeriod is 10 s.
 """
-_READY = {"type": "Ready", "status": "True", "reason": "", "message": "Kubernetes Service CIDR is ready"}
-_TERMINATING = {
+_READY: api.Condition = {"type": "Ready", "status": "True", "reason": "", "message": "Kubernetes Service CIDR is ready"}
+_TERMINATING: api.Condition = {
     "type": "Ready",
     "status": "False",
     "reason": "Terminating",
@@ -35,8 +36,8 @@ _TERMINATING = {
 }
 
 
-class ServiceCidrController(ObjectController):
-    resource = "networking.k8s.io/v1/servicecidrs"
+class ServiceCidrController(ObjectController[api.ServiceCIDR]):
+    resource = api.SERVICE_CIDRS
     workers = 1
 
     def __init__(self, context: ControllerContext) -> None:
@@ -46,17 +47,17 @@ class ServiceCidrController(ObjectController):
         self._objects.add_handler(on_add=self._enqueue_terminating)
 
     @cached_property
-    def _addresses(self) -> Informer:
+    def _addresses(self) -> Informer[api.IPAddress]:
         selector = f"{IP_MANAGED_BY}={IP_ALLOCATOR}"
-        informer = self._informers.informer("networking.k8s.io/v1/ipaddresses", label_selector=selector)
+        informer = self._informers.informer(api.IP_ADDRESSES, label_selector=selector)
         informer.add_handler(on_add=self._enqueue_terminating, on_delete=self._enqueue_terminating)
         return informer
 
-    def _enqueue_terminating(self, _: Object) -> None:
+    def _enqueue_terminating(self, _: api.PartialObjectMetadata) -> None:
         for cidr in filter(is_deleting, self._objects.list()):
             self.enqueue(cidr)
 
-    async def reconcile_object(self, key: str, cidr: Object) -> None:
+    async def reconcile_object(self, key: str, cidr: api.ServiceCIDR) -> None:
         if not is_deleting(cidr):
             await set_finalizer(self._client, self.resource, cidr, SERVICE_CIDR_FINALIZER, present=True)
             await self._set_condition(cidr, _READY)
@@ -70,7 +71,7 @@ class ServiceCidrController(ObjectController):
         else:
             await set_finalizer(self._client, self.resource, cidr, SERVICE_CIDR_FINALIZER, present=False)
 
-    def _is_needed(self, cidr: Object) -> bool:
+    def _is_needed(self, cidr: api.ServiceCIDR) -> bool:
         """Returns whether an allocated address lies only in this ServiceCIDR.
 
         As upstream, other ServiceCIDRs cover an address even if they are terminating.
@@ -82,10 +83,10 @@ class ServiceCidrController(ObjectController):
         addresses = (ip_address(address["metadata"]["name"]) for address in self._addresses.list())
         return any(is_assignable(address, own) and not is_assignable(address, others) for address in addresses)
 
-    async def _set_condition(self, cidr: Object, condition: Object) -> None:
+    async def _set_condition(self, cidr: api.ServiceCIDR, condition: api.Condition) -> None:
         if (find_condition(cidr, "Ready") or {}).get("status") == condition["status"]:
             return
-        configuration = {
+        configuration: api.ServiceCIDR = {
             "apiVersion": "networking.k8s.io/v1",
             "kind": "ServiceCIDR",
             "metadata": {"name": cidr["metadata"]["name"]},

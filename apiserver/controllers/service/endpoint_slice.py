@@ -10,7 +10,7 @@ Upstream: pkg/controller/endpointslice and k8s.io/endpointslice/trafficdist.
 
 from __future__ import annotations
 
-from apiserver.client import Informer, Object, Objects, WorkQueue, is_deleting
+from apiserver.client import Informer, WorkQueue, is_deleting
 from apiserver.client.selection import SelectorIndex, index_labels
 from apiserver.controllers.controller import Controller, ControllerContext, OtherKey
 from apiserver.controllers.service.backends import (
@@ -27,6 +27,7 @@ from apiserver.controllers.service.zone_hints import ZONE, ZoneHints, wants_zone
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.controllers.workload.pods import batch_period_s, watch_pod_changes
 from apiserver.errors import StatusError
+from apiserver.objects import api
 from apiserver.objects.placement.services import SERVICE_NAME, is_headless
 
 MANAGER = "endpointslice-controller.k8s.io"
@@ -47,9 +48,9 @@ class EndpointSliceController(Controller):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("endpoint-slice-controller")
-        self._services = context.informers.informer("services")
-        self._pods = context.informers.informer("pods")
-        self._nodes = context.informers.informer("nodes")
+        self._services = context.informers.informer(api.SERVICES)
+        self._pods = context.informers.informer(api.PODS)
+        self._nodes = context.informers.informer(api.NODES)
         self._slices = ManagedSlices(context, self.queue, MANAGER, MAX_ENDPOINTS)
         self._zone_hints = ZoneHints(self._nodes, self.queue, self._recorder)
         self._services.add_handler(on_change=self.enqueue)
@@ -77,7 +78,7 @@ class EndpointSliceController(Controller):
         """Returns whether the pod's node exists. Otherwise the pod gets no traffic, and is deleted later."""
         return self._nodes.get(backend.pod["spec"].get("nodeName") or "") is not None
 
-    def _report_missing_nodes(self, service: Object, orphaned: list[Backend]) -> StatusError:
+    def _report_missing_nodes(self, service: api.Service, orphaned: list[Backend]) -> StatusError:
         """Records an Event, and returns an error that requeues the Service, because a node may appear after its pods."""
         service_ref = f"Service {service['metadata']['namespace']}/{service['metadata']['name']}"
         skipped = [
@@ -89,7 +90,7 @@ class EndpointSliceController(Controller):
         self._recorder.event(service, "Warning", "FailedToUpdateEndpointSlices", message)
         return StatusError(404, "NotFound", reason)
 
-    def _build_groups(self, service: Object, backends: list[Backend]) -> Objects:
+    def _build_groups(self, service: api.Service, backends: list[Backend]) -> list[api.EndpointSlice]:
         """Builds one slice of unlimited size for each set of ports. Without endpoints, it builds an empty placeholder."""
         groups: dict[tuple[BackendPort, ...], list[Backend]] = {}
         for backend in backends:
@@ -98,7 +99,9 @@ class EndpointSliceController(Controller):
             return [self._build_group(service, (), [])]
         return [self._build_group(service, ports, members) for ports, members in groups.items()]
 
-    def _build_group(self, service: Object, ports: tuple[BackendPort, ...], backends: list[Backend]) -> Object:
+    def _build_group(
+        self, service: api.Service, ports: tuple[BackendPort, ...], backends: list[Backend]
+    ) -> api.EndpointSlice:
         metadata = service["metadata"]
         labels = {**(metadata.get("labels") or {}), SERVICE_NAME: metadata["name"], MANAGED_BY: MANAGER}
         if is_headless(service["spec"]):
@@ -112,8 +115,8 @@ class EndpointSliceController(Controller):
             "ports": [build_port(port) for port in ports],
         }
 
-    def _endpoint(self, service: Object, backend: Backend) -> Object:
-        endpoint: Object = {
+    def _endpoint(self, service: api.Service, backend: Backend) -> api.Endpoint:
+        endpoint: api.Endpoint = {
             "addresses": [backend.address],
             "conditions": {"ready": backend.ready, "serving": backend.serving, "terminating": backend.terminating},
             **backend.endpoint_fields(service),
@@ -127,9 +130,9 @@ class EndpointSliceController(Controller):
         return {**endpoint, "hints": hints} if hints else endpoint
 
 
-def _build_hints(distribution: str, endpoint: Object) -> Object:
+def _build_hints(distribution: str, endpoint: api.Endpoint) -> api.EndpointHints:
     """Builds the topology hints for PreferSameZone, PreferClose (its old name) or PreferSameNode, if one is set."""
-    hints: Object = {}
+    hints: api.EndpointHints = {}
     if distribution and endpoint["conditions"]["ready"]:
         if "zone" in endpoint:
             hints["forZones"] = [{"name": endpoint["zone"]}]
@@ -138,13 +141,13 @@ def _build_hints(distribution: str, endpoint: Object) -> Object:
     return hints
 
 
-def watch_pods(pods: Informer, services: Informer, queue: WorkQueue[str | OtherKey]) -> None:
+def watch_pods(pods: Informer[api.Pod], services: Informer[api.Service], queue: WorkQueue[str | OtherKey]) -> None:
     """Indexes the pods for `find_backends`, and enqueues the Services that a changed pod matches, or matched before."""
     index_labels(pods)
     selectors = SelectorIndex()
     selectors.follow(services, backend_selector)
 
-    def changed(pod: Object) -> None:
+    def changed(pod: api.Pod) -> None:
         for key in selectors.find_selecting(pod):
             # A Service may select all pods, so changes are batched for longer if there are many.
             queue.add_after(key, batch_period_s(len(pods.store)) * ENDPOINTS_SHARE)
@@ -152,7 +155,7 @@ def watch_pods(pods: Informer, services: Informer, queue: WorkQueue[str | OtherK
     watch_pod_changes(pods, services, changed)
 
 
-def build_port(port: BackendPort) -> Object:
+def build_port(port: BackendPort) -> api.DiscoveryV1EndpointPort:
     name, number, protocol, app_protocol = port
-    optional = {"appProtocol": app_protocol} if app_protocol else {}
+    optional: api.DiscoveryV1EndpointPort = {"appProtocol": app_protocol} if app_protocol else {}
     return {"name": name, "port": number, "protocol": protocol, **optional}

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from apiserver.client import Object, Objects, is_deleting
+from apiserver.client import is_deleting
 from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.service.backends import has_selector
-from apiserver.controllers.service.endpoints import ENDPOINTS
 from apiserver.controllers.service.managed_slices import MANAGED_BY, ManagedSlices
 from apiserver.controllers.service.slice_plan import group_key
 from apiserver.controllers.workload.ownership import controller_reference
+from apiserver.objects import api
 from apiserver.objects.placement.services import SERVICE_NAME
 
 MANAGER = "endpointslicemirroring-controller.k8s.io"
@@ -40,8 +40,8 @@ class EndpointSliceMirroringController(Controller):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("endpoint-slice-mirroring-controller")
-        self._endpoints = context.informers.informer(ENDPOINTS)
-        self._services = context.informers.informer("services")
+        self._endpoints = context.informers.informer(api.ENDPOINTS)
+        self._services = context.informers.informer(api.SERVICES)
         self._slices = ManagedSlices(context, self.queue, MANAGER, MAX_ADDRESSES)
         for informer in (self._endpoints, self._services):
             informer.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
@@ -57,11 +57,13 @@ class EndpointSliceMirroringController(Controller):
         groups = self._build_groups(endpoints) if is_wanted else []
         await self._slices.write(endpoints, existing, groups, trigger_time={})
 
-    def _build_groups(self, endpoints: Object) -> Objects:
-        groups: dict[Hashable, Object] = {}
+    def _build_groups(self, endpoints: api.Endpoints) -> list[api.EndpointSlice]:
+        groups: dict[Hashable, api.EndpointSlice] = {}
         skipped = 0
         for subset in endpoints.get("subsets") or ():
-            ports = [{**port, "name": port.get("name") or ""} for port in subset.get("ports") or ()]
+            ports: list[api.DiscoveryV1EndpointPort] = [
+                {**port, "name": port.get("name") or ""} for port in subset.get("ports") or ()
+            ]
             ready, not_ready = subset.get("addresses") or [], subset.get("notReadyAddresses") or []
             mirrored = [
                 _endpoint(address, is_ready=index < len(ready)) for index, address in enumerate([*ready, *not_ready])
@@ -69,7 +71,7 @@ class EndpointSliceMirroringController(Controller):
             skipped += len(mirrored[MAX_ADDRESSES:])
             for endpoint in mirrored[:MAX_ADDRESSES]:
                 family = "IPv6" if ":" in endpoint["addresses"][0] else "IPv4"
-                empty = {"addressType": family, "ports": ports, "endpoints": []}
+                empty: api.EndpointSlice = {"addressType": family, "ports": ports, "endpoints": []}
                 group = groups.setdefault(group_key(empty), empty)
                 if len(group["endpoints"]) < MAX_ADDRESSES:  # as upstream, subsets with equal ports share one slice
                     group["endpoints"].append(endpoint)
@@ -80,12 +82,12 @@ class EndpointSliceMirroringController(Controller):
         return [{"metadata": _metadata(endpoints), **group} for group in groups.values()]
 
 
-def _is_mirrored(endpoints: Object) -> bool:
+def _is_mirrored(endpoints: api.Endpoints) -> bool:
     metadata = endpoints["metadata"]
     return (metadata.get("labels") or {}).get(SKIP) != "true" and LEADER not in (metadata.get("annotations") or {})
 
 
-def _metadata(endpoints: Object) -> Object:
+def _metadata(endpoints: api.Endpoints) -> api.ObjectMeta:
     metadata = endpoints["metadata"]
     annotations = {key: value for key, value in (metadata.get("annotations") or {}).items() if key not in NOT_COPIED}
     return {
@@ -95,6 +97,12 @@ def _metadata(endpoints: Object) -> Object:
     }
 
 
-def _endpoint(address: Object, *, is_ready: bool) -> Object:
-    optional = {field: address[field] for field in ("hostname", "nodeName", "targetRef") if address.get(field)}
-    return {"addresses": [address["ip"]], "conditions": {"ready": is_ready}, **optional}
+def _endpoint(address: api.EndpointAddress, *, is_ready: bool) -> api.Endpoint:
+    endpoint: api.Endpoint = {"addresses": [address["ip"]], "conditions": {"ready": is_ready}}
+    if address.get("hostname"):
+        endpoint["hostname"] = address["hostname"]
+    if address.get("nodeName"):
+        endpoint["nodeName"] = address["nodeName"]
+    if address.get("targetRef"):
+        endpoint["targetRef"] = address["targetRef"]
+    return endpoint

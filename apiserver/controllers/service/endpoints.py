@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.client import Object, Objects, is_deleting, key_of, split_key
+from apiserver.client import is_deleting, key_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.service.backends import (
     Backend,
@@ -27,10 +27,10 @@ from apiserver.controllers.service.endpoint_slice import HEADLESS, build_port, w
 from apiserver.controllers.workload.pod_control import ignoring_namespace_termination
 from apiserver.controllers.workload.pods import without_zeros
 from apiserver.errors import ignoring
+from apiserver.objects import api
 from apiserver.objects.meta import deep_copy
 from apiserver.objects.placement.services import is_headless
 
-ENDPOINTS = "endpoints"
 MANAGED_BY = "endpoints.kubernetes.io/managed-by"
 MANAGER = "endpoint-controller"
 OVER_CAPACITY = "endpoints.kubernetes.io/over-capacity"
@@ -49,9 +49,9 @@ class EndpointsController(Controller[OrphanedEndpoints]):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._services = context.informers.informer("services")
-        self._pods = context.informers.informer("pods")
-        self._endpoints = context.informers.informer(ENDPOINTS)
+        self._services = context.informers.informer(api.SERVICES)
+        self._pods = context.informers.informer(api.PODS)
+        self._endpoints = context.informers.informer(api.ENDPOINTS)
         self._services.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
         self._trigger_times = TriggerTimes(self._services)
         watch_pods(self._pods, self._services, self.queue)
@@ -61,17 +61,17 @@ class EndpointsController(Controller[OrphanedEndpoints]):
         # The Services with a failed update, which may still be applied. It can be outdated by then.
         self._unconfirmed: set[str] = set()
 
-    def _endpoints_added(self, endpoints: Object) -> None:
+    def _endpoints_added(self, endpoints: api.Endpoints) -> None:
         key = key_of(endpoints)
         if key not in self._services.store and _is_managed(endpoints):
             self.queue.add(OrphanedEndpoints(key))
 
-    def _endpoints_updated(self, old: Object, endpoints: Object) -> None:
+    def _endpoints_updated(self, old: api.Endpoints, endpoints: api.Endpoints) -> None:
         """As in Kubernetes, a change by another client normally stays until the Service or one of its pods changes."""
         if key_of(endpoints) in self._unconfirmed:
             self.enqueue(endpoints)
 
-    def _endpoints_deleted(self, endpoints: Object) -> None:
+    def _endpoints_deleted(self, endpoints: api.Endpoints) -> None:
         self._unconfirmed.discard(key_of(endpoints))
         self.enqueue(endpoints)
 
@@ -84,7 +84,7 @@ class EndpointsController(Controller[OrphanedEndpoints]):
         current = self._endpoints.get(name, namespace)
         if service is None:
             if current is not None and _is_managed(current):
-                await delete_object(self._client, ENDPOINTS, current)
+                await delete_object(self._client, api.ENDPOINTS, current)
             return
         if is_deleting(service) or not has_selector(service):
             return
@@ -94,9 +94,9 @@ class EndpointsController(Controller[OrphanedEndpoints]):
             if current is None:
                 annotate(built, changed)
                 with ignoring("AlreadyExists"):  # the informer may be stale
-                    await self._client.create(ENDPOINTS, built)
+                    await self._client.create(api.ENDPOINTS, built)
                     return
-                current = await self._client.get(ENDPOINTS, name, namespace)
+                current = await self._client.get(api.ENDPOINTS, name, namespace)
             updated = deep_copy(current)
             updated["metadata"]["labels"] = built["metadata"]["labels"]
             before = current["metadata"].get("annotations") or {}
@@ -110,9 +110,9 @@ class EndpointsController(Controller[OrphanedEndpoints]):
                 annotate(updated, changed)
                 await self._update(key, updated)
 
-    async def _update(self, key: str, endpoints: Object) -> None:
+    async def _update(self, key: str, endpoints: api.Endpoints) -> None:
         try:
-            await self._client.update(ENDPOINTS, endpoints)
+            await self._client.update(api.ENDPOINTS, endpoints)
         except Exception:
             self._unconfirmed.add(key)
             raise
@@ -125,15 +125,15 @@ class EndpointsController(Controller[OrphanedEndpoints]):
         if endpoints is None or not _is_managed(endpoints):
             return
         # The informer of Services may lag behind that of Endpoints.
-        if await find_object(self._client, "services", name, namespace) is None:
-            await delete_object(self._client, ENDPOINTS, endpoints)
+        if await find_object(self._client, api.SERVICES, name, namespace) is None:
+            await delete_object(self._client, api.ENDPOINTS, endpoints)
 
 
-def _is_managed(endpoints: Object) -> bool:
+def _is_managed(endpoints: api.Endpoints) -> bool:
     return (endpoints["metadata"].get("labels") or {}).get(MANAGED_BY) == MANAGER
 
 
-def _build(service: Object, backends: list[Backend]) -> Object:
+def _build(service: api.Service, backends: list[Backend]) -> api.Endpoints:
     metadata = service["metadata"]
     labels = {**(metadata.get("labels") or {}), MANAGED_BY: MANAGER}
     if is_headless(service["spec"]):
@@ -141,7 +141,7 @@ def _build(service: Object, backends: list[Backend]) -> Object:
     included = [backend for backend in backends if backend.ready or not backend.terminating]
     if service["spec"].get("ports"):
         included = [backend for backend in included if backend.ports]
-    new_metadata: Object = {"name": metadata["name"], "namespace": metadata["namespace"], "labels": labels}
+    new_metadata: api.ObjectMeta = {"name": metadata["name"], "namespace": metadata["namespace"], "labels": labels}
     if len(included) > MAX_ADDRESSES:
         new_metadata["annotations"] = {OVER_CAPACITY: "truncated"}
         included = sorted(included, key=lambda backend: not backend.ready)[:MAX_ADDRESSES]
@@ -169,12 +169,17 @@ def _group(backends: list[Backend]) -> list[tuple[list[BackendPort], list[Backen
     return list(groups.values())
 
 
-def _subset(service: Object, ports: list[BackendPort], backends: list[Backend]) -> Object:
-    lists: dict[str, Objects] = {"addresses": [], "notReadyAddresses": []}
+def _subset(service: api.Service, ports: list[BackendPort], backends: list[Backend]) -> api.EndpointSubset:
+    ready: list[api.EndpointAddress] = []
+    not_ready: list[api.EndpointAddress] = []
     for backend in backends:
-        address = {"ip": backend.address, **backend.endpoint_fields(service)}
-        lists["addresses" if backend.ready else "notReadyAddresses"].append(address)
-    subset: Object = {name: addresses for name, addresses in lists.items() if addresses}
+        addresses = ready if backend.ready else not_ready
+        addresses.append({"ip": backend.address, **backend.endpoint_fields(service)})
+    subset: api.EndpointSubset = {}
+    if ready:
+        subset["addresses"] = ready
+    if not_ready:
+        subset["notReadyAddresses"] = not_ready
     if ports:
         subset["ports"] = [without_zeros(build_port(port)) for port in ports]
     return subset

@@ -12,16 +12,16 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from apiserver.client import Object, Objects
 from apiserver.controllers.service.backends import TRIGGER_TIME
+from apiserver.objects import api
 
 
 class SlicePlan(NamedTuple):
     """The slices to write, in this order. The slices in `create` have no names yet."""
 
-    create: Objects
-    update: Objects
-    delete: Objects
+    create: list[api.EndpointSlice]
+    update: list[api.EndpointSlice]
+    delete: list[api.EndpointSlice]
 
 
 @dataclass(slots=True)
@@ -34,12 +34,12 @@ class _Draft:
         current: The existing slice that it replaces, or None if it is new.
     """
 
-    group: Object
-    endpoints: Objects
-    current: Object | None = None
+    group: api.EndpointSlice
+    endpoints: list[api.Endpoint]
+    current: api.EndpointSlice | None = None
 
 
-def group_key(endpoint_slice: Object) -> Hashable:
+def group_key(endpoint_slice: api.EndpointSlice) -> Hashable:
     """Returns what all endpoints of a slice share: the address type, and the ports in any order."""
     ports = frozenset(
         (port.get("name") or "", port.get("port"), port.get("protocol"), port.get("appProtocol"))
@@ -48,13 +48,13 @@ def group_key(endpoint_slice: Object) -> Hashable:
     return endpoint_slice["addressType"], ports
 
 
-def endpoint_key(endpoint: Object) -> Hashable:
+def endpoint_key(endpoint: api.Endpoint) -> Hashable:
     """Returns what identifies an endpoint. As upstream, that does not include the UID of its pod."""
     target = endpoint.get("targetRef") or {}
     return tuple(endpoint["addresses"]), endpoint.get("hostname"), target.get("namespace"), target.get("name")
 
 
-def plan_slices(existing: Objects, groups: Objects, capacity: int) -> SlicePlan:
+def plan_slices(existing: list[api.EndpointSlice], groups: list[api.EndpointSlice], capacity: int) -> SlicePlan:
     """Returns the writes after which the slices of one owner have exactly the desired endpoints.
 
     Args:
@@ -63,12 +63,12 @@ def plan_slices(existing: Objects, groups: Objects, capacity: int) -> SlicePlan:
             one empty slice. If a group has no `annotations`, its slices keep theirs.
         capacity: The number of endpoints up to which a slice is filled.
     """
-    by_group: dict[Hashable, Objects] = {}
+    by_group: dict[Hashable, list[api.EndpointSlice]] = {}
     for current in existing:
         by_group.setdefault(group_key(current), []).append(current)
 
     drafts: list[_Draft] = []
-    surplus: Objects = []
+    surplus: list[api.EndpointSlice] = []
     for group in groups:
         group_drafts, emptied = _distribute(group, by_group.pop(group_key(group), []), capacity)
         drafts += group_drafts
@@ -87,7 +87,9 @@ def plan_slices(existing: Objects, groups: Objects, capacity: int) -> SlicePlan:
     return plan
 
 
-def _distribute(group: Object, existing: Objects, capacity: int) -> tuple[list[_Draft], Objects]:
+def _distribute(
+    group: api.EndpointSlice, existing: list[api.EndpointSlice], capacity: int
+) -> tuple[list[_Draft], list[api.EndpointSlice]]:
     """Distributes the endpoints of one group. Returns its slices, and the existing ones that are no longer needed."""
     if not group["endpoints"]:
         return [_Draft(group, [], existing[0] if existing else None)], existing[1:]
@@ -96,7 +98,7 @@ def _distribute(group: Object, existing: Objects, capacity: int) -> tuple[list[_
     unplaced = {endpoint_key(endpoint): endpoint for endpoint in group["endpoints"]}
     changed: list[_Draft] = []
     unchanged: list[_Draft] = []
-    emptied: Objects = []
+    emptied: list[api.EndpointSlice] = []
     for current in existing:
         before = _endpoints_of(current)
         kept = [unplaced.pop(key) for key in map(endpoint_key, before) if key in unplaced]
@@ -139,11 +141,11 @@ def _size(draft: _Draft) -> int:
     return len(draft.endpoints)
 
 
-def _endpoints_of(endpoint_slice: Object) -> Objects:
+def _endpoints_of(endpoint_slice: api.EndpointSlice) -> list[api.Endpoint]:
     return endpoint_slice.get("endpoints") or []
 
 
-def _differ_beyond_hints(before: Objects, after: Objects) -> bool:
+def _differ_beyond_hints(before: list[api.Endpoint], after: list[api.Endpoint]) -> bool:
     """Ignores topology hints, because upstream adds them only after the distribution."""
     if len(before) != len(after):
         return True
@@ -151,11 +153,13 @@ def _differ_beyond_hints(before: Objects, after: Objects) -> bool:
     return any(_without_hints(old) != _without_hints(new) for old, new in pairs if old != new)
 
 
-def _without_hints(endpoint: Object) -> Object:
-    return {field: value for field, value in endpoint.items() if field != "hints"}
+def _without_hints(endpoint: api.Endpoint) -> api.Endpoint:
+    stripped = endpoint.copy()
+    stripped.pop("hints", None)
+    return stripped
 
 
-def _has_other_header(current: Object, group: Object) -> bool:
+def _has_other_header(current: api.EndpointSlice, group: api.EndpointSlice) -> bool:
     """Returns whether a slice needs other ports, labels or annotations to belong to the group."""
     metadata, desired = current["metadata"], group["metadata"]
     if group_key(current) != group_key(group) or metadata.get("labels") != desired["labels"]:
@@ -163,10 +167,10 @@ def _has_other_header(current: Object, group: Object) -> bool:
     if "annotations" not in desired:
         return False
     annotations = {name: value for name, value in (metadata.get("annotations") or {}).items() if name != TRIGGER_TIME}
-    return bool(annotations != desired["annotations"])
+    return annotations != desired["annotations"]
 
 
-def _pop_of_type(slices: Objects, address_type: str) -> Object | None:
+def _pop_of_type(slices: list[api.EndpointSlice], address_type: str) -> api.EndpointSlice | None:
     """Removes and returns the first slice of this address type."""
     for index, endpoint_slice in enumerate(slices):
         if endpoint_slice["addressType"] == address_type:
@@ -174,8 +178,8 @@ def _pop_of_type(slices: Objects, address_type: str) -> Object | None:
     return None
 
 
-def _build_update(current: Object, draft: _Draft) -> Object:
-    metadata = dict(current["metadata"])
+def _build_update(current: api.EndpointSlice, draft: _Draft) -> api.EndpointSlice:
+    metadata = current["metadata"].copy()
     for field in ("labels", "annotations"):
         if field in draft.group["metadata"]:
             metadata[field] = draft.group["metadata"][field]

@@ -13,8 +13,9 @@ import math
 from collections import Counter
 from collections.abc import Hashable
 
-from apiserver.client import EventRecorder, Informer, Object, Objects, WorkQueue, is_ready, key_of
+from apiserver.client import EventRecorder, Informer, WorkQueue, is_ready, key_of
 from apiserver.controllers.service.slice_plan import endpoint_key
+from apiserver.objects import api
 from apiserver.objects.meta import milli_value
 
 ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
@@ -34,7 +35,7 @@ class NoHintsError(ValueError):
     """No hints can be assigned. The message is upstream's."""
 
 
-def wants_zone_hints(service: Object) -> bool:
+def wants_zone_hints(service: api.Service) -> bool:
     annotations = service["metadata"].get("annotations") or {}
     mode = next((annotations[name] for name in ANNOTATIONS if name in annotations), "")
     return mode in ("Auto", "auto")
@@ -43,7 +44,7 @@ def wants_zone_hints(service: Object) -> bool:
 class ZoneHints:
     """Adds hints to the endpoints of Services, and queues these Services when nodes change."""
 
-    def __init__(self, nodes: Informer, queue: WorkQueue[str], recorder: EventRecorder) -> None:
+    def __init__(self, nodes: Informer[api.Node], queue: WorkQueue[str], recorder: EventRecorder) -> None:
         self._nodes = nodes
         self._queue = queue
         self._recorder = recorder
@@ -51,7 +52,7 @@ class ZoneHints:
         self._shares: dict[str, float] | None = None
         nodes.add_handler(on_add=self._node_changed, on_update=self._node_updated, on_delete=self._node_changed)
 
-    def add(self, service: Object, slices: Objects, existing: Objects) -> None:
+    def add(self, service: api.Service, slices: list[api.EndpointSlice], existing: list[api.EndpointSlice]) -> None:
         """Adds hints in place to `slices`, which have all endpoints of the Service. `existing` has the earlier hints."""
         key, family = key_of(service), slices[0]["addressType"]
         if not wants_zone_hints(service):
@@ -80,17 +81,17 @@ class ZoneHints:
         """Drops the state of a deleted Service."""
         self._has_hints.pop(key, None)
 
-    def _node_updated(self, old: Object, node: Object) -> None:
+    def _node_updated(self, old: api.Node, node: api.Node) -> None:
         if not self._has_hints or _capacity(old) != _capacity(node):
             self._node_changed(node)
 
-    def _node_changed(self, node: Object) -> None:
+    def _node_changed(self, node: api.Node) -> None:
         self._shares = None
         for key in self._has_hints:
             self._queue.add_after(key, NODES_DELAY_S)
 
 
-def _capacity(node: Object) -> tuple[str, int] | None:
+def _capacity(node: api.Node) -> tuple[str, int] | None:
     """Returns the node's zone and CPU in millicores, or None for unready and control plane nodes."""
     labels = node["metadata"].get("labels") or {}
     if not is_ready(node) or not CONTROL_PLANE.isdisjoint(labels):
@@ -99,7 +100,7 @@ def _capacity(node: Object) -> tuple[str, int] | None:
     return labels.get(ZONE) or "", milli_value(allocatable.get("cpu", 0))
 
 
-def cpu_shares(nodes: Objects) -> dict[str, float]:
+def cpu_shares(nodes: list[api.Node]) -> dict[str, float]:
     """Returns each zone's fraction of all CPUs, or {} if there is only one zone or a node reports no zone or CPU."""
     cpus: Counter[str] = Counter()
     for capacity in map(_capacity, nodes):
@@ -138,7 +139,7 @@ def choose_zones(zones: list[str], shares: dict[str, float]) -> list[str]:
     return chosen
 
 
-def keep_hints(endpoints: Objects, chosen: list[str], existing: Objects) -> list[str]:
+def keep_hints(endpoints: list[api.Endpoint], chosen: list[str], existing: list[api.EndpointSlice]) -> list[str]:
     """Swaps the `chosen` zones among the endpoints of each zone, so that most keep their hints in the `existing` slices.
 
     Otherwise one endpoint less would shift the hints of the others, and all slices would be written.

@@ -7,11 +7,12 @@ Upstream: pkg/controller/volume/ephemeral.
 
 from __future__ import annotations
 
-from apiserver.client import Object, controller_of, is_deleting, key_of
+from apiserver.client import controller_of, is_deleting, key_of
 from apiserver.controllers.controller import Controller, ControllerContext
-from apiserver.controllers.volume.protection import CLAIMS, PODS, index_by_claim, pods_with_claim
+from apiserver.controllers.volume.protection import index_by_claim, pods_with_claim
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.errors import already_exists
+from apiserver.objects import api
 from apiserver.objects.placement.volumes import pvc_name_of
 
 
@@ -22,18 +23,18 @@ class EphemeralVolumeController(Controller):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._pods = context.informers.informer(PODS)
-        self._claims = context.informers.informer(CLAIMS)
+        self._pods = context.informers.informer(api.PODS)
+        self._claims = context.informers.informer(api.PERSISTENT_VOLUME_CLAIMS)
         self._recorder = context.recorder("ephemeral_volume")
         index_by_claim(self._pods)
         self._pods.add_handler(on_add=self._pod_added)
         self._claims.add_handler(on_delete=self._claim_deleted)
 
-    def _pod_added(self, pod: Object) -> None:
+    def _pod_added(self, pod: api.Pod) -> None:
         if any("ephemeral" in volume for volume in pod["spec"].get("volumes") or ()):
             self.enqueue(pod)
 
-    def _claim_deleted(self, claim: Object) -> None:
+    def _claim_deleted(self, claim: api.PersistentVolumeClaim) -> None:
         for pod in pods_with_claim(key_of(claim), self._pods):
             self._pod_added(pod)
 
@@ -45,26 +46,28 @@ class EphemeralVolumeController(Controller):
             if "ephemeral" in volume:
                 await self._ensure_claim(pod, volume)
 
-    async def _ensure_claim(self, pod: Object, volume: Object) -> None:
+    async def _ensure_claim(self, pod: api.Pod, volume: api.Volume) -> None:
         """Creates the PVC if it is missing. Raises StatusError while a PVC of this name has another owner."""
         built = _build_claim(pod, volume)
         metadata = built["metadata"]
         existing = self._claims.get(metadata["name"], metadata["namespace"])
         if existing is None:
-            await self._client.create(CLAIMS, built)
+            await self._client.create(api.PERSISTENT_VOLUME_CLAIMS, built)
         elif (controller_of(existing) or {}).get("uid") != metadata["ownerReferences"][0]["uid"]:
             detail = f"PVC {key_of(built)} was not created for pod {key_of(pod)} (pod is not owner)"
             self._recorder.event(pod, "Warning", "FailedBinding", f"ephemeral volume {volume['name']}: {detail}")
-            raise already_exists("", CLAIMS, metadata["name"])
+            raise already_exists("", api.PERSISTENT_VOLUME_CLAIMS, metadata["name"])
 
 
-def _build_claim(pod: Object, volume: Object) -> Object:
+def _build_claim(pod: api.Pod, volume: api.Volume) -> api.PersistentVolumeClaim:
     metadata, template = pod["metadata"], volume["ephemeral"]["volumeClaimTemplate"]
     template_metadata = template.get("metadata") or {}
-    claim_metadata = {
+    claim_metadata: api.ObjectMeta = {
         "name": pvc_name_of(volume, metadata["name"]),
         "namespace": metadata["namespace"],
         "ownerReferences": [controller_reference(pod)],
-        **{field: template_metadata[field] for field in ("labels", "annotations") if field in template_metadata},
     }
+    for field in ("labels", "annotations"):
+        if field in template_metadata:
+            claim_metadata[field] = template_metadata[field]
     return {"metadata": claim_metadata, "spec": template["spec"]}

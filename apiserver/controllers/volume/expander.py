@@ -8,21 +8,21 @@ Upstream: pkg/controller/volume/expand.
 
 from __future__ import annotations
 
-from apiserver.client import Object
 from apiserver.controllers.controller import Controller, ControllerContext, find_object
 from apiserver.controllers.volume.plugins import CSI_DRIVERS, MIGRATED_SOURCES
-from apiserver.controllers.volume.protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
-from apiserver.objects.meta import find_field, parse_quantity
+from apiserver.objects import api
+from apiserver.objects.meta import parse_quantity
 from apiserver.objects.placement.volumes import is_prebound_to, requested_size
 
 RESIZER = "volume.kubernetes.io/storage-resizer"
 
 
-def needs_expansion(claim: Object) -> bool:
+def needs_expansion(claim: api.PersistentVolumeClaim) -> bool:
     """Returns whether a bound PVC requests more than the capacity in its status."""
-    is_bound = find_field(claim, "status.phase") == "Bound"
-    return is_bound and requested_size(claim) > parse_quantity(find_field(claim, "status.capacity.storage", "0"))
+    status = claim.get("status") or {}
+    is_bound = status.get("phase") == "Bound"
+    return is_bound and requested_size(claim) > parse_quantity((status.get("capacity") or {}).get("storage") or "0")
 
 
 class VolumeExpander(Controller):
@@ -33,14 +33,14 @@ class VolumeExpander(Controller):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("volume_expand")
-        self._claims = context.informers.informer(CLAIMS)
+        self._claims = context.informers.informer(api.PERSISTENT_VOLUME_CLAIMS)
         self._claims.add_handler(on_add=self._claim_added, on_update=self._claim_updated)
 
-    def _claim_added(self, claim: Object) -> None:
+    def _claim_added(self, claim: api.PersistentVolumeClaim) -> None:
         if needs_expansion(claim):
             self.enqueue(claim)
 
-    def _claim_updated(self, old: Object, claim: Object) -> None:
+    def _claim_updated(self, old: api.PersistentVolumeClaim, claim: api.PersistentVolumeClaim) -> None:
         if needs_expansion(claim) and (not needs_expansion(old) or requested_size(claim) > requested_size(old)):
             self.enqueue(claim)
 
@@ -48,7 +48,7 @@ class VolumeExpander(Controller):
         claim = self._claims.store.find(key)
         if claim is None or not needs_expansion(claim) or not claim["spec"].get("volumeName"):
             return
-        volume = await find_object(self._client, VOLUMES, claim["spec"]["volumeName"])
+        volume = await find_object(self._client, api.PERSISTENT_VOLUMES, claim["spec"]["volumeName"])
         if volume is None or not is_prebound_to(volume, claim):
             return
         message = "waiting for an external controller to expand this PVC"
@@ -57,5 +57,5 @@ class VolumeExpander(Controller):
             message = f"CSI migration enabled for {plugin}; waiting for external resizer to expand the pvc"
             metadata, patch = claim["metadata"], {"metadata": {"annotations": {RESIZER: CSI_DRIVERS[plugin]}}}
             with ignoring("NotFound"):
-                await self._client.patch(CLAIMS, metadata["name"], patch, metadata["namespace"])
+                await self._client.patch(api.PERSISTENT_VOLUME_CLAIMS, metadata["name"], patch, metadata["namespace"])
         self._recorder.event(claim, "Normal", "ExternalExpanding", message)

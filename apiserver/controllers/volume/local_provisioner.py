@@ -18,13 +18,13 @@ from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 from pathlib import Path
 
-from apiserver.client import Object, is_deleting, key_of
+from apiserver.client import is_deleting, key_of
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
-from apiserver.controllers.initial_objects import CLASSES, IS_PROVISIONED_LOCALLY, KIND_PROVISIONER, build_default_class
+from apiserver.controllers.initial_objects import IS_PROVISIONED_LOCALLY, KIND_PROVISIONER, build_default_class
 from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS, VolumeKey
 from apiserver.controllers.volume.expander import needs_expansion
-from apiserver.controllers.volume.protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import is_external_node
 from apiserver.objects.placement.volumes import (
     LOCAL_PROVISIONER,
@@ -75,10 +75,10 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
         super().__init__(context)
         self._directory, self._remove_dir = directory, remove_dir
         self._recorder = context.recorder(LOCAL_PROVISIONER)
-        self._classes = context.informers.informer(CLASSES)
-        self._claims = context.informers.informer(CLAIMS)
-        self._volumes = context.informers.informer(VOLUMES)
-        self._nodes = context.informers.informer("nodes")
+        self._classes = context.informers.informer(api.STORAGE_CLASSES)
+        self._claims = context.informers.informer(api.PERSISTENT_VOLUME_CLAIMS)
+        self._volumes = context.informers.informer(api.PERSISTENT_VOLUMES)
+        self._nodes = context.informers.informer(api.NODES)
         self._provisioners = {LOCAL_PROVISIONER}
         self._classes.add_handler(on_change=self._class_changed)
         self._claims.add_handler(on_change=self._claim_changed)
@@ -86,7 +86,7 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
         if context.resumption is None:
             self.queue.add(Task.CREATE_CLASS)
 
-    def _class_changed(self, storage_class: Object) -> None:
+    def _class_changed(self, storage_class: api.StorageClass) -> None:
         """Takes the place of another provisioner, such as that of kind, for all StorageClasses that name it."""
         annotations = storage_class["metadata"].get("annotations") or {}
         if annotations.get(IS_PROVISIONED_LOCALLY) == "true" and storage_class["provisioner"] not in self._provisioners:
@@ -96,17 +96,17 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
             for volume in self._volumes.list():
                 self._volume_changed(volume)
 
-    def _volume_changed(self, volume: Object) -> None:
+    def _volume_changed(self, volume: api.PersistentVolume) -> None:
         self.queue.add(VolumeKey(key_of(volume)))
 
-    def _claim_changed(self, claim: Object) -> None:
+    def _claim_changed(self, claim: api.PersistentVolumeClaim) -> None:
         if (claim["metadata"].get("annotations") or {}).get(STORAGE_PROVISIONERS[0]) in self._provisioners:
             self.enqueue(claim)
 
     async def reconcile(self, key: str | VolumeKey | Task) -> None:
         if key is Task.CREATE_CLASS:
             with ignoring("AlreadyExists"):
-                await self._client.create(CLASSES, build_default_class())
+                await self._client.create(api.STORAGE_CLASSES, build_default_class())
         elif isinstance(key, VolumeKey):
             await self._reclaim(key.name)
         else:
@@ -142,11 +142,11 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
                 self.reconcile_after(key, RETRY_S)
                 return
         with ignoring("AlreadyExists"):
-            await self._client.create(VOLUMES, volume)
+            await self._client.create(api.PERSISTENT_VOLUMES, volume)
             message = f"Successfully provisioned volume {volume['metadata']['name']}"
             self._recorder.event(claim, "Normal", "ProvisioningSucceeded", message)
 
-    async def _expand(self, claim: Object) -> None:
+    async def _expand(self, claim: api.PersistentVolumeClaim) -> None:
         """Expands a PV to the size that its PVC requests, and updates the PVC's status, as a CSI resizer does."""
         volume = self._volumes.get(claim["spec"]["volumeName"])
         if volume is None or not is_prebound_to(volume, claim) or not needs_expansion(claim):
@@ -155,8 +155,10 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
         with ignoring("NotFound"):
             if size_of_volume(volume) < requested_size(claim):
                 capacity = {"storage": claim["spec"]["resources"]["requests"]["storage"]}
-                await self._client.patch(VOLUMES, volume["metadata"]["name"], {"spec": {"capacity": capacity}})
-            await patch_status(self._client, CLAIMS, claim, {"capacity": capacity})
+                await self._client.patch(
+                    api.PERSISTENT_VOLUMES, volume["metadata"]["name"], {"spec": {"capacity": capacity}}
+                )
+            await patch_status(self._client, api.PERSISTENT_VOLUME_CLAIMS, claim, {"capacity": capacity})
             self._recorder.event(claim, "Normal", "VolumeResizeSuccessful", "Resize volume succeeded")
 
     async def _reclaim(self, name: str) -> None:
@@ -170,14 +172,14 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
             if self._directory is not None:
                 # Do not use spec.hostPath, because users could write any path there.
                 await self._remove_dir(str(self._directory / name))
-            await delete_object(self._client, VOLUMES, volume)
+            await delete_object(self._client, api.PERSISTENT_VOLUMES, volume)
 
 
-def _name_for(claim: Object) -> str:
+def _name_for(claim: api.PersistentVolumeClaim) -> str:
     return f"pvc-{claim['metadata']['uid']}"
 
 
-def _find_local_path_problem(claim: Object) -> str:
+def _find_local_path_problem(claim: api.PersistentVolumeClaim) -> str:
     """Returns the message with which kind's provisioner rejects a PVC, or "".
 
     Upstream: provisioner.go in rancher/local-path-provisioner, and canProvision in sig-storage-lib-external-provisioner.
@@ -194,9 +196,15 @@ def _find_local_path_problem(claim: Object) -> str:
     return f'failed to provision volume with StorageClass "{storage_class_of(claim)}": {cause}'
 
 
-def _build_volume(claim: Object, storage_class: Object, directory: Path) -> Object:
-    spec, name = claim["spec"], _name_for(claim)
-    reference = {field: claim["metadata"][field] for field in ("namespace", "name", "uid")}
+def _build_volume(
+    claim: api.PersistentVolumeClaim, storage_class: api.StorageClass, directory: Path
+) -> api.PersistentVolume:
+    metadata, spec, name = claim["metadata"], claim["spec"], _name_for(claim)
+    reference: api.ObjectReference = {
+        "namespace": metadata["namespace"],
+        "name": metadata["name"],
+        "uid": metadata["uid"],
+    }
     return {
         "metadata": {"name": name, "annotations": {PROVISIONED_BY: storage_class["provisioner"]}},
         "spec": {
@@ -211,16 +219,16 @@ def _build_volume(claim: Object, storage_class: Object, directory: Path) -> Obje
     }
 
 
-def _pin_to_node(volume: Object, node: Object) -> None:
+def _pin_to_node(volume: api.PersistentVolume, node: api.Node) -> None:
     """Pins the volume to an external node, whose kubelet creates the directory."""
     name = volume["metadata"]["name"]
     host = (node["metadata"].get("labels") or {}).get(HOSTNAME, node["metadata"]["name"])
-    term = {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}
+    term: api.NodeSelectorTerm = {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}
     volume["spec"]["hostPath"] = {"path": str(_EXTERNAL_NODE_DIR / name), "type": "DirectoryOrCreate"}
     volume["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
 
 
-def _make_dir(volume: Object) -> None:
+def _make_dir(volume: api.PersistentVolume) -> None:
     """Creates a directory that every user may write to, in a private parent directory."""
     path = Path(volume["spec"]["hostPath"]["path"])
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

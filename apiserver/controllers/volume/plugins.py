@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 
 from apiserver.client import Object
+from apiserver.objects import api
 from apiserver.objects.placement.volumes import PROVISIONED_BY
 
 MIGRATED_TO = "pv.kubernetes.io/migrated-to"
@@ -41,13 +42,13 @@ def provisioning_failure(provisioner: str) -> str:
     return "no provisionable volume plugin matched" if provisioner == NFS else _unknown_plugin_message(provisioner)
 
 
-def has_external_deleter(volume: Object) -> bool:
+def has_external_deleter(volume: api.PersistentVolume) -> bool:
     """Returns whether an external provisioner deletes the PV. Upstream: findDeletablePlugin."""
     provisioner = _provisioner_of(volume)
     return not provisioner.startswith(IN_TREE) if provisioner else "csi" in volume["spec"]
 
 
-def deletion_failure(volume: Object) -> str:
+def deletion_failure(volume: api.PersistentVolume) -> str:
     """Returns why no in-tree plugin can delete the PV, or "" if one can."""
     spec, provisioner = volume["spec"], _provisioner_of(volume)
     if "hostPath" in spec and provisioner in ("", HOST_PATH):
@@ -61,11 +62,11 @@ def deletion_failure(volume: Object) -> str:
     return f'error getting deleter volume plugin for volume "{volume["metadata"]["name"]}": {problem}'
 
 
-def is_recyclable(volume: Object) -> bool:
+def is_recyclable(volume: api.PersistentVolume) -> bool:
     return "hostPath" in volume["spec"] or "nfs" in volume["spec"]
 
 
-def migration_changes(volume: Object) -> Object:
+def migration_changes(volume: api.PersistentVolume) -> Object:
     """Returns the metadata merge patch that records which component deletes a PV of an in-tree provisioner.
 
     Upstream: updateMigrationAnnotations and modifyDeletionFinalizers.
@@ -88,13 +89,13 @@ def migration_changes(volume: Object) -> Object:
     return changes if finalizers == before else changes | {"finalizers": finalizers}
 
 
-def without_deletion_finalizer(volume: Object) -> list[str]:
+def without_deletion_finalizer(volume: api.PersistentVolume) -> list[str]:
     """Returns the PV's finalizers without the one that waits for an in-tree plugin to delete its storage."""
     return [name for name in volume["metadata"].get("finalizers") or () if name != _IN_TREE_FINALIZER]
 
 
-def _provisioner_of(volume: Object) -> str:
-    return str((volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY, ""))
+def _provisioner_of(volume: api.PersistentVolume) -> str:
+    return (volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY, "")
 
 
 def _unknown_plugin_message(plugin: str) -> str:

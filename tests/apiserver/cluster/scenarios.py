@@ -12,7 +12,7 @@ from textwrap import dedent
 from typing import Any
 
 from apiserver.client import Object, find_condition, is_ready
-from apiserver.controllers.node.lifecycle import LEASES
+from apiserver.objects import api
 from apiserver.objects.meta.times import parse_time
 from apiserver.testing.local_backend import LocalBackend
 
@@ -67,7 +67,7 @@ class World:
 
     async def fail_node(self, name: str) -> None:
         """The grace period counts from the node's last heartbeat, which a delay of the scenario can move."""
-        lease = await self.cluster.client(user_agent="test/kvcluster").get(LEASES, name, "kube-node-lease")
+        lease = await self.cluster.client(user_agent="test/kvcluster").get(api.LEASES, name, "kube-node-lease")
         self.head_start_s += self.cluster.clock.now_s() - parse_time(lease["spec"]["renewTime"])
         self.cluster.fleet.node(name).fail()
 

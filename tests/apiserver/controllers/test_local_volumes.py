@@ -11,7 +11,7 @@ import pytest
 from apiserver.client import Object
 from apiserver.controllers import LocalVolumeController
 from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
-from apiserver.controllers.volume.local_provisioner import CLASSES
+from apiserver.objects import api
 from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, SELECTED_NODE
 from tests.helpers import builders
 from tests.helpers.waiting import WAIT_S
@@ -124,7 +124,7 @@ async def test_a_claim_does_not_expand_the_volume_of_another_claim(volumes):
 async def test_storage_classes_can_bind_immediately_and_retain_data(volumes, tmp_path):
     kept = {"metadata": {"name": "kept"}, "provisioner": LOCAL_PROVISIONER, "reclaimPolicy": "Retain"}
     await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", storageClassName="kept"))
-    await volumes.client.create(CLASSES, kept)
+    await volumes.client.create(api.STORAGE_CLASSES, kept)
     await volumes.settle()
     (volume,) = await volumes.all("persistentvolumes", None)
     assert volume["spec"]["claimRef"]["name"] == "data"

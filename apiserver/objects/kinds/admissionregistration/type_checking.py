@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.expressions import variable_types
 from apiserver.objects.kinds.admissionregistration.policy_expressions import declared_type
 from apiserver.objects.kinds.custom.cel_types import type_of
@@ -33,7 +34,7 @@ _SCALARS = {
 }  # fmt: skip
 
 
-def explicit_resources(policy: Object) -> list[tuple[str, str, str]]:
+def explicit_resources(policy: api.ValidatingAdmissionPolicy) -> list[tuple[str, str, str]]:
     """Returns (group, version, plural) for each resource that the policy names without a wildcard."""
     rules = find_field(policy, "spec.matchConstraints.resourceRules", ())
     resources = {
@@ -48,7 +49,9 @@ def explicit_resources(policy: Object) -> list[tuple[str, str, str]]:
     return sorted(resources)[:MAX_TYPES]
 
 
-def find_warnings(policy: Object, kinds: Mapping[str, Kind], params: Kind | None) -> list[Object]:
+def find_warnings(
+    policy: api.ValidatingAdmissionPolicy, kinds: Mapping[str, Kind], params: Kind | None
+) -> list[api.ExpressionWarning]:
     """Returns the expressionWarnings for the policy's status.
 
     Args:
@@ -58,13 +61,12 @@ def find_warnings(policy: Object, kinds: Mapping[str, Kind], params: Kind | None
     """
     spec = policy.get("spec") or {}
     checked = {name: _declare_variables(spec, _type_of(*kind), params) for name, kind in kinds.items()}
-    warnings = []
+    warnings: list[api.ExpressionWarning] = []
     for index, rule in enumerate(spec.get("validations") or ()):
-        for field in ("expression", "messageExpression"):
+        expressions = {"expression": rule.get("expression"), "messageExpression": rule.get("messageExpression")}
+        for field, expression in expressions.items():
             problems = [
-                f"{name}: {why}\n"
-                for name, cel_type in checked.items()
-                for why in _type_errors(cel_type, rule.get(field))
+                f"{name}: {why}\n" for name, cel_type in checked.items() for why in _type_errors(cel_type, expression)
             ]
             if problems:
                 where = f"spec.validations[{index}].{field}"
@@ -72,7 +74,9 @@ def find_warnings(policy: Object, kinds: Mapping[str, Kind], params: Kind | None
     return warnings
 
 
-def _declare_variables(spec: Object, object_type: CelType, params: Kind | None) -> dict[str, CelType]:
+def _declare_variables(
+    spec: api.ValidatingAdmissionPolicySpec, object_type: CelType, params: Kind | None
+) -> dict[str, CelType]:
     """Returns the types of all CEL variables, for objects of one kind."""
     own: dict[str, CelType] = {}
     types = variable_types(variables=own) | {"object": object_type, "oldObject": object_type}

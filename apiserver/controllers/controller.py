@@ -140,7 +140,8 @@ class Controller(ABC, Generic[OtherKey]):
             key: A key from `queue`, usually "namespace/name". The object may no longer exist.
         """
 
-    def enqueue(self, obj: AnyObject) -> None:
+    # With AnyObject, an override that takes `dict[str, Any]` would not type-check.
+    def enqueue(self, obj: Any) -> None:
         """Adds the key of an object to the queue. It can be registered as an informer handler."""
         self.queue.add(key_of(obj))
 

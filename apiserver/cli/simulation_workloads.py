@@ -2,6 +2,8 @@
 
 A workload gets only the pods that it lacks, so that a dump of a cluster with Deployments, ReplicaSets and pods counts
 each pod once. A manifest that was not read from the cluster may have another template, so its pods replace the old ones.
+
+The objects come from the user's files, so they have no types. They are cast where their `kind` selects a controller's code.
 """
 
 from __future__ import annotations
@@ -9,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from copy import deepcopy
 from itertools import count
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
-from apiserver.client import Object, Objects, controller_of, is_deleting
+from apiserver.client import AnyObject, Object, Objects, controller_of, is_deleting
 from apiserver.controllers.daemon_set import pods as daemon_pods
 from apiserver.controllers.deployment.rollout import TEMPLATE_HASH
 from apiserver.controllers.job import plan as job_plan
@@ -20,7 +22,7 @@ from apiserver.controllers.stateful_set import pods as stateful_pods
 from apiserver.controllers.workload.pod_control import pod_from_template
 from apiserver.controllers.workload.pods import is_active
 from apiserver.errors import StatusError
-from apiserver.objects import kinds
+from apiserver.objects import api, kinds
 from kvcluster.cli.running import UsageError
 
 API_VERSIONS = {
@@ -42,6 +44,7 @@ REVISION = "simulated"
 """A placeholder for the hash of the pod template in the labels of pods."""
 
 Key = tuple[str, str, str]
+_Replicated = api.Deployment | api.ReplicaSet | api.ReplicationController
 
 
 class Expansion(NamedTuple):
@@ -53,7 +56,7 @@ class Expansion(NamedTuple):
     replaced: tuple[Object, ...] = ()
 
 
-def key_of(obj: Object) -> Key:
+def key_of(obj: AnyObject) -> Key:
     """Returns the kind, namespace and name."""
     return obj["kind"], obj["metadata"].get("namespace") or "default", obj["metadata"].get("name", "")
 
@@ -87,11 +90,12 @@ class _Expander:
     """Tracks the existing pods of each workload, and how many pods may still be created."""
 
     def __init__(self, workloads: Objects, pods: Objects, nodes: Objects) -> None:
-        self._nodes = nodes
+        self._nodes = cast(list[api.Node], nodes)
         self._keys = {key_of(workload) for workload in workloads}
         self._remaining_pods = MAX_PODS
         self._owned: dict[Key, Objects] = {}
-        for obj in [*filter(is_active, pods), *workloads]:
+        active = [pod for pod in pods if is_active(cast(api.Pod, pod))]
+        for obj in [*active, *workloads]:
             for owner in _owners(obj):
                 self._owned.setdefault(owner, []).append(obj)
 
@@ -104,7 +108,7 @@ class _Expander:
         replaced = tuple(existing) if _is_rollout(given, existing) else ()
         existing = [] if replaced else existing
         pods = []
-        for pod in _missing_pods(workload, existing, self._nodes):
+        for pod in _missing_pods(workload, cast(list[api.Pod], existing), self._nodes):
             if not self._remaining_pods:
                 raise UsageError(f"{describe(given)}: the workloads have more than {MAX_PODS:,} pods")
             self._remaining_pods -= 1
@@ -114,9 +118,11 @@ class _Expander:
             note += f", besides {len(existing)} in the files"
         if replaced:
             note += f", instead of {len(replaced)} in the files"
-        ordinals = map(stateful_pods.ordinal_of, pods) if workload["kind"] == "StatefulSet" else ()
-        claims = tuple(claim for ordinal in ordinals for claim in stateful_pods.build_claims(workload, ordinal))
-        return Expansion(pods, "; ".join([note, *warnings]), claims, replaced)
+        claims: list[api.PersistentVolumeClaim] = []
+        if workload["kind"] == "StatefulSet":
+            for pod in pods:
+                claims += stateful_pods.build_claims(cast(api.StatefulSet, workload), stateful_pods.ordinal_of(pod))
+        return Expansion(cast(Objects, pods), "; ".join([note, *warnings]), tuple(cast(Objects, claims)), replaced)
 
     def _find_skip_reason(self, workload: Object, owned: Objects) -> str:
         """Returns why the workload gets no pods regardless of its replicas, or ""."""
@@ -127,9 +133,9 @@ class _Expander:
             return "it is suspended"
         if workload["spec"].get("paused") and not owned:
             return "it is paused"
-        if kind == "Job" and job_status.is_finished(workload):
+        if kind == "Job" and job_status.is_finished(cast(api.Job, workload)):
             return "it finished"
-        if kind == "CronJob" and not all(map(job_status.is_finished, owned)):
+        if kind == "CronJob" and not all(map(job_status.is_finished, cast(list[api.Job], owned))):
             return "its running Job is in the files"
         if kind == "ReplicaSet" and self._keys.intersection(_owners(workload)):
             return "its Deployment is in the files"
@@ -180,29 +186,31 @@ def _decode(given: Object) -> tuple[Object, list[str]]:
     return workload, warnings
 
 
-def _missing_pods(workload: Object, existing: Objects, nodes: Objects) -> Iterator[Object]:
+def _missing_pods(workload: Object, existing: list[api.Pod], nodes: list[api.Node]) -> Iterator[api.Pod]:
     """Yields the pods that the controller would run at the same time, except for the existing ones."""
     kind, spec = workload["kind"], workload["spec"]
     if kind == "DaemonSet":
+        daemon_set = cast(api.DaemonSet, workload)
         covered = set(map(daemon_pods.node_of, existing))
         for node in nodes:
             name = node["metadata"]["name"]
-            if name not in covered and daemon_pods.node_eligibility(workload, node).run:
-                yield daemon_pods.build_pod(workload, name, REVISION)
+            if name not in covered and daemon_pods.node_eligibility(daemon_set, node).run:
+                yield daemon_pods.build_pod(daemon_set, name, REVISION)
     elif kind == "StatefulSet":
-        first, taken = stateful_pods.first_ordinal(workload), {key_of(pod)[2] for pod in existing}
-        for ordinal in range(first, first + stateful_pods.replicas_of(workload)):
-            pod = stateful_pods.build_pod(workload, spec["template"], ordinal, REVISION)
+        stateful_set = cast(api.StatefulSet, workload)
+        first, taken = stateful_pods.first_ordinal(stateful_set), {key_of(pod)[2] for pod in existing}
+        for ordinal in range(first, first + stateful_pods.replicas_of(stateful_set)):
+            pod = stateful_pods.build_pod(stateful_set, spec["template"], ordinal, REVISION)
             if pod["metadata"]["name"] not in taken:
                 yield pod
     elif kind in ("Job", "CronJob"):
         yield from _job_pods(workload, len(existing))
     else:
         for _ in range(spec["replicas"] - len(existing)):
-            yield _replica(workload, existing)
+            yield _replica(cast(_Replicated, workload), existing)
 
 
-def _replica(workload: Object, existing: Objects) -> Object:
+def _replica(workload: _Replicated, existing: list[api.Pod]) -> api.Pod:
     """Builds a replica. That of a Deployment belongs to a ReplicaSet, by which the scheduler spreads it."""
     pod = pod_from_template(workload["spec"]["template"], workload)
     if workload["kind"] == "Deployment":
@@ -216,15 +224,16 @@ def _replica(workload: Object, existing: Objects) -> Object:
     return pod
 
 
-def _job_pods(workload: Object, active: int) -> Iterator[Object]:
+def _job_pods(workload: Object, active: int) -> Iterator[api.Pod]:
     """Yields the pods that a Job, or one run of a CronJob, starts in addition to `active` ones."""
-    job = deepcopy(workload)
+    manifest = deepcopy(workload)
     if workload["kind"] == "CronJob":
-        job |= {"kind": "Job", "spec": job["spec"]["jobTemplate"]["spec"]}
+        manifest |= {"kind": "Job", "spec": manifest["spec"]["jobTemplate"]["spec"]}
     resource = kinds.catalog.find_kind("batch", "v1", "Job")
     assert resource is not None
-    resource.defaults(job)
-    resource.prepare_create(job)  # adds the label job-name, which affinity rules select
+    resource.defaults(manifest)
+    resource.prepare_create(manifest)  # adds the label job-name, which affinity rules select
+    job = cast(api.Job, manifest)
     succeeded = (workload.get("status") or {}).get("succeeded", 0)
     wanted = 0 if job_plan.is_suspended(job) else job_plan.wanted_pods(job, active, succeeded)
     for number in range(active, wanted):
@@ -234,7 +243,7 @@ def _job_pods(workload: Object, active: int) -> Iterator[Object]:
         yield pod
 
 
-def _explain_count(workload: Object, pods: Objects) -> str:
+def _explain_count(workload: Object, pods: list[api.Pod]) -> str:
     """Returns what the number of pods means, for kinds without `replicas`."""
     if workload["kind"] == "DaemonSet":
         return " for the nodes that it selects and tolerates"

@@ -17,6 +17,7 @@ from typing import TypeVar
 
 from apiserver.client.client import Client, Object
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import AnyObject, check_dns1123_subdomain, format_micro_time, format_time
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks, finish_all
@@ -255,10 +256,10 @@ class EventRecorder:
         lru_put(self._cache, key, (event["metadata"]["name"], queued.count))
 
 
-def reference_to(obj: AnyObject) -> Object:
+def reference_to(obj: AnyObject) -> api.ObjectReference:
     """Returns the ObjectReference of an object."""
     metadata = obj["metadata"]
-    reference = {
+    reference: api.ObjectReference = {
         "apiVersion": obj.get("apiVersion", ""),
         "kind": obj.get("kind", ""),
         "name": metadata["name"],
@@ -266,7 +267,13 @@ def reference_to(obj: AnyObject) -> Object:
         "uid": metadata.get("uid", ""),
         "resourceVersion": metadata.get("resourceVersion", ""),
     }
-    return {name: value for name, value in reference.items() if value or name in ("kind", "name", "uid")}
+    if not reference["apiVersion"]:
+        del reference["apiVersion"]
+    if not reference["namespace"]:
+        del reference["namespace"]
+    if not reference["resourceVersion"]:
+        del reference["resourceVersion"]
+    return reference
 
 
 # Aggregation and rate limiting -----------------------------------------------------------------------------------------

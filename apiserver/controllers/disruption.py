@@ -14,10 +14,10 @@ Upstream: pkg/controller/disruption.
 from __future__ import annotations
 
 import math
+from typing import Any, cast
 
 from apiserver.client import (
-    Object,
-    Objects,
+    Informer,
     controller_of,
     discover,
     is_deleting,
@@ -30,6 +30,7 @@ from apiserver.controllers.deployment.rollout import resolve_int_or_percent
 from apiserver.controllers.workload.ownership import owner_of
 from apiserver.controllers.workload.pods import batch_period_s, watch_pod_changes
 from apiserver.errors import StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import (
     NOTHING,
     LabelSelector,
@@ -40,17 +41,10 @@ from apiserver.objects.meta import (
     set_condition,
 )
 
-PDBS = "policy/v1/poddisruptionbudgets"
-PODS = "pods"
 DISRUPTED_S = 120.0
 """Upstream's DeletionTimeout. After it, an evicted pod that still exists counts as healthy again."""
 
-_SCALED = {
-    ("apps", "ReplicaSet"): "apps/v1/replicasets",
-    ("apps", "StatefulSet"): "apps/v1/statefulsets",
-    ("", "ReplicationController"): "replicationcontrollers",
-}
-_DEPLOYMENTS = "apps/v1/deployments"
+_Scalable = api.Deployment | api.ReplicaSet | api.ReplicationController | api.StatefulSet
 _UNMANAGED = (
     "Pods selected by this PodDisruptionBudget (selector: {}) were found to be unmanaged. As a result, the status of the PDB "
     "cannot be calculated correctly, which may result in undefined behavior. To account for these pods please set "
@@ -58,15 +52,20 @@ _UNMANAGED = (
 )
 
 
-class DisruptionController(ObjectController):
-    resource = PDBS
+class DisruptionController(ObjectController[api.PodDisruptionBudget]):
+    resource = api.POD_DISRUPTION_BUDGETS
     workers = 1
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._pods = context.informers.informer(PODS)
-        self._owners = {kind: context.informers.informer(resource) for kind, resource in _SCALED.items()}
-        self._deployments = context.informers.informer(_DEPLOYMENTS)
+        self._pods = context.informers.informer(api.PODS)
+        # By group and kind. Each informer has one of the kinds of `_Scalable`.
+        self._owners: dict[tuple[str, str], Informer[Any]] = {
+            ("apps", "ReplicaSet"): context.informers.informer(api.REPLICA_SETS),
+            ("apps", "StatefulSet"): context.informers.informer(api.STATEFUL_SETS),
+            ("", "ReplicationController"): context.informers.informer(api.REPLICATION_CONTROLLERS),
+        }
+        self._deployments = context.informers.informer(api.DEPLOYMENTS)
         self._plurals: dict[tuple[str, str], str] = {}  # by group and kind
         self._recorder = context.recorder("controllermanager")
         index_labels(self._pods)
@@ -79,7 +78,7 @@ class DisruptionController(ObjectController):
         for informer in (*self._owners.values(), self._deployments):
             informer.add_handler(on_add=self._on_owner_event, on_update=owner_updated)
 
-    def _on_pod_event(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: api.Pod) -> None:
         metadata = pod["metadata"]
         keys = self._selectors.find_selecting(pod)
         for key in keys:
@@ -93,11 +92,11 @@ class DisruptionController(ObjectController):
             message = f'{name} matches multiple PodDisruptionBudgets.  Chose "{chosen}" arbitrarily.'
             self._recorder.event(pod, "Warning", "MultiplePodDisruptionBudgets", message)
 
-    def _on_owner_event(self, owner: Object) -> None:
+    def _on_owner_event(self, owner: _Scalable) -> None:
         """Enqueues the PDBs of the owner's pods. The pods of a Deployment belong to its ReplicaSets."""
         if not self._objects.store:
             return
-        replica_sets = self._owners["apps", "ReplicaSet"].owned_by(owner["metadata"]["uid"])
+        replica_sets: list[api.ReplicaSet] = self._owners["apps", "ReplicaSet"].owned_by(owner["metadata"]["uid"])
         for parent in (owner, *replica_sets):
             for pod in self._pods.owned_by(parent["metadata"]["uid"]):
                 for key in self._selectors.find_selecting(pod):
@@ -105,7 +104,7 @@ class DisruptionController(ObjectController):
 
     # ------------------------------------------------------------------------------------------------ reconcile
 
-    async def reconcile_object(self, key: str, pdb: Object) -> None:
+    async def reconcile_object(self, key: str, pdb: api.PodDisruptionBudget) -> None:
         pods = find_selected(self._pods, pdb["metadata"]["namespace"], _selector(pdb))
         if not pods:
             self._recorder.event(pdb, "Normal", "NoPods", "No matching pods found")
@@ -121,7 +120,7 @@ class DisruptionController(ObjectController):
         healthy = sum(
             is_ready(pod) and not is_deleting(pod) and pod["metadata"]["name"] not in disrupted for pod in pods
         )
-        status: Object = {
+        status: api.PodDisruptionBudgetStatus = {
             "currentHealthy": healthy,
             "desiredHealthy": desired,
             "disruptionsAllowed": max(healthy - desired, 0) if expected > 0 else 0,
@@ -133,7 +132,7 @@ class DisruptionController(ObjectController):
         await self._write(pdb, status)
         self.reconcile_after(key, recheck_s)
 
-    async def _expected_counts(self, pdb: Object, pods: Objects) -> tuple[int, int]:
+    async def _expected_counts(self, pdb: api.PodDisruptionBudget, pods: list[api.Pod]) -> tuple[int, int]:
         """Returns (expectedPods, desiredHealthy). Raises StatusError if the scale of the pods' controllers cannot be read."""
         spec = pdb["spec"]
         min_available, max_unavailable = spec.get("minAvailable"), spec.get("maxUnavailable")
@@ -149,7 +148,7 @@ class DisruptionController(ObjectController):
             return expected, resolve_int_or_percent(min_available, expected, math.ceil)
         return len(pods), int(min_available or 0)
 
-    async def _expected_scale(self, pods: Objects) -> int:
+    async def _expected_scale(self, pods: list[api.Pod]) -> int:
         """Returns the sum of the desired replicas of the pods' controllers."""
         sizes: dict[str, int] = {}
         for pod in pods:
@@ -162,10 +161,10 @@ class DisruptionController(ObjectController):
                 sizes.setdefault(reference["uid"], 0)
         return sum(sizes.values())
 
-    async def _scale_of(self, reference: Object, pod: Object) -> tuple[str, int]:
+    async def _scale_of(self, reference: api.OwnerReference, pod: api.Pod) -> tuple[str, int]:
         """Returns (UID, replicas) of the pod's controller, or of the Deployment that controls that controller."""
         group = str(reference["apiVersion"]).rpartition("/")[0]
-        informer = self._owners.get((group, reference["kind"]))
+        informer: Informer[_Scalable] | None = self._owners.get((group, reference["kind"]))
         if informer is None:
             return reference["uid"], await self._read_scale(reference, pod)
         owner = owner_of(pod, reference["kind"], informer)
@@ -174,7 +173,7 @@ class DisruptionController(ObjectController):
         counted = owner_of(owner, "Deployment", self._deployments) or owner
         return counted["metadata"]["uid"], int(counted["spec"].get("replicas", 1))
 
-    async def _read_scale(self, reference: Object, pod: Object) -> int:
+    async def _read_scale(self, reference: api.OwnerReference, pod: api.Pod) -> int:
         """Reads the scale subresource of a kind that has no informer here.
 
         Raises StatusError, with upstream's message, if the kind has no scale subresource.
@@ -189,16 +188,19 @@ class DisruptionController(ObjectController):
             }
         resource = f"{reference['apiVersion']}/{self._plurals.get((group, kind), kind.lower())}"
         try:
-            scale = await self._client.get_subresource(resource, reference["name"], "scale", metadata["namespace"])
+            response = await self._client.get_subresource(resource, reference["name"], "scale", metadata["namespace"])
         except StatusError as error:
             if error.code not in (404, 405):
                 raise
             plural = self._plurals.get((group, kind), kind.lower())
             message = f"{plural}{group and '.'}{group} does not implement the scale subresource"
             raise StatusError(500, "InternalError", message) from error
+        scale = cast(api.Scale, response)  # the same for every kind of controller
         return int((scale.get("spec") or {}).get("replicas") or 0)
 
-    def _disrupted(self, pdb: Object, pods: Objects, now_s: float) -> tuple[dict[str, str], float | None]:
+    def _disrupted(
+        self, pdb: api.PodDisruptionBudget, pods: list[api.Pod], now_s: float
+    ) -> tuple[dict[str, str], float | None]:
         """Returns status.disruptedPods without expired entries, and the seconds until the next entry expires."""
         kept: dict[str, str] = {}
         waits: list[float] = []
@@ -215,20 +217,28 @@ class DisruptionController(ObjectController):
             waits.append(remaining_s)
         return kept, (min(waits) + 1.0 if waits else None)
 
-    async def _write(self, pdb: Object, status: Object, failure: str = "") -> None:
+    async def _write(
+        self, pdb: api.PodDisruptionBudget, status: api.PodDisruptionBudgetStatus, failure: str = ""
+    ) -> None:
         before = pdb.get("status") or {}
         allowed = status.get("disruptionsAllowed", 0) > 0
         reason = "SyncFailed" if failure else "SufficientPods" if allowed else "InsufficientPods"
         value = "True" if allowed and not failure else "False"
         generation = pdb["metadata"].get("generation", 0)
-        condition = {"type": "DisruptionAllowed", "status": value, "reason": reason, "message": failure}
+        condition: api.Condition = {
+            "type": "DisruptionAllowed",
+            "status": value,
+            "reason": reason,
+            "message": failure,
+            "observedGeneration": generation,
+        }
         status = {**status, "conditions": before.get("conditions") or []}
-        set_condition(status, {**condition, "observedGeneration": generation}, format_time(self._clock.now_s()))
+        set_condition(status, condition, format_time(self._clock.now_s()))
         if status != before:
-            await self._update_status(PDBS, pdb, status)
+            await self._update_status(api.POD_DISRUPTION_BUDGETS, pdb, status)
 
 
-def _selector(pdb: Object) -> LabelSelector:
+def _selector(pdb: api.PodDisruptionBudget) -> LabelSelector:
     """Returns the PDB's selector. In policy/v1, a missing selector matches no pod, and an empty one every pod."""
     selector = pdb["spec"].get("selector")
     return NOTHING if selector is None else label_selector_of(selector)

@@ -188,7 +188,7 @@ def _build_trial_job(cluster: Target, cron_job: Object) -> Object:
     job = build_job(cron_job, f"{cron_job['metadata']['name']}-try", cluster.clock.now_s())
     # Otherwise the CronJob controller would delete a failed Job if its failedJobsHistoryLimit is 0.
     job["metadata"]["ownerReferences"][0]["controller"] = False
-    return job
+    return dict(job)
 
 
 def _find_job_failure(problems: Sequence[Problem]) -> Problem | None:

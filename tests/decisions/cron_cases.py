@@ -25,9 +25,10 @@ from typing import TextIO
 from zoneinfo import ZoneInfo
 
 from apiserver.client import Client, HttpTransport, Object, load_kubeconfig, reference_to
-from apiserver.controllers.job.cron_job import CRON_JOBS, JOBS, NEXT_DELTA_S, SCHEDULED_AT
+from apiserver.controllers.job.cron_job import NEXT_DELTA_S, SCHEDULED_AT
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.errors import StatusError
+from apiserver.objects.api import CRON_JOBS, JOBS
 from apiserver.objects.meta import format_time
 from apiserver.objects.meta.times import parse_duration
 from tests.decisions.player import Player

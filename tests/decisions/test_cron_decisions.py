@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from apiserver.client import Object
-from apiserver.controllers.job.cron_job import CRON_JOBS
 from apiserver.controllers.job.cron_timing import NeverFiresError, find_missed, next_time_s
+from apiserver.objects.api import CRON_JOBS
 from apiserver.objects.meta import format_time, parse_time
 from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
 from apiserver.testing.local_backend import LocalBackend

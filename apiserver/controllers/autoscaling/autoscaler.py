@@ -12,10 +12,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from apiserver.client import (
-    Object,
     ResourceName,
     ServerUnreachableError,
     discover,
@@ -27,15 +26,21 @@ from apiserver.client.selection import SelectorIndex, find_selected, index_label
 from apiserver.controllers.autoscaling.limits import ScalingHistory, apply_limits, is_rate_settled
 from apiserver.controllers.autoscaling.metrics_client import MetricsClient, build_metric_path
 from apiserver.controllers.autoscaling.proposals import FailedMetric, MetricProposal, ScaleTarget, propose
-from apiserver.controllers.autoscaling.replicas import MetricError, ScaledWorkload, Tolerance, is_initializing
+from apiserver.controllers.autoscaling.replicas import (
+    DEFAULT_TOLERANCE,
+    MetricError,
+    ScaledWorkload,
+    Tolerance,
+    is_initializing,
+)
 from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.polls import DISCOVERY, Polls
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, format_time, milli_value, parse_label_selector, set_condition
 from kvcluster.support.timing.steady_time import SteadyTime
 
-AUTOSCALERS = "autoscaling/v2/horizontalpodautoscalers"
 PERIOD_S = 15.0
 """kube-controller-manager's --horizontal-pod-autoscaler-sync-period."""
 ZERO = "ScaledToZero"
@@ -49,20 +54,26 @@ class _Desired(NamedTuple):
 
     replicas: int
     reason: str = ""
-    metrics: list[Object] | None = None
+    metrics: list[api.MetricStatus] | None = None
 
 
 class _SyncAbortedError(Exception):
     """The desired replica count cannot be computed now. The HPA's conditions say why."""
 
 
-def _is_scaled_to_zero(status: Object) -> bool:
+def _is_scaled_to_zero(status: api.HorizontalPodAutoscalerStatus) -> bool:
     return any(condition["type"] == ZERO and condition["status"] == "True" for condition in status["conditions"])
 
 
-def _can_scale_to_zero(spec: Object) -> bool:
+def _can_scale_to_zero(spec: api.HorizontalPodAutoscalerSpec) -> bool:
     """Returns whether the HPA has an Object or External metric, which can be read without any pods."""
     return any(metric["type"] in ("Object", "External") for metric in spec["metrics"])
+
+
+def _tolerance_of(rules: api.HPAScalingRules | None) -> float:
+    """Returns the tolerance for one direction of scaling, as a fraction."""
+    quantity = (rules or {}).get("tolerance")
+    return DEFAULT_TOLERANCE if quantity is None else milli_value(quantity) / 1000
 
 
 class HorizontalPodAutoscalerController(Controller):
@@ -71,8 +82,8 @@ class HorizontalPodAutoscalerController(Controller):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._polls = Polls(context, self.queue)
-        self._autoscalers = context.informers.informer(AUTOSCALERS)
-        self._pods = context.informers.informer("pods")
+        self._autoscalers = context.informers.informer(api.HORIZONTAL_POD_AUTOSCALERS)
+        self._pods = context.informers.informer(api.PODS)
         index_labels(self._pods)
         self._recorder = context.recorder("horizontal-pod-autoscaler")
         self._metrics_client = MetricsClient(context.client)
@@ -82,11 +93,11 @@ class HorizontalPodAutoscalerController(Controller):
         self._resources: dict[tuple[str, str], ResourceName] = {}
         self._autoscalers.add_handler(on_add=self._added, on_delete=self._deleted)
 
-    def _added(self, autoscaler: Object) -> None:
+    def _added(self, autoscaler: api.HorizontalPodAutoscaler) -> None:
         """Schedules the first sync. Updates do not trigger a sync: a changed HPA waits for its next period."""
         self.queue.add_after(key_of(autoscaler), PERIOD_S, is_routine=True)
 
-    def _deleted(self, autoscaler: Object) -> None:
+    def _deleted(self, autoscaler: api.HorizontalPodAutoscaler) -> None:
         self._histories.pop(key_of(autoscaler), None)
         self._selectors.remove(key_of(autoscaler))
 
@@ -98,23 +109,26 @@ class HorizontalPodAutoscalerController(Controller):
             return
         self.queue.add_after(key, PERIOD_S, is_routine=True)
         before = autoscaler.get("status") or {}
-        status = {**before, "conditions": list(before.get("conditions") or ())}
+        status: api.HorizontalPodAutoscalerStatus = {**before, "conditions": list(before.get("conditions") or ())}
         began_s, is_aborted = self._history_time.now_s(), False
         try:
             await self._scale(key, autoscaler, status)
         except _SyncAbortedError:
             is_aborted = True
         if status != before:
-            await self._update_status(AUTOSCALERS, autoscaler, status)
+            await self._update_status(api.HORIZONTAL_POD_AUTOSCALERS, autoscaler, status)
         elif self._is_steady(key, autoscaler, status, began_s):
             has_warned = is_aborted or {"type": ""} in (status.get("currentMetrics") or ())
             until_s = self._recorder.find_muted_until_s(autoscaler) if has_warned else inf
             on_skipped = partial(self._repeat_recommendation, key, began_s)
             self._polls.mark_idle(key, PERIOD_S, self._list_paths(autoscaler), until_s=until_s, on_skipped=on_skipped)
 
-    def _is_steady(self, key: str, autoscaler: Object, status: Object, now_s: float) -> bool:
+    def _is_steady(
+        self, key: str, autoscaler: api.HorizontalPodAutoscaler, status: api.HorizontalPodAutoscalerStatus, now_s: float
+    ) -> bool:
         """Returns whether the passing of time alone cannot change the result of the sync that has just ended."""
-        able = find_condition({"status": status}, "AbleToScale") or {}
+        updated: api.HorizontalPodAutoscaler = {"status": status}
+        able = find_condition(updated, "AbleToScale") or {}
         if able.get("reason") not in _STEADY_REASONS:
             return False
         if key in self._histories and not is_rate_settled(self._histories[key], autoscaler["spec"], now_s):
@@ -126,7 +140,7 @@ class HorizontalPodAutoscalerController(Controller):
         wall_s = self._history_time.to_wall_s(now_s)
         return not any(is_initializing(pod, wall_s) for pod in pods)
 
-    def _list_paths(self, autoscaler: Object) -> Iterator[str]:
+    def _list_paths(self, autoscaler: api.HorizontalPodAutoscaler) -> Iterator[str]:
         """Yields the paths that a sync reads."""
         reference, namespace = autoscaler["spec"]["scaleTargetRef"], autoscaler["metadata"]["namespace"]
         group = reference.get("apiVersion", "v1").rpartition("/")[0]
@@ -147,19 +161,22 @@ class HorizontalPodAutoscalerController(Controller):
         if at_s >= since_s:  # otherwise the last sync has ended before it made one
             history.recommendations.append((at_s + skipped * PERIOD_S, replicas))
 
-    async def _scale(self, key: str, autoscaler: Object, status: Object) -> None:
+    async def _scale(
+        self, key: str, autoscaler: api.HorizontalPodAutoscaler, status: api.HorizontalPodAutoscalerStatus
+    ) -> None:
         """Scales the HPA's target and fills in `status`. Raises _SyncAbortedError."""
         spec, reference = autoscaler["spec"], autoscaler["spec"]["scaleTargetRef"]
         namespace = autoscaler["metadata"]["namespace"]
         try:
             resource = await self._find_resource(reference.get("apiVersion", "v1"), reference["kind"])
-            scale = await self._client.get_subresource(resource, reference["name"], "scale", namespace)
+            response = await self._client.get_subresource(resource, reference["name"], "scale", namespace)
         except (MetricError, StatusError, ServerUnreachableError) as error:
             self._resources.clear()  # the kind may now be served in another version
             self._recorder.event(autoscaler, "Warning", "FailedGetScale", str(error))
             message = f"the HPA controller was unable to get the target's current scale: {error}"
             self._set_condition(status, "AbleToScale", "False", "FailedGetScale", message)
             raise _SyncAbortedError from error
+        scale = cast(api.Scale, response)  # the same for every kind of target
         message = "the HPA controller was able to get the target's current scale"
         self._set_condition(status, "AbleToScale", "True", "SucceededGetScale", message)
         current, now_s = scale["spec"].get("replicas", 0), self._history_time.now_s()
@@ -168,7 +185,8 @@ class HorizontalPodAutoscalerController(Controller):
         if is_enabled("HPAGeneration"):
             status["observedGeneration"] = autoscaler["metadata"].get("generation", 0)
         wanted = await self._desired_replicas(key, autoscaler, scale, status)
-        status["currentMetrics"] = wanted.metrics
+        # The field is null if no metric was read, which its type cannot express.
+        status["currentMetrics"] = cast(list[api.MetricStatus], wanted.metrics)
         status["desiredReplicas"] = wanted.replicas
         if wanted.replicas == current:
             return
@@ -196,7 +214,13 @@ class HorizontalPodAutoscalerController(Controller):
             history.changes[:] = [change for change in history.changes if change[0] > now_s - 3600]
             history.changes.append((now_s, wanted.replicas - current))
 
-    async def _desired_replicas(self, key: str, autoscaler: Object, scale: Object, status: Object) -> _Desired:
+    async def _desired_replicas(
+        self,
+        key: str,
+        autoscaler: api.HorizontalPodAutoscaler,
+        scale: api.Scale,
+        status: api.HorizontalPodAutoscalerStatus,
+    ) -> _Desired:
         """Computes the desired replica count. Raises _SyncAbortedError."""
         spec, current = autoscaler["spec"], scale["spec"].get("replicas", 0)
         min_replicas, max_replicas = spec.get("minReplicas", 1), spec["maxReplicas"]
@@ -219,16 +243,17 @@ class HorizontalPodAutoscalerController(Controller):
         return _Desired(max(limited.replicas, min_replicas), reason, metrics)
 
     async def _evaluate(
-        self, key: str, autoscaler: Object, scale: Object, status: Object
-    ) -> tuple[MetricProposal, list[Object]]:
+        self,
+        key: str,
+        autoscaler: api.HorizontalPodAutoscaler,
+        scale: api.Scale,
+        status: api.HorizontalPodAutoscalerStatus,
+    ) -> tuple[MetricProposal, list[api.MetricStatus]]:
         """Returns the highest proposal and the new status.currentMetrics. Raises _SyncAbortedError."""
         spec, namespace = autoscaler["spec"], autoscaler["metadata"]["namespace"]
         selector = self._pod_selector(key, autoscaler, scale, status)
         behavior = spec.get("behavior") or {}
-        tolerance = Tolerance(*(
-            milli_value(raw) / 1000 if (raw := (behavior.get(direction) or {}).get("tolerance")) is not None else 0.1
-            for direction in ("scaleUp", "scaleDown")
-        ))  # fmt: skip
+        tolerance = Tolerance(_tolerance_of(behavior.get("scaleUp")), _tolerance_of(behavior.get("scaleDown")))
         pods = find_selected(self._pods, namespace, selector)
         replicas = scale["spec"].get("replicas", 0)
         workload = ScaledWorkload(replicas, pods, self._clock.now_s(), tolerance)
@@ -237,7 +262,9 @@ class HorizontalPodAutoscalerController(Controller):
         results = [await propose(target, metric) for metric in spec["metrics"]]
         proposals = [proposal for proposal in results if isinstance(proposal, MetricProposal)]
         failed = [failure for failure in results if isinstance(failure, FailedMetric)]
-        metrics = [outcome.status if isinstance(outcome, MetricProposal) else {"type": ""} for outcome in results]
+        metrics: list[api.MetricStatus] = [
+            outcome.status if isinstance(outcome, MetricProposal) else {"type": ""} for outcome in results
+        ]
         for failure in failed:
             self._recorder.event(autoscaler, "Warning", failure.reason, failure.message)
         best = max(proposals, key=lambda proposal: proposal.replicas, default=None)
@@ -253,7 +280,13 @@ class HorizontalPodAutoscalerController(Controller):
         self._set_condition(status, "ScalingActive", "True", "ValidMetricFound", message)
         return best, metrics
 
-    def _pod_selector(self, key: str, autoscaler: Object, scale: Object, status: Object) -> LabelSelector:
+    def _pod_selector(
+        self,
+        key: str,
+        autoscaler: api.HorizontalPodAutoscaler,
+        scale: api.Scale,
+        status: api.HorizontalPodAutoscalerStatus,
+    ) -> LabelSelector:
         """Returns the target's pod selector.
 
         Raises _SyncAbortedError if the target has no selector, or if another HPA selects the same pods.
@@ -288,6 +321,13 @@ class HorizontalPodAutoscalerController(Controller):
             self._resources[group, kind] = served.name
         return self._resources[group, kind]
 
-    def _set_condition(self, status: Object, kind: str, value: str, reason: str, message: str) -> None:
-        condition = {"type": kind, "status": value, "reason": reason, "message": message}
+    def _set_condition(
+        self, status: api.HorizontalPodAutoscalerStatus, kind: str, value: str, reason: str, message: str
+    ) -> None:
+        condition: api.HorizontalPodAutoscalerCondition = {
+            "type": kind,
+            "status": value,
+            "reason": reason,
+            "message": message,
+        }
         set_condition(status, condition, format_time(self._clock.now_s()))

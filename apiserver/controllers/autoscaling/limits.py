@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable
 from typing import NamedTuple
 
-from apiserver.client import Object
+from apiserver.objects import api
 
 DOWN_WINDOW_S = 300
 """The default stabilization window for scaling down, in seconds.
@@ -47,7 +47,9 @@ class LimitedReplicas(NamedTuple):
     limited: tuple[str, str, str]
 
 
-def apply_limits(history: ScalingHistory, spec: Object, current: int, desired: int, now_s: float) -> LimitedReplicas:
+def apply_limits(
+    history: ScalingHistory, spec: api.HorizontalPodAutoscalerSpec, current: int, desired: int, now_s: float
+) -> LimitedReplicas:
     """Applies the limits of an HPA's spec to `desired`, and records it in `history`."""
     behavior = spec.get("behavior")
     history.recommendations[:] = [
@@ -72,7 +74,7 @@ def apply_limits(history: ScalingHistory, spec: Object, current: int, desired: i
     return LimitedReplicas(allowed, able, ("False" if allowed == stable else "True", reason, message))
 
 
-def is_rate_settled(history: ScalingHistory, spec: Object, now_s: float) -> bool:
+def is_rate_settled(history: ScalingHistory, spec: api.HorizontalPodAutoscalerSpec, now_s: float) -> bool:
     """Returns whether all scale events have left the periods of the policies, so that the limits no longer change."""
     behavior = spec.get("behavior")
     if behavior is None:
@@ -82,7 +84,13 @@ def is_rate_settled(history: ScalingHistory, spec: Object, now_s: float) -> bool
     return all(at_s <= now_s - longest_s for at_s, _ in history.changes)
 
 
-def _stabilize(history: ScalingHistory, behavior: Object | None, current: int, desired: int, now_s: float) -> int:
+def _stabilize(
+    history: ScalingHistory,
+    behavior: api.HorizontalPodAutoscalerBehavior | None,
+    current: int,
+    desired: int,
+    now_s: float,
+) -> int:
     def recent(window_s: float) -> list[int]:
         return [desired, *(replicas for at_s, replicas in history.recommendations if at_s > now_s - window_s)]
 
@@ -95,7 +103,7 @@ def _stabilize(history: ScalingHistory, behavior: Object | None, current: int, d
 
 
 def _apply_bounds(
-    history: ScalingHistory, spec: Object, current: int, desired: int, now_s: float
+    history: ScalingHistory, spec: api.HorizontalPodAutoscalerSpec, current: int, desired: int, now_s: float
 ) -> tuple[int, str, str]:
     """Applies the scaling policies and minimum and maximum replicas. Returns (replicas, reason, message)."""
     lower = spec.get("minReplicas", 1)
@@ -120,7 +128,7 @@ def _apply_bounds(
     return desired, "DesiredWithinRange", "the desired count is within the acceptable range"
 
 
-def _limit_rate(history: ScalingHistory, rules: Object, current: int, now_s: float, direction: int) -> int:
+def _limit_rate(history: ScalingHistory, rules: api.HPAScalingRules, current: int, now_s: float, direction: int) -> int:
     """Returns the highest (direction 1) or lowest (direction -1) replica count that the policies allow."""
     chosen = rules.get("selectPolicy") or "Max"
     if chosen == "Disabled":

@@ -15,6 +15,7 @@ from urllib.parse import quote
 from apiserver.client import Client, Object, ResourceName, ServerUnreachableError
 from apiserver.controllers.autoscaling.replicas import MetricError, Sample
 from apiserver.errors import StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import milli_value, parse_duration, parse_time
 
 RESOURCES = "/apis/metrics.k8s.io/v1beta1"
@@ -81,7 +82,12 @@ class MetricsClient:
         }
 
     async def get_object_metric(
-        self, namespace: str, resource: ResourceName, reference: Object, metric: str, metric_selector: str
+        self,
+        namespace: str,
+        resource: ResourceName,
+        reference: api.CrossVersionObjectReference,
+        metric: str,
+        metric_selector: str,
     ) -> int:
         """Returns a custom metric of the object with the kind and name in `reference`."""
         name = quote(reference["name"])
@@ -113,12 +119,12 @@ class MetricsClient:
         version = group["preferredVersion"]["version"]
         return await self._items("custom", self._client.raw(f"{CUSTOM}/{version}/{path}/{quote(metric)}", query=query))
 
-    async def _items(self, api: str, request: Awaitable[Object]) -> list[Object]:
-        """Returns the items of the response. `api` names the API in error messages."""
+    async def _items(self, api_name: str, request: Awaitable[Object]) -> list[Object]:
+        """Returns the items of the response. `api_name` names the API in error messages."""
         try:
             metric_values = (await request).get("items") or []
         except (StatusError, ServerUnreachableError) as error:
-            raise MetricError(f"unable to fetch metrics from {api} metrics API: {error}") from error
+            raise MetricError(f"unable to fetch metrics from {api_name} metrics API: {error}") from error
         if not metric_values:
-            raise MetricError(f"no metrics returned from {api} metrics API")
+            raise MetricError(f"no metrics returned from {api_name} metrics API")
         return metric_values

@@ -5,11 +5,11 @@ Upstream (the messages are the same): pkg/controller/podautoscaler/horizontal.go
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from decimal import Decimal
 from typing import NamedTuple
 
-from apiserver.client import Object, ResourceName
+from apiserver.client import ResourceName
 from apiserver.controllers.autoscaling.metrics_client import MetricsClient
 from apiserver.controllers.autoscaling.replicas import (
     MetricError,
@@ -20,6 +20,7 @@ from apiserver.controllers.autoscaling.replicas import (
     replicas_for_total,
     replicas_for_utilization,
 )
+from apiserver.objects import api
 from apiserver.objects.meta import format_label_selector, format_quantity, label_selector_of, milli_value
 
 
@@ -42,7 +43,7 @@ class MetricProposal(NamedTuple):
 
     replicas: int
     metric: str
-    status: Object
+    status: api.MetricStatus
 
 
 class FailedMetric(NamedTuple):
@@ -53,40 +54,69 @@ class FailedMetric(NamedTuple):
     summary: str
 
 
-async def propose(target: ScaleTarget, metric: Object) -> MetricProposal | FailedMetric:
+async def propose(target: ScaleTarget, metric: api.MetricSpec) -> MetricProposal | FailedMetric:
     """Evaluates one defaulted entry of spec.metrics."""
     kind = metric["type"]
-    field = kind[0].lower() + kind[1:]
-    source = metric[field]
-    if kind in ("Resource", "ContainerResource"):
-        where = f"{source['container']} container" if kind == "ContainerResource" else f"{source['name']} resource"
-        description = f"{where} metric value"
-    elif kind == "External":
-        description = f"{source['metric']['name']} external metric value"
-    else:
-        description = f"{kind.lower()} metric value"
     try:
-        proposal, name, identity = await _PROPOSALS[kind](target, source)
+        if kind == "Resource":
+            return await _propose_resource(target, metric["resource"])
+        if kind == "ContainerResource":
+            return await _propose_container_resource(target, metric["containerResource"])
+        if kind == "Pods":
+            return await _propose_pods(target, metric["pods"])
+        if kind == "Object":
+            return await _propose_object(target, metric["object"])
+        return await _propose_external(target, metric["external"])
     except MetricError as error:
-        return FailedMetric(f"FailedGet{kind}Metric", str(error), f"failed to get {description}: {error}")
-    metric_target = source["target"]
-    family = "BinarySI" if identity.get("name") == "memory" else "DecimalSI"
+        summary = f"failed to get {_describe(metric)} metric value: {error}"
+        return FailedMetric(f"FailedGet{kind}Metric", str(error), summary)
+
+
+def _describe(metric: api.MetricSpec) -> str:
+    """Returns how an error message names the metric, such as "cpu resource"."""
+    kind = metric["type"]
+    if kind == "Resource":
+        return f"{metric['resource']['name']} resource"
+    if kind == "ContainerResource":
+        return f"{metric['containerResource']['container']} container"
+    if kind == "External":
+        return f"{metric['external']['metric']['name']} external"
+    return kind.lower()
+
+
+def _current_value(proposal: Proposal, metric_target: api.MetricTarget, resource: str = "") -> api.MetricValueStatus:
+    """Returns the measured value for the status. `resource` is set for a resource metric, such as "memory"."""
+    family = "BinarySI" if resource == "memory" else "DecimalSI"
     usage = format_quantity(Decimal(proposal.usage).scaleb(-3), family)
-    current: Object = {"value" if _is_total(metric_target) else "averageValue": usage}
+    current: api.MetricValueStatus = {"value": usage} if _is_total(metric_target) else {"averageValue": usage}
     if proposal.percent is not None:
         current["averageUtilization"] = proposal.percent
-    return MetricProposal(proposal.replicas, name, {"type": kind, field: {**identity, "current": current}})
+    return current
 
 
-_Proposed = tuple[Proposal, str, Object]
-"""A proposal, the metric's display name, and the fields that identify the metric in the status."""
-
-
-async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
+async def _propose_resource(target: ScaleTarget, source: api.ResourceMetricSource) -> MetricProposal:
     resource = source["name"]
-    container = source.get("container", "")
-    metric_target = source["target"]
-    identity = {"name": resource, **({"container": container} if container else {})}
+    proposal, name = await _measure_resource(target, source["target"], resource)
+    current = _current_value(proposal, source["target"], resource)
+    status: api.MetricStatus = {"type": "Resource", "resource": {"name": resource, "current": current}}
+    return MetricProposal(proposal.replicas, name, status)
+
+
+async def _propose_container_resource(target: ScaleTarget, source: api.ContainerResourceMetricSource) -> MetricProposal:
+    resource, container = source["name"], source["container"]
+    proposal, name = await _measure_resource(target, source["target"], resource, container)
+    current = _current_value(proposal, source["target"], resource)
+    status: api.MetricStatus = {
+        "type": "ContainerResource",
+        "containerResource": {"name": resource, "container": container, "current": current},
+    }
+    return MetricProposal(proposal.replicas, name, status)
+
+
+async def _measure_resource(
+    target: ScaleTarget, metric_target: api.MetricTarget, resource: str, container: str = ""
+) -> tuple[Proposal, str]:
+    """Returns the proposal for the usage of whole pods or of one container, and the metric's display name."""
     measure = "usage" if "averageValue" in metric_target else "utilization"
     try:
         samples = await target.metrics_client.get_resource_metric(
@@ -95,25 +125,27 @@ async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
         if measure == "usage":
             average = milli_value(metric_target["averageValue"])
             proposal = replicas_for_average(target.workload, samples, average, is_cpu=resource == "cpu")
-            return proposal, f"{resource} resource", identity
+            return proposal, f"{resource} resource"
         percent = metric_target["averageUtilization"]
         proposal = replicas_for_utilization(target.workload, samples, resource, percent, container=container)
     except MetricError as error:
         raise MetricError(f"failed to get {resource} {measure}: {error}") from error
     kind = f"{resource} container resource" if container else f"{resource} resource"
-    return proposal, f"{kind} utilization (percentage of request)", identity
+    return proposal, f"{kind} utilization (percentage of request)"
 
 
-async def _propose_pods(target: ScaleTarget, source: Object) -> _Proposed:
+async def _propose_pods(target: ScaleTarget, source: api.PodsMetricSource) -> MetricProposal:
     metric = source["metric"]
     samples = await target.metrics_client.get_pods_metric(
         target.namespace, target.selector, metric["name"], _selector_query(metric.get("selector"))
     )
     proposal = replicas_for_average(target.workload, samples, milli_value(source["target"]["averageValue"]))
-    return proposal, f"pods metric {metric['name']}", {"metric": metric}
+    current = _current_value(proposal, source["target"])
+    status: api.MetricStatus = {"type": "Pods", "pods": {"metric": metric, "current": current}}
+    return MetricProposal(proposal.replicas, f"pods metric {metric['name']}", status)
 
 
-async def _propose_object(target: ScaleTarget, source: Object) -> _Proposed:
+async def _propose_object(target: ScaleTarget, source: api.ObjectMetricSource) -> MetricProposal:
     metric = source["metric"]
     described = source["describedObject"]
     metric_target = source["target"]
@@ -126,10 +158,15 @@ async def _propose_object(target: ScaleTarget, source: Object) -> _Proposed:
         prefix = "" if _is_total(metric_target) else f"failed to get {metric['name']} object metric: "
         raise MetricError(f"{prefix}{error}") from error
     proposal = _propose_value(target, metric_target, usage)
-    return proposal, f"{described['kind']} metric {metric['name']}", {"metric": metric, "describedObject": described}
+    current = _current_value(proposal, metric_target)
+    status: api.MetricStatus = {
+        "type": "Object",
+        "object": {"metric": metric, "describedObject": described, "current": current},
+    }
+    return MetricProposal(proposal.replicas, f"{described['kind']} metric {metric['name']}", status)
 
 
-async def _propose_external(target: ScaleTarget, source: Object) -> _Proposed:
+async def _propose_external(target: ScaleTarget, source: api.ExternalMetricSource) -> MetricProposal:
     metric, selector = source["metric"], source["metric"].get("selector")
     try:
         usage = await target.metrics_client.get_external_metric(
@@ -139,28 +176,19 @@ async def _propose_external(target: ScaleTarget, source: Object) -> _Proposed:
         where = f"{target.namespace}/{metric['name']}/{format_label_selector(selector)}"
         message = f"failed to get {metric['name']} external metric: unable to get external metric {where}: {error}"
         raise MetricError(message) from error
-    return (
-        _propose_value(target, source["target"], usage),
-        f"external metric {metric['name']}({format_label_selector(selector)})",
-        {"metric": metric},
-    )
+    proposal = _propose_value(target, source["target"], usage)
+    current = _current_value(proposal, source["target"])
+    status: api.MetricStatus = {"type": "External", "external": {"metric": metric, "current": current}}
+    name = f"external metric {metric['name']}({format_label_selector(selector)})"
+    return MetricProposal(proposal.replicas, name, status)
 
 
-_PROPOSALS: Mapping[str, Callable[[ScaleTarget, Object], Awaitable[_Proposed]]] = {
-    "Resource": _propose_resource,
-    "ContainerResource": _propose_resource,
-    "Pods": _propose_pods,
-    "Object": _propose_object,
-    "External": _propose_external,
-}
-
-
-def _is_total(metric_target: Object) -> bool:
+def _is_total(metric_target: api.MetricTarget) -> bool:
     """Returns whether the target is the metric's total value, not its average per pod."""
     return "value" in metric_target and metric_target["type"] == "Value"
 
 
-def _propose_value(target: ScaleTarget, metric_target: Object, usage: int) -> Proposal:
+def _propose_value(target: ScaleTarget, metric_target: api.MetricTarget, usage: int) -> Proposal:
     if _is_total(metric_target):
         return replicas_for_total(target.workload, usage, milli_value(metric_target["value"]))
     return replicas_for_per_pod_average(
@@ -168,6 +196,6 @@ def _propose_value(target: ScaleTarget, metric_target: Object, usage: int) -> Pr
     )
 
 
-def _selector_query(selector: Object | None) -> str:
+def _selector_query(selector: api.LabelSelector | None) -> str:
     """Returns the selector as a query parameter, or "" if there is none."""
     return str(label_selector_of(selector)) if selector else ""

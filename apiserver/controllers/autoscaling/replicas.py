@@ -16,8 +16,9 @@ import math
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from apiserver.client import Object, Objects, find_condition, is_deleting, is_ready
+from apiserver.client import find_condition, is_deleting, is_ready
 from apiserver.controllers.workload.pods import long_running_containers
+from apiserver.objects import api
 from apiserver.objects.meta import milli_value, parse_time
 
 CPU_INITIALIZATION_S = 300.0
@@ -30,6 +31,8 @@ INITIAL_READINESS_S = 30.0
 
 Upstream: --horizontal-pod-autoscaler-initial-readiness-delay.
 """
+DEFAULT_TOLERANCE = 0.1
+"""kube-controller-manager's --horizontal-pod-autoscaler-tolerance."""
 
 
 class MetricError(Exception):
@@ -47,9 +50,8 @@ class Sample(NamedTuple):
 class Tolerance(NamedTuple):
     """The allowed deviation of the usage ratio from 1, upwards and downwards, before the replica count changes."""
 
-    # kube-controller-manager's --horizontal-pod-autoscaler-tolerance.
-    up: float = 0.1
-    down: float = 0.1
+    up: float = DEFAULT_TOLERANCE
+    down: float = DEFAULT_TOLERANCE
 
     def covers(self, ratio: float) -> bool:
         return 1.0 - self.down <= ratio <= 1.0 + self.up
@@ -67,7 +69,7 @@ class ScaledWorkload(NamedTuple):
     """The replica count in the scale's spec, and the pods that its selector matches."""
 
     replicas: int
-    pods: Objects
+    pods: list[api.Pod]
     now_s: float
     tolerance: Tolerance = Tolerance()
 
@@ -183,7 +185,7 @@ def _group_pods(
     return counted, starting, missing
 
 
-def is_initializing(pod: Object, now_s: float) -> bool:
+def is_initializing(pod: api.Pod, now_s: float) -> bool:
     """Returns whether a pod has started so recently that it depends on the time whether its CPU usage counts."""
     started = (pod.get("status") or {}).get("startTime")
     if not started:
@@ -191,7 +193,7 @@ def is_initializing(pod: Object, now_s: float) -> bool:
     return parse_time(started) + CPU_INITIALIZATION_S > now_s
 
 
-def _is_starting(pod: Object, sample: Sample, now_s: float) -> bool:
+def _is_starting(pod: api.Pod, sample: Sample, now_s: float) -> bool:
     ready, started = find_condition(pod, "Ready"), pod["status"].get("startTime")
     if ready is None or not started:
         return True
@@ -206,7 +208,7 @@ def _check_pods(workload: ScaledWorkload) -> None:
         raise MetricError("no pods returned by selector while calculating replica count")
 
 
-def _requested(pod: Object, resource: str, container: str) -> int:
+def _requested(pod: api.Pod, resource: str, container: str) -> int:
     """Returns the requests for a resource of one container, or of all if `container` is "". Raises MetricError."""
     total = 0
     for container_spec in long_running_containers(pod):

@@ -9,7 +9,9 @@ Upstream: pkg/controller/daemon.
 
 from __future__ import annotations
 
-from apiserver.client import Object, Objects, is_deleting, is_ready, key_of
+from typing import Never
+
+from apiserver.client import is_deleting, is_ready, key_of
 from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.daemon_set.pods import (
     NodeEligibility,
@@ -25,7 +27,7 @@ from apiserver.controllers.workload import revisions
 from apiserver.controllers.workload.ownership import claim, index_orphans
 from apiserver.controllers.workload.pod_control import BURST, is_namespace_terminating
 from apiserver.controllers.workload.pod_owner import PodOwnerController
-from apiserver.controllers.workload.pods import batch_period_s, is_available, oldest_first
+from apiserver.controllers.workload.pods import batch_period_s, is_available, oldest_first, without_zeros
 from apiserver.errors import StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
@@ -38,7 +40,7 @@ The values are those of upstream's failedPodsBackoff.
 """
 
 
-class DaemonSetController(PodOwnerController):
+class DaemonSetController(PodOwnerController[api.DaemonSet, Never]):
     workers = 2
     resource = api.DAEMON_SETS
     kind = "DaemonSet"
@@ -56,26 +58,26 @@ class DaemonSetController(PodOwnerController):
 
     # ------------------------------------------------------------------------------------------------ events
 
-    def _delay_s(self, owner: Object) -> float:
+    def _delay_s(self, owner: api.DaemonSet) -> float:
         return batch_period_s(len(self._nodes.store))
 
-    def _owner_updated(self, old: Object, owner: Object) -> None:
+    def _owner_updated(self, old: api.DaemonSet, owner: api.DaemonSet) -> None:
         """A status write joins the next batch of pod changes. A new spec does not wait."""
         if old["spec"] == owner["spec"]:
             self.queue.add_after(key_of(owner), self._delay_s(owner))
         else:
             self.enqueue(owner)
 
-    def _owner_deleted(self, owner: Object) -> None:
+    def _owner_deleted(self, owner: api.DaemonSet) -> None:
         super()._owner_deleted(owner)
         for backoff_key in [backoff_key for backoff_key in self._failed if backoff_key[0] == owner["metadata"]["uid"]]:
             del self._failed[backoff_key]
 
-    def _node_changed(self, node: Object) -> None:
+    def _node_changed(self, node: api.Node) -> None:
         for owner in self._owners.list():
             self.enqueue(owner)
 
-    def _node_updated(self, old: Object, node: Object) -> None:
+    def _node_updated(self, old: api.Node, node: api.Node) -> None:
         """Handles changes of labels and taints, and ignores heartbeats. Cordoning a node also adds a taint."""
         same_labels = old["metadata"].get("labels") == node["metadata"].get("labels")
         if same_labels and (old.get("spec") or {}).get("taints") == (node.get("spec") or {}).get("taints"):
@@ -111,7 +113,7 @@ class DaemonSetController(PodOwnerController):
         owned = steady.find_other_pods(self._pods.owned_by(owner["metadata"]["uid"]))
         claimed = await claim(self._client, api.PODS, owner, self._pods, self.matcher(owner), owned=owned)
         nodes, pods, skipped = steady.split(self._nodes.list(), claimed)
-        by_node: dict[str, Objects] = {}
+        by_node: dict[str, list[api.Pod]] = {}
         for pod in oldest_first(pods):
             by_node.setdefault(node_of(pod), []).append(pod)
         eligibilities: dict[str, NodeEligibility] = {}
@@ -132,23 +134,25 @@ class DaemonSetController(PodOwnerController):
             raise failure
         live_hashes = {(pod["metadata"].get("labels") or {}).get(revisions.REVISION_LABEL) for pod in pods}
         live_hashes |= {node.hash_value for node in skipped}
-        live = [r["metadata"]["name"] for r in history.revisions if revisions.hash_of(r) in live_hashes]
+        live = [
+            revision["metadata"]["name"] for revision in history.revisions if revisions.hash_of(revision) in live_hashes
+        ]
         await revisions.truncate(self._client, owner, history, live)
         self._reconcile_when_available(key, owner, pods, now_s)
 
     async def _manage(
         self,
         key: str,
-        owner: Object,
+        owner: api.DaemonSet,
         eligibilities: dict[str, NodeEligibility],
-        by_node: dict[str, Objects],
+        by_node: dict[str, list[api.Pod]],
         skipped: list[SteadyNode],
         hash_value: str,
         now_s: float,
     ) -> None:
         """Creates and deletes daemon pods. `by_node` has the pods of each examined node, oldest first."""
         nodes_needing_pods: list[str] = []
-        to_delete: Objects = []
+        to_delete: list[api.Pod] = []
         for node, eligibility in eligibilities.items():
             missing, surplus = self._check_node(key, owner, node, eligibility, by_node.get(node, []), hash_value)
             nodes_needing_pods += missing
@@ -173,14 +177,20 @@ class DaemonSetController(PodOwnerController):
         await self._control.change(key, owner, create=create, delete=to_delete)
 
     def _check_node(
-        self, key: str, owner: Object, node: str, eligibility: NodeEligibility, pods: Objects, hash_value: str
-    ) -> tuple[list[str], Objects]:
+        self,
+        key: str,
+        owner: api.DaemonSet,
+        node: str,
+        eligibility: NodeEligibility,
+        pods: list[api.Pod],
+        hash_value: str,
+    ) -> tuple[list[str], list[api.Pod]]:
         """Returns the nodes that need a pod (`[node]` or `[]`) and the pods to delete. `pods` is sorted oldest first."""
         alive = [pod for pod in pods if not is_deleting(pod)]
         if not eligibility.stay:
             return [], alive
-        to_delete: Objects = []
-        running: Objects = []
+        to_delete: list[api.Pod] = []
+        running: list[api.Pod] = []
         for pod in alive:
             phase = (pod.get("status") or {}).get("phase")
             if phase not in ("Failed", "Succeeded"):
@@ -203,7 +213,7 @@ class DaemonSetController(PodOwnerController):
         old = [pod for pod in running if not is_updated(owner, pod, hash_value)]
         return ([node] if not running and not to_delete and eligibility.run else []), to_delete + new[1:] + old[1:]
 
-    def _may_replace(self, key: str, owner: Object, node: str) -> bool:
+    def _may_replace(self, key: str, owner: api.DaemonSet, node: str) -> bool:
         """Returns whether the backoff for replacing a failed pod on this node has expired."""
         now_s = self._clock.monotonic_s()
         backoff_key = (owner["metadata"]["uid"], node)
@@ -221,9 +231,9 @@ class DaemonSetController(PodOwnerController):
 
     async def _write_status(
         self,
-        owner: Object,
+        owner: api.DaemonSet,
         eligibilities: dict[str, NodeEligibility],
-        by_node: dict[str, Objects],
+        by_node: dict[str, list[api.Pod]],
         skipped: list[SteadyNode],
         hash_value: str,
         collisions: int,
@@ -234,7 +244,7 @@ class DaemonSetController(PodOwnerController):
         available = sum(_is_available(owner, pod, now_s) for pod in oldest)
         updated = sum(is_updated(owner, pod, hash_value) for pod in oldest)
         skipped_updated = [node for node in skipped if node.is_updated]
-        status: Object = {
+        status: api.DaemonSetStatus = {
             "currentNumberScheduled": len(oldest) + len(skipped),
             "numberMisscheduled": sum(
                 node in by_node for node, eligibility in eligibilities.items() if not eligibility.run
@@ -257,11 +267,11 @@ class DaemonSetController(PodOwnerController):
             "numberReady",
         )
         always += ("collisionCount",) if "collisionCount" in before else ()  # the server rejects its removal
-        status = {name: value for name, value in status.items() if value or name in always}
+        status = without_zeros(status, keep=always)
         if before.get("conditions"):
             status["conditions"] = before["conditions"]
         await self._update_status(self.resource, owner, status)
 
 
-def _is_available(owner: Object, pod: Object, now_s: float) -> bool:
+def _is_available(owner: api.DaemonSet, pod: api.Pod, now_s: float) -> bool:
     return is_available(pod, owner["spec"].get("minReadySeconds") or 0, now_s)

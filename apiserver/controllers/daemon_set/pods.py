@@ -9,10 +9,11 @@ import math
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from apiserver.client import Object, Objects, is_deleting
+from apiserver.client import is_deleting
 from apiserver.controllers.deployment.rollout import resolve_int_or_percent
 from apiserver.controllers.workload.pod_control import pod_from_template
 from apiserver.controllers.workload.revisions import REVISION_LABEL
+from apiserver.objects import api
 from apiserver.objects.placement.nodes import HARD_EFFECTS, node_matches, tolerates
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
@@ -29,7 +30,7 @@ _TOLERATED = (
 _TOLERATED_ON_HOST_NETWORK = ("node.kubernetes.io/network-unavailable", "NoSchedule")
 
 
-def build_pod(owner: Object, node: str, hash_value: str) -> Object:
+def build_pod(owner: api.DaemonSet, node: str, hash_value: str) -> api.Pod:
     """Builds the daemon pod for one node. The scheduler binds it, guided by a node affinity for only this node."""
     pod = pod_from_template(owner["spec"]["template"], owner)
     metadata, spec = pod["metadata"], pod["spec"]
@@ -39,7 +40,7 @@ def build_pod(owner: Object, node: str, hash_value: str) -> Object:
         labels[POD_GENERATION] = generation
     labels[REVISION_LABEL] = hash_value
     affinity = spec.setdefault("affinity", {})
-    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+    term: api.NodeSelectorTerm = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
     affinity.setdefault("nodeAffinity", {})["requiredDuringSchedulingIgnoredDuringExecution"] = {
         "nodeSelectorTerms": [term]
     }
@@ -47,17 +48,17 @@ def build_pod(owner: Object, node: str, hash_value: str) -> Object:
     return pod
 
 
-def _tolerations(spec: Object) -> Objects:
+def _tolerations(spec: api.PodSpec) -> list[api.Toleration]:
     tolerations = list(spec.get("tolerations") or ())
     wanted = [*_TOLERATED, *([_TOLERATED_ON_HOST_NETWORK] if spec.get("hostNetwork") else [])]
     for key, effect in wanted:
-        added = {"key": key, "operator": "Exists", "effect": effect}
+        added: api.Toleration = {"key": key, "operator": "Exists", "effect": effect}
         if added not in tolerations:
             tolerations.append(added)
     return tolerations
 
 
-def node_of(pod: Object) -> str:
+def node_of(pod: api.Pod) -> str:
     """Returns the node that the pod is bound to or that its affinity targets, or "" if there is none."""
     spec = pod.get("spec") or {}
     if spec.get("nodeName"):
@@ -78,20 +79,20 @@ class NodeEligibility(NamedTuple):
     stay: bool
 
 
-def node_eligibility(owner: Object, node: Object) -> NodeEligibility:
+def node_eligibility(owner: api.DaemonSet, node: api.Node) -> NodeEligibility:
     """Returns whether the node should have a pod. An existing pod stays if the node only gained a NoSchedule taint."""
     spec = owner["spec"]["template"].get("spec") or {}
     name = node["metadata"]["name"]
     is_chosen = spec.get("nodeName") in (None, "", name)
     if not is_chosen or not node_matches(spec, name, node["metadata"].get("labels") or {}):
         return NodeEligibility(run=False, stay=False)
-    hard = [t for t in (node.get("spec") or {}).get("taints") or () if t.get("effect") in HARD_EFFECTS]
+    hard = [taint for taint in (node.get("spec") or {}).get("taints") or () if taint.get("effect") in HARD_EFFECTS]
     tolerations = _tolerations(spec) if hard else []
     taints = [taint for taint in hard if not tolerates(tolerations, taint)]
     return NodeEligibility(run=not taints, stay=all(taint["effect"] != "NoExecute" for taint in taints))
 
 
-def is_updated(owner: Object, pod: Object, hash_value: str) -> bool:
+def is_updated(owner: api.DaemonSet, pod: api.Pod, hash_value: str) -> bool:
     labels = pod["metadata"].get("labels") or {}
     generation = (owner["metadata"].get("annotations") or {}).get(TEMPLATE_GENERATION)
     if generation and labels.get(POD_GENERATION) == generation:
@@ -99,7 +100,7 @@ def is_updated(owner: Object, pod: Object, hash_value: str) -> bool:
     return bool(hash_value) and labels.get(REVISION_LABEL) == hash_value
 
 
-def rolling_update_counts(owner: Object, desired: int) -> tuple[int, int]:
+def rolling_update_counts(owner: api.DaemonSet, desired: int) -> tuple[int, int]:
     """Returns (maxSurge, maxUnavailable) in pods. Both are rounded up, and they are never both 0."""
     rolling = (owner["spec"].get("updateStrategy") or {}).get("rollingUpdate") or {}
     surge = resolve_int_or_percent(rolling.get("maxSurge", 0), desired, math.ceil)
@@ -107,7 +108,7 @@ def rolling_update_counts(owner: Object, desired: int) -> tuple[int, int]:
     return surge, unavailable if surge or unavailable else 1
 
 
-def allows_surge(owner: Object) -> bool:
+def allows_surge(owner: api.DaemonSet) -> bool:
     strategy = owner["spec"].get("updateStrategy") or {}
     return strategy.get("type") != "OnDelete" and rolling_update_counts(owner, 100)[0] > 0
 
@@ -115,11 +116,11 @@ def allows_surge(owner: Object) -> bool:
 class DaemonPodPair(NamedTuple):
     """The non-terminating pods of one node: at most one of the new template and one of an old template."""
 
-    new: Object | None
-    old: Object | None
+    new: api.Pod | None
+    old: api.Pod | None
 
 
-def find_pair(owner: Object, pods: Objects, hash_value: str) -> DaemonPodPair | None:
+def find_pair(owner: api.DaemonSet, pods: list[api.Pod], hash_value: str) -> DaemonPodPair | None:
     """Splits a node's pods into new and old. Returns None if either group has more than one pod."""
     alive = [pod for pod in pods if not is_deleting(pod)]
     new = [pod for pod in alive if is_updated(owner, pod, hash_value)]
@@ -130,8 +131,12 @@ def find_pair(owner: Object, pods: Objects, hash_value: str) -> DaemonPodPair | 
 
 
 def plan_update(
-    owner: Object, by_node: Mapping[str, Objects], hash_value: str, desired: int, is_available: Callable[[Object], bool]
-) -> tuple[Objects, list[str]]:
+    owner: api.DaemonSet,
+    by_node: Mapping[str, list[api.Pod]],
+    hash_value: str,
+    desired: int,
+    is_available: Callable[[api.Pod], bool],
+) -> tuple[list[api.Pod], list[str]]:
     """Plans one rolling update step. Returns the old pods to delete, and the nodes that get a surge pod.
 
     Without surge, it deletes all old pods that are unavailable, and available ones within maxUnavailable. With surge,
@@ -156,12 +161,12 @@ def plan_update(
 
 
 def _plan_surge(
-    pairs: Mapping[str, DaemonPodPair | None], max_surge: int, is_available: Callable[[Object], bool]
-) -> tuple[Objects, list[str]]:
+    pairs: Mapping[str, DaemonPodPair | None], max_surge: int, is_available: Callable[[api.Pod], bool]
+) -> tuple[list[api.Pod], list[str]]:
     surging = 0
     replaceable: list[str] = []
     candidates: list[str] = []
-    to_delete: Objects = []
+    to_delete: list[api.Pod] = []
     for node, pair in pairs.items():
         if pair is None:
             surging += 1

@@ -11,17 +11,17 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.client import Object, Objects
 from apiserver.controllers.daemon_set.pods import is_updated, node_of, rolling_update_counts
 from apiserver.controllers.workload.pods import is_active, is_available
 from apiserver.controllers.workload.revisions import REVISION_LABEL
+from apiserver.objects import api
 
 
 class SteadyNode(NamedTuple):
     """A steady node, its pod, whether that pod has the current template, and the hash of the pod's revision."""
 
-    node: Object
-    pod: Object
+    node: api.Node
+    pod: api.Pod
     is_updated: bool
     hash_value: str | None
 
@@ -29,12 +29,12 @@ class SteadyNode(NamedTuple):
 class SteadyNodes:
     """The steady nodes of one DaemonSet. A reconcile calls `find_other_pods`, `split` and `remember`, in that order."""
 
-    def __init__(self, owner: Object, hash_value: str) -> None:
+    def __init__(self, owner: api.DaemonSet, hash_value: str) -> None:
         self._owner = owner
         self._hash_value = hash_value
         self._by_name: dict[str, SteadyNode] = {}
 
-    def is_valid_for(self, owner: Object, hash_value: str) -> bool:
+    def is_valid_for(self, owner: api.DaemonSet, hash_value: str) -> bool:
         """Returns whether the DaemonSet is unchanged. One of its annotations has the generation of the template."""
         return (
             hash_value == self._hash_value
@@ -43,7 +43,7 @@ class SteadyNodes:
             and owner["metadata"].get("annotations") == self._owner["metadata"].get("annotations")
         )
 
-    def find_other_pods(self, owned: Objects) -> Objects:
+    def find_other_pods(self, owned: list[api.Pod]) -> list[api.Pod]:
         """Forgets the nodes whose pod has changed or is gone. Returns the pods in `owned` that are not known as steady."""
         others = {id(pod): pod for pod in owned}
         for name, steady in list(self._by_name.items()):
@@ -51,12 +51,14 @@ class SteadyNodes:
                 del self._by_name[name]
         return list(others.values())
 
-    def split(self, nodes: Objects, other_pods: Objects) -> tuple[Objects, Objects, list[SteadyNode]]:
+    def split(
+        self, nodes: list[api.Node], other_pods: list[api.Pod]
+    ) -> tuple[list[api.Node], list[api.Pod], list[SteadyNode]]:
         """Returns the nodes to examine, the pods to examine, and the nodes that only need to be counted."""
         with_other_pods = set(map(node_of, other_pods))
         # A step of a rolling update chooses among the first nodes with an old pod, so these are examined too.
         missing_candidates = max(rolling_update_counts(self._owner, len(nodes)))
-        examined: Objects = []
+        examined: list[api.Node] = []
         skipped: dict[str, SteadyNode] = {}
         for node in nodes:
             name = node["metadata"]["name"]
@@ -73,7 +75,7 @@ class SteadyNodes:
         self._by_name = skipped
         return examined, pods, list(skipped.values())
 
-    def remember(self, node: Object, pods: Objects, now_s: float) -> None:
+    def remember(self, node: api.Node, pods: list[api.Pod], now_s: float) -> None:
         """Remembers an eligible node if it is steady. `pods` has all of the DaemonSet's pods on that node."""
         if len(pods) != 1:
             return

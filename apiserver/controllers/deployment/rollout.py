@@ -13,8 +13,9 @@ import math
 from collections.abc import Callable
 from typing import NamedTuple
 
-from apiserver.client import Object, Objects, is_deleting
-from apiserver.controllers.workload.pods import annotation_int, oldest_first
+from apiserver.client import Object, is_deleting
+from apiserver.controllers.workload.pods import annotation_int, oldest_first, without_zeros
+from apiserver.objects import api
 from apiserver.objects.meta import MAX_SUBDOMAIN, NAME_ALPHABET, deep_copy
 
 TEMPLATE_HASH = "pod-template-hash"
@@ -27,14 +28,14 @@ MAX_REPLICAS = "deployment.kubernetes.io/max-replicas"
 class Resize(NamedTuple):
     """The number of replicas that a ReplicaSet should get."""
 
-    replica_set: Object
+    replica_set: api.ReplicaSet
     replicas: int
 
 
 # ------------------------------------------------------------------------------------------------ templates
 
 
-def template_hash(template: Object, collisions: int = 0) -> str:
+def template_hash(template: api.PodTemplateSpec, collisions: int = 0) -> str:
     """Returns the 32-bit FNV-1a hash of the template as canonical JSON, in Kubernetes' alphabet for names.
 
     kube-controller-manager hashes a dump of the Go struct instead. The difference is harmless: the values are never compared.
@@ -52,19 +53,19 @@ def replica_set_name(deployment_name: str, hash_value: str) -> str:
     return deployment_name[: MAX_SUBDOMAIN - len(suffix)] + suffix
 
 
-def same_template(left: Object, right: Object) -> bool:
+def same_template(left: api.PodTemplateSpec, right: api.PodTemplateSpec) -> bool:
     """Returns whether two templates are equal, apart from the label pod-template-hash and empty fields."""
     return _normalized(left) == _normalized(right)
 
 
-def _normalized(template: Object) -> Object:
-    metadata = dict(template.get("metadata") or {})
-    metadata["labels"] = {k: v for k, v in (metadata.get("labels") or {}).items() if k != TEMPLATE_HASH}
+def _normalized(template: api.PodTemplateSpec) -> Object:
+    metadata = (template.get("metadata") or {}).copy()
+    metadata["labels"] = {key: value for key, value in (metadata.get("labels") or {}).items() if key != TEMPLATE_HASH}
     metadata.pop("creationTimestamp", None)
-    return {"metadata": {k: v for k, v in metadata.items() if v}, "spec": template.get("spec")}
+    return {"metadata": without_zeros(metadata), "spec": template.get("spec")}
 
 
-def with_hash(template: Object, value: str) -> Object:
+def with_hash(template: api.PodTemplateSpec, value: str) -> api.PodTemplateSpec:
     """Returns a copy of the template with the hash in its labels."""
     labeled = deep_copy(template)
     metadata = labeled.setdefault("metadata", {})
@@ -75,20 +76,20 @@ def with_hash(template: Object, value: str) -> Object:
 # ------------------------------------------------------------------------------------------------ sizes
 
 
-def desired(replica_set: Object) -> int:
-    return int(replica_set["spec"].get("replicas") or 0)
+def desired(workload: api.Deployment | api.ReplicaSet) -> int:
+    return int(workload["spec"].get("replicas") or 0)
 
 
-def available(replica_set: Object) -> int:
+def available(replica_set: api.ReplicaSet) -> int:
     return int((replica_set.get("status") or {}).get("availableReplicas") or 0)
 
 
-def is_recreate(deployment: Object) -> bool:
+def is_recreate(deployment: api.Deployment) -> bool:
     """Returns whether all old pods are deleted before new ones are created (strategy Recreate)."""
     return (deployment["spec"].get("strategy") or {}).get("type") == "Recreate"
 
 
-def resolve_limits(deployment: Object) -> tuple[int, int]:
+def resolve_limits(deployment: api.Deployment) -> tuple[int, int]:
     """Returns (maxSurge, maxUnavailable) in pods, or (0, 0) for the strategy Recreate.
 
     Percentages are rounded up for maxSurge and down for maxUnavailable. If both are 0, maxUnavailable becomes 1.
@@ -114,7 +115,7 @@ def resolve_int_or_percent(value: int | str | None, replicas: int, rounded: Call
 # ------------------------------------------------------------------------------------------------ rolling update
 
 
-def next_new_size(deployment: Object, replica_sets: Objects, new: Object) -> int:
+def next_new_size(deployment: api.Deployment, replica_sets: list[api.ReplicaSet], new: api.ReplicaSet) -> int:
     """Returns the size that the new ReplicaSet may have now: up to spec.replicas, within maxSurge."""
     replicas = desired(deployment)
     if desired(new) >= replicas or is_recreate(deployment):
@@ -124,7 +125,9 @@ def next_new_size(deployment: Object, replica_sets: Objects, new: Object) -> int
     return desired(new) + max(min(headroom, replicas - desired(new)), 0)
 
 
-def scale_down_old(deployment: Object, replica_sets: Objects, old: Objects, new: Object) -> list[Resize]:
+def scale_down_old(
+    deployment: api.Deployment, replica_sets: list[api.ReplicaSet], old: list[api.ReplicaSet], new: api.ReplicaSet
+) -> list[Resize]:
     """Plans the scale-down of old ReplicaSets: unavailable replicas first, then as far as maxUnavailable allows.
 
     Unavailable replicas of the new ReplicaSet count too, so that a faulty template cannot stop the whole Deployment.
@@ -149,13 +152,14 @@ def scale_down_old(deployment: Object, replica_sets: Objects, old: Objects, new:
         healthy = min(max(spare, 0), sizes[uid])
         sizes[uid] -= healthy
         spare -= healthy
-    return [Resize(r, sizes[r["metadata"]["uid"]]) for r in ordered if sizes[r["metadata"]["uid"]] != desired(r)]
+    resizes = [Resize(replica_set, sizes[replica_set["metadata"]["uid"]]) for replica_set in ordered]
+    return [resize for resize in resizes if resize.replicas != desired(resize.replica_set)]
 
 
 # ------------------------------------------------------------------------------------------------ scaling
 
 
-def is_scaling(deployment: Object, replica_sets: Objects) -> bool:
+def is_scaling(deployment: api.Deployment, replica_sets: list[api.ReplicaSet]) -> bool:
     """Returns whether spec.replicas has changed since an active ReplicaSet was last resized."""
     return any(
         desired(replica_set)
@@ -165,14 +169,14 @@ def is_scaling(deployment: Object, replica_sets: Objects) -> bool:
     )
 
 
-def scale(deployment: Object, new: Object | None, old: Objects) -> list[Resize]:
+def scale(deployment: api.Deployment, new: api.ReplicaSet | None, old: list[api.ReplicaSet]) -> list[Resize]:
     """Returns the new sizes after spec.replicas has changed.
 
     If only one ReplicaSet has replicas, it gets all of them. After a finished rollout, the old ReplicaSets get 0.
     During a rollout, each ReplicaSet changes in proportion to its size, and the largest gets the rounding remainder.
     """
-    everything = [*old, *([new] if new is not None else [])]
-    active = [replica_set for replica_set in everything if desired(replica_set) > 0]
+    replica_sets = [*old, *([new] if new is not None else [])]
+    active = [replica_set for replica_set in replica_sets if desired(replica_set) > 0]
     replicas = desired(deployment)
     if len(active) <= 1:
         chosen = active[0] if active else new
@@ -197,10 +201,10 @@ def scale(deployment: Object, new: Object | None, old: Objects) -> list[Resize]:
         sizes.append(desired(replica_set) + share)
         left -= share
     sizes[0] = max(sizes[0] + left, 0)
-    return [Resize(r, size) for r, size in zip(ordered, sizes, strict=True)]
+    return [Resize(replica_set, size) for replica_set, size in zip(ordered, sizes, strict=True)]
 
 
-def _proportion(replica_set: Object, allowed: int, replicas: int) -> int:
+def _proportion(replica_set: api.ReplicaSet, allowed: int, replicas: int) -> int:
     """Returns the ReplicaSet's proportional size change, based on the Deployment's maximum at its last resize."""
     if replicas == 0:
         return -desired(replica_set)
@@ -208,7 +212,7 @@ def _proportion(replica_set: Object, allowed: int, replicas: int) -> int:
     return math.floor(desired(replica_set) * allowed / before + 0.5) - desired(replica_set)
 
 
-def _is_saturated(deployment: Object, new: Object) -> bool:
+def _is_saturated(deployment: api.Deployment, new: api.ReplicaSet) -> bool:
     replicas = desired(deployment)
     return desired(new) == replicas and annotation_int(new, DESIRED_REPLICAS) == replicas and available(new) == replicas
 
@@ -216,18 +220,23 @@ def _is_saturated(deployment: Object, new: Object) -> bool:
 # ------------------------------------------------------------------------------------------------ history
 
 
-def expired_history(deployment: Object, old: Objects) -> Objects:
+def expired_history(deployment: api.Deployment, old: list[api.ReplicaSet]) -> list[api.ReplicaSet]:
     """Returns the empty old ReplicaSets beyond revisionHistoryLimit, lowest revision first."""
     limit = deployment["spec"].get("revisionHistoryLimit")
     if limit is None:
         return []
     kept = [replica_set for replica_set in old if not is_deleting(replica_set)]
-    kept.sort(key=lambda r: (annotation_int(r, REVISION), r["metadata"].get("creationTimestamp") or ""))
+    kept.sort(
+        key=lambda replica_set: (
+            annotation_int(replica_set, REVISION),
+            replica_set["metadata"].get("creationTimestamp") or "",
+        )
+    )
     surplus = kept[: max(len(kept) - limit, 0)]
     return [replica_set for replica_set in surplus if _is_settled_empty(replica_set)]
 
 
-def _is_settled_empty(replica_set: Object) -> bool:
+def _is_settled_empty(replica_set: api.ReplicaSet) -> bool:
     status = replica_set.get("status") or {}
     is_observed = status.get("observedGeneration", 0) >= replica_set["metadata"].get("generation", 0)
     return desired(replica_set) == 0 and not status.get("replicas") and is_observed

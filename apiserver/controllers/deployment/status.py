@@ -13,39 +13,45 @@ Upstream: pkg/controller/deployment/progress.go and sync.go (calculateStatus).
 
 from __future__ import annotations
 
-from apiserver.client import Object, Objects, find_condition
+from typing import Literal, cast
+
+from apiserver.client import find_condition
 from apiserver.controllers.deployment.rollout import desired, resolve_limits
+from apiserver.controllers.workload.pods import without_zeros
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import format_time, parse_time, set_condition
 
 NO_DEADLINE = 2147483647
-_PROGRESS = ("updatedReplicas", "readyReplicas", "availableReplicas")
+_ReplicaCount = Literal["replicas", "readyReplicas", "availableReplicas", "terminatingReplicas"]
 
 
-def _sum(replica_sets: Objects, field: str) -> int:
+def _sum(replica_sets: list[api.ReplicaSet], field: _ReplicaCount) -> int:
     """Returns the sum of a status field over the ReplicaSets."""
     return sum((replica_set.get("status") or {}).get(field) or 0 for replica_set in replica_sets)
 
 
-def calculate_status(deployment: Object, new: Object | None, old: Objects, now_s: float) -> Object:
+def calculate_status(
+    deployment: api.Deployment, new: api.ReplicaSet | None, old: list[api.ReplicaSet], now_s: float
+) -> api.DeploymentStatus:
     """Computes the status without evaluating progress, as for a paused or scaling Deployment.
 
     `deployment` has the status as last written.
     """
     newest = [new] if new is not None else []
-    everything = [*newest, *old]
-    available = _sum(everything, "availableReplicas")
-    status: Object = {"observedGeneration": deployment["metadata"].get("generation", 0)}
-    counts = {
-        "replicas": _sum(everything, "replicas"),
+    replica_sets = [*newest, *old]
+    available = _sum(replica_sets, "availableReplicas")
+    status: api.DeploymentStatus = {"observedGeneration": deployment["metadata"].get("generation", 0)}
+    counts: api.DeploymentStatus = {
+        "replicas": _sum(replica_sets, "replicas"),
         "updatedReplicas": _sum(newest, "replicas"),
-        "readyReplicas": _sum(everything, "readyReplicas"),
+        "readyReplicas": _sum(replica_sets, "readyReplicas"),
         "availableReplicas": available,
-        "unavailableReplicas": max(sum(map(desired, everything)) - available, 0),
+        "unavailableReplicas": max(sum(map(desired, replica_sets)) - available, 0),
     }
-    status.update((name, count) for name, count in counts.items() if count)
+    status.update(without_zeros(counts))
     if is_enabled("DeploymentReplicaSetTerminatingReplicas"):
-        status["terminatingReplicas"] = _sum(everything, "terminatingReplicas")
+        status["terminatingReplicas"] = _sum(replica_sets, "terminatingReplicas")
     old_status = deployment.get("status") or {}
     if "collisionCount" in old_status:
         status["collisionCount"] = old_status["collisionCount"]
@@ -59,7 +65,9 @@ def calculate_status(deployment: Object, new: Object | None, old: Objects, now_s
     return status
 
 
-def build_status(deployment: Object, new: Object | None, old: Objects, now_s: float) -> Object:
+def build_status(
+    deployment: api.Deployment, new: api.ReplicaSet | None, old: list[api.ReplicaSet], now_s: float
+) -> api.DeploymentStatus:
     """Computes the status during and after a rollout."""
     status = calculate_status(deployment, new, old, now_s)
     _update_progressing(deployment, new, status, now_s)
@@ -70,14 +78,15 @@ def build_status(deployment: Object, new: Object | None, old: Objects, now_s: fl
         if failure is not None and failure.get("status") == "True":
             if reported.get("reason") == failure.get("reason") and reported.get("status") == "True":
                 return status  # the condition keeps its message and its position
-            conditions.append({**failure, "lastUpdateTime": failure.get("lastTransitionTime")})
+            copied = {**failure, "lastUpdateTime": failure.get("lastTransitionTime")}
+            conditions.append(cast(api.DeploymentCondition, copied))  # the types do not know that a time may be null
             break
     status["conditions"] = conditions
     return status
 
 
 def set_deployment_condition(
-    status: Object, type: str, value: str, reason: str, message: str, now_s: float, **fields: str
+    status: api.DeploymentStatus, type: str, value: str, reason: str, message: str, now_s: float, **fields: str
 ) -> None:
     """Sets a condition in the status, in place. `fields` are additional fields of the condition.
 
@@ -90,7 +99,7 @@ def set_deployment_condition(
         status["conditions"] = sorted(status["conditions"], key=lambda other: other["type"] == type)
 
 
-def sync_paused_condition(deployment: Object, now_s: float) -> bool:
+def sync_paused_condition(deployment: api.Deployment, now_s: float) -> bool:
     """Updates the condition Progressing if the Deployment was paused or resumed. Returns whether it was updated.
 
     A resumed rollout gets a new deadline.
@@ -108,7 +117,7 @@ def sync_paused_condition(deployment: Object, now_s: float) -> bool:
     return True
 
 
-def start_progress_deadline(deployment: Object, new: Object, now_s: float) -> None:
+def start_progress_deadline(deployment: api.Deployment, new: api.ReplicaSet, now_s: float) -> None:
     """Starts the progress deadline if the new ReplicaSet exists but the condition Progressing does not."""
     if has_deadline(deployment) and find_condition(deployment, "Progressing") is None:
         message = f'Found new replica set "{new["metadata"]["name"]}"'
@@ -117,7 +126,7 @@ def start_progress_deadline(deployment: Object, new: Object, now_s: float) -> No
         )
 
 
-def is_complete(deployment: Object, status: Object) -> bool:
+def is_complete(deployment: api.Deployment, status: api.DeploymentStatus) -> bool:
     """Returns whether all replicas have the current template and are available, and no old ones are left."""
     replicas = desired(deployment)
     return (
@@ -128,11 +137,13 @@ def is_complete(deployment: Object, status: Object) -> bool:
     )
 
 
-def has_deadline(deployment: Object) -> bool:
+def has_deadline(deployment: api.Deployment) -> bool:
     return (deployment["spec"].get("progressDeadlineSeconds") or NO_DEADLINE) != NO_DEADLINE
 
 
-def _update_progressing(deployment: Object, new: Object | None, status: Object, now_s: float) -> None:
+def _update_progressing(
+    deployment: api.Deployment, new: api.ReplicaSet | None, status: api.DeploymentStatus, now_s: float
+) -> None:
     """Sets or removes the condition Progressing."""
     if not has_deadline(deployment):
         status["conditions"] = [condition for condition in status["conditions"] if condition["type"] != "Progressing"]
@@ -158,13 +169,19 @@ def _update_progressing(deployment: Object, new: Object | None, status: Object, 
         set_deployment_condition(status, "Progressing", "False", "ProgressDeadlineExceeded", message, now_s)
 
 
-def _has_progressed(before: Object, now: Object) -> bool:
+def _has_progressed(before: api.DeploymentStatus, now: api.DeploymentStatus) -> bool:
     """Returns whether there are more updated, ready or available replicas than before, or fewer old ones."""
-    grown = {name: now.get(name, 0) - before.get(name, 0) for name in ("replicas", *_PROGRESS)}
-    return grown["replicas"] < grown["updatedReplicas"] or any(grown[name] > 0 for name in _PROGRESS)
+    added = now.get("replicas", 0) - before.get("replicas", 0)
+    newly_updated = now.get("updatedReplicas", 0) - before.get("updatedReplicas", 0)
+    return (
+        added < newly_updated
+        or newly_updated > 0
+        or now.get("readyReplicas", 0) > before.get("readyReplicas", 0)
+        or now.get("availableReplicas", 0) > before.get("availableReplicas", 0)
+    )
 
 
-def deadline_in_s(deployment: Object, progressing: Object | None, now_s: float) -> float:
+def deadline_in_s(deployment: api.Deployment, progressing: api.DeploymentCondition | None, now_s: float) -> float:
     """Returns the seconds until the progress deadline.
 
     The result is infinite if there is no deadline, or if the rollout is paused, complete or timed out.

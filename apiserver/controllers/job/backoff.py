@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.client import Object, find_condition, is_deleting
+from apiserver.client import find_condition, is_deleting
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 from kvcluster.support.timing.clock import backoff_s
 
@@ -40,7 +41,7 @@ class JobBackoff(NamedTuple):
 NO_BACKOFF = JobBackoff()
 
 
-def finished_s(pod: Object) -> float:
+def finished_s(pod: api.Pod) -> float:
     """Returns when a pod finished, in seconds since the epoch, from the best timestamp available."""
     containers = (pod.get("status") or {}).get("containerStatuses") or ()
     times = [((container.get("state") or {}).get("terminated") or {}).get("finishedAt") for container in containers]

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
-from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
+from apiserver.client import controller_of, is_deleting, key_of
 from apiserver.client import is_finished as is_pod_finished
 from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.job.backoff import NO_BACKOFF, JobBackoff
@@ -71,10 +71,10 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
         self._replaced: dict[str, set[str]] = {}  # by Job UID: the resourceVersions that status writes have replaced
 
-    def _delay_s(self, owner: Object) -> float:
+    def _delay_s(self, owner: api.Job) -> float:
         return max(self._delays.job_batch_s, 10 * batch_period_s(owner["spec"].get("parallelism") or 0))
 
-    def matcher(self, owner: Object) -> Callable[[Object], bool]:
+    def matcher(self, owner: api.Job) -> Callable[[api.Pod], bool]:
         """Returns the pod predicate. A Job without a selector matches the pods that it controls."""
         if owner["spec"].get("selector"):
             return super().matcher(owner)
@@ -83,12 +83,12 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
 
     # ------------------------------------------------------------------------------------------------ events
 
-    def _owner_updated(self, old: Object, owner: Object) -> None:
+    def _owner_updated(self, old: api.Job, owner: api.Job) -> None:
         if old["metadata"].get("generation") != owner["metadata"].get("generation"):
             self._batch_ends_s.pop(key_of(owner), None)  # as upstream, a new spec does not wait
         super()._owner_updated(old, owner)
 
-    def _owner_deleted(self, owner: Object) -> None:
+    def _owner_deleted(self, owner: api.Job) -> None:
         super()._owner_deleted(owner)
         self._batch_ends_s.pop(key_of(owner), None)
         self._backoffs.pop(owner["metadata"]["uid"], None)
@@ -96,12 +96,12 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         for pod in self._pods.owned_by(owner["metadata"]["uid"]):
             self._release_orphan(pod)
 
-    def _pod_added(self, pod: Object) -> None:
+    def _pod_added(self, pod: api.Pod) -> None:
         super()._pod_added(pod)
         if controller_of(pod) is not None:
             self._release_orphan(pod)
 
-    def _pod_updated(self, old: Object, pod: Object) -> None:
+    def _pod_updated(self, old: api.Pod, pod: api.Pod) -> None:
         self._counted.discard(pod["metadata"]["uid"])
         if not _is_tracked(pod):
             self._released.discard(pod["metadata"]["uid"])
@@ -110,7 +110,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         super()._pod_updated(old, pod)
         self._release_orphan(pod)
 
-    def _begin_batch(self, finished_pod: Object) -> None:
+    def _begin_batch(self, finished_pod: api.Pod) -> None:
         """Makes the Job wait a whole batch period after the first pod that has finished since its last reconcile.
 
         The states of a simulated pod last as long as a batch. So the batch of the previous state would often end just
@@ -120,16 +120,16 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         if job is not None:
             self._batch_ends_s.setdefault(key_of(job), self._clock.monotonic_s() + self._delays.job_batch_s)
 
-    def _is_relevant(self, old: Object, pod: Object) -> bool:
+    def _is_relevant(self, old: api.Pod, pod: api.Pod) -> bool:
         is_counted = _is_tracked(old) != _is_tracked(pod) or restarts(old) != restarts(pod)
         return is_counted or super()._is_relevant(old, pod)
 
-    def _pod_deleted(self, pod: Object) -> None:
+    def _pod_deleted(self, pod: api.Pod) -> None:
         self._released.discard(pod["metadata"]["uid"])
         self._counted.discard(pod["metadata"]["uid"])
         super()._pod_deleted(pod)
 
-    def _release_orphan(self, pod: Object) -> None:
+    def _release_orphan(self, pod: api.Pod) -> None:
         """Removes the finalizer from a pod whose Job is gone, since nothing will count it."""
         if _is_tracked(pod) and owner_of(pod, "Job", self._owners) is None:
             self.queue.add(OrphanedPod(key_of(pod)))
@@ -167,7 +167,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         job = deep_copy(cached)
         await self._sync(key, job, await self._claim_uncounted_pods(job))
 
-    async def _claim_uncounted_pods(self, job: Object) -> Objects:
+    async def _claim_uncounted_pods(self, job: api.Job) -> list[api.Pod]:
         """Adopts and releases pods, and returns those that can still affect the Job.
 
         Most pods of a long Job have finished and are counted. Such a pod is checked once more after each change, because it
@@ -184,7 +184,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
                 self._counted.add(pod["metadata"]["uid"])
         return pods
 
-    async def _sync(self, key: str, job: Object, pods: Objects) -> None:
+    async def _sync(self, key: str, job: api.Job, pods: list[api.Pod]) -> None:
         now_s = self._clock.now_s()
         before = deep_copy(job.get("status") or {})
         state = count_pods(job, pods, self._released, self._backoffs.get(job["metadata"]["uid"], NO_BACKOFF))
@@ -216,7 +216,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         deadline_s = seconds_until_deadline(job, now_s)
         self.reconcile_after(key, deadline_s, pod_plan.wait_s, self._expiry_s(key))
 
-    async def _apply_plan(self, key: str, job: Object, pod_plan: JobPlan, state: JobState) -> int:
+    async def _apply_plan(self, key: str, job: api.Job, pod_plan: JobPlan, state: JobState) -> int:
         """Creates or deletes the planned pods. Returns the change in the number of active pods."""
         if pod_plan.delete:
             # Remove the finalizer first, so that pods that the Job itself stops are not counted as failed. A pod that
@@ -238,17 +238,20 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
 
     # ------------------------------------------------------------------------------------------------ counting
 
-    async def _count(self, job: Object, before: Object, state: JobState, active: int, now_s: float) -> None:
+    async def _count(self, job: api.Job, before: api.JobStatus, state: JobState, active: int, now_s: float) -> None:
         """Writes the status, removes the finalizer from finished pods, and adds these pods to the counts in the status."""
         status = job["status"]
-        status.update(active=active, ready=state.ready, terminating=state.terminating)
-        status.update(succeeded=state.counted_succeeded, failed=state.counted_failed)
+        status.update({"active": active, "ready": state.ready, "terminating": state.terminating})
+        status.update({"succeeded": state.counted_succeeded, "failed": state.counted_failed})
         if state.succeeded_indexes is not None:
             status["completedIndexes"] = format_indexes(state.succeeded_indexes)
         if state.failed_indexes is not None:
             status["failedIndexes"] = format_indexes(state.failed_indexes)
-        uncounted = {"succeeded": state.uncounted_succeeded, "failed": state.uncounted_failed}
-        status["uncountedTerminatedPods"] = {name: uids for name, uids in uncounted.items() if uids}
+        uncounted: api.UncountedTerminatedPods = {
+            "succeeded": state.uncounted_succeeded,
+            "failed": state.uncounted_failed,
+        }
+        status["uncountedTerminatedPods"] = without_zeros(uncounted)
         is_done = active == 0 and not state.active and not state.terminating
         if state.finished:
             job = await self._write(job, before)
@@ -256,17 +259,17 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
             await finish_all(*(self._remove_finalizer(pod) for pod in state.finished), expected=ORDINARY_ERRORS)
             before = deep_copy(job["status"])
             status = job["status"]
-            for name in ("succeeded", "failed"):
-                status[name] = (status.get(name) or 0) + len(uncounted[name])
+            status["succeeded"] = (status.get("succeeded") or 0) + len(uncounted["succeeded"])
+            status["failed"] = (status.get("failed") or 0) + len(uncounted["failed"])
             status["uncountedTerminatedPods"] = {}
         event = enact_finished(job, now_s) if is_done else None
         await self._write(job, before)
         if event is not None:
             self._recorder.event(job, *event)
 
-    async def _write(self, job: Object, before: Object) -> Object:
+    async def _write(self, job: api.Job, before: api.JobStatus) -> api.Job:
         """Writes the status if it differs from `before`. Returns a copy of the stored Job, which the caller may change."""
-        status = {name: value for name, value in job["status"].items() if value or name in _POINTERS}
+        status = without_zeros(job["status"], keep=_POINTERS)
         if without_zeros(status) != without_zeros(before):
             with ignoring("NotFound"):
                 stored = await self._client.update_status(api.JOBS, {**job, "status": status})
@@ -289,7 +292,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
                     return
         await self._remove_finalizer(pod)
 
-    async def _remove_finalizer(self, pod: Object, *, unchanged: bool = False) -> bool:
+    async def _remove_finalizer(self, pod: api.Pod, *, unchanged: bool = False) -> bool:
         """Removes the finalizer from a pod. With `unchanged`, returns False instead if the pod has changed or is gone."""
         metadata = pod["metadata"]
         identity = {"uid": metadata["uid"], **({"resourceVersion": metadata["resourceVersion"]} if unchanged else {})}
@@ -307,5 +310,5 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         return True
 
 
-def _is_tracked(pod: Object) -> bool:
+def _is_tracked(pod: api.Pod) -> bool:
     return TRACKING in (pod["metadata"].get("finalizers") or ())

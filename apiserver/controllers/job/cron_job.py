@@ -18,20 +18,20 @@ from __future__ import annotations
 
 import copy
 from datetime import UTC, datetime
+from typing import cast
 from zoneinfo import ZoneInfo
 
-from apiserver.client import Object, Objects, controller_of, is_deleting, key_of, reference_to
+from apiserver.client import Object, controller_of, is_deleting, key_of, reference_to
 from apiserver.controllers.controller import Controller, ControllerContext, if_changed
 from apiserver.controllers.job.cron_timing import NeverFiresError, find_missed, next_time_s
 from apiserver.controllers.job.status import find_true_condition, is_finished
 from apiserver.controllers.workload.ownership import controller_reference, owner_of
 from apiserver.controllers.workload.pod_control import is_namespace_terminating
 from apiserver.errors import StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
 
-CRON_JOBS = "batch/v1/cronjobs"
-JOBS = "batch/v1/jobs"
 SCHEDULED_AT = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 RESYNC_S = 12 * 3600.0
 """The default of kube-controller-manager's --min-resync-period, after which it revisits a CronJob that it did not requeue."""
@@ -45,14 +45,14 @@ Upstream: nextScheduleDelta.
 class CronJobController(Controller):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._cron_jobs = context.informers.informer(CRON_JOBS)
+        self._cron_jobs = context.informers.informer(api.CRON_JOBS)
         self._cron_jobs.add_handler(on_add=self.enqueue, on_update=self._on_cron_job_updated)
-        self._jobs = context.informers.informer(JOBS)
+        self._jobs = context.informers.informer(api.JOBS)
         self._recorder = context.recorder("cronjob-controller")
         job_updated = if_changed(lambda job: (is_finished(job), controller_of(job)), self._on_job_event)
         self._jobs.add_handler(on_add=self._on_job_event, on_update=job_updated, on_delete=self._on_job_event)
 
-    def _on_cron_job_updated(self, old: Object, new: Object) -> None:
+    def _on_cron_job_updated(self, old: api.CronJob, new: api.CronJob) -> None:
         """As upstream, a new schedule only sets the timer. A time that it has already missed waits for the next reconcile."""
         if all(old["spec"].get(field) == new["spec"].get(field) for field in ("schedule", "timeZone")):
             self.enqueue(new)
@@ -69,7 +69,7 @@ class CronJobController(Controller):
     def _enqueue_at(self, key: str, time_s: float) -> None:
         self.queue.add_after(key, time_s + NEXT_DELTA_S - self._clock.now_s(), is_routine=True)
 
-    def _on_job_event(self, job: Object) -> None:
+    def _on_job_event(self, job: api.Job) -> None:
         owner = owner_of(job, "CronJob", self._cron_jobs)
         if owner is not None:
             self.enqueue(owner)
@@ -90,11 +90,11 @@ class CronJobController(Controller):
         if not is_deleting(cron_job) and not cron_job["spec"].get("suspend"):
             next_s = await self._follow_schedule(cron_job, jobs, before.get("active") or [])
         if cron_job["status"] != before:
-            await self._update_status(CRON_JOBS, cron_job, cron_job["status"])
+            await self._update_status(api.CRON_JOBS, cron_job, cron_job["status"])
         if next_s is not None:
             self._enqueue_at(key, next_s)
 
-    def _update_active(self, cron_job: Object, jobs: Objects) -> None:
+    def _update_active(self, cron_job: api.CronJob, jobs: list[api.Job]) -> None:
         """Updates status.active: removes Jobs that are finished or gone, and records events for them."""
         status = cron_job.setdefault("status", {})
         known = {job["metadata"]["uid"]: job for job in jobs}
@@ -118,27 +118,33 @@ class CronJobController(Controller):
             else:
                 message = f"Saw a job that the controller did not create or forgot: {job['metadata']['name']}"
                 self._recorder.event(cron_job, "Warning", "UnexpectedJob", message)
-        _set_or_remove(status, "active", kept)
+        status["active"] = kept
+        if not kept:
+            del status["active"]
         # A completionTime is null if a client has set it to Go's zero time.
         done = [job["status"].get("completionTime") or "" for job in jobs if find_true_condition(job, "Complete")]
         latest = max([*done, status.get("lastSuccessfulTime") or ""])
-        _set_or_remove(status, "lastSuccessfulTime", latest)
+        status["lastSuccessfulTime"] = latest
+        if not latest:
+            del status["lastSuccessfulTime"]
 
-    async def _prune_finished_jobs(self, cron_job: Object, jobs: Objects) -> Objects:
+    async def _prune_finished_jobs(self, cron_job: api.CronJob, jobs: list[api.Job]) -> list[api.Job]:
         """Deletes finished Jobs beyond the history limits. Returns the remaining Jobs."""
         deleted = set()
-        for type, field, default in (
-            ("Complete", "successfulJobsHistoryLimit", 3),
-            ("Failed", "failedJobsHistoryLimit", 1),
+        for type, limit in (
+            ("Complete", cron_job["spec"].get("successfulJobsHistoryLimit", 3)),
+            ("Failed", cron_job["spec"].get("failedJobsHistoryLimit", 1)),
         ):
             finished = [job for job in jobs if find_true_condition(job, type)]
             finished.sort(key=lambda job: (job["status"].get("startTime") or "", job["metadata"]["name"]))
-            for job in finished[: max(len(finished) - cron_job["spec"].get(field, default), 0)]:
+            for job in finished[: max(len(finished) - limit, 0)]:
                 await self._delete(cron_job, job)
                 deleted.add(job["metadata"]["uid"])
         return [job for job in jobs if job["metadata"]["uid"] not in deleted]
 
-    async def _follow_schedule(self, cron_job: Object, jobs: Objects, stored_active: Objects) -> float | None:
+    async def _follow_schedule(
+        self, cron_job: api.CronJob, jobs: list[api.Job], stored_active: list[api.ObjectReference]
+    ) -> float | None:
         """Creates the Job that is due. Returns the time of the next reconcile in Unix seconds, or None if there is none.
 
         `stored_active` is status.active as it was before this reconcile.
@@ -177,7 +183,7 @@ class CronJobController(Controller):
                 return now_s + RESYNC_S
         return next_time_s(cron_job, schedule, now_s)
 
-    def _parse_schedule(self, cron_job: Object) -> Schedule | None:
+    def _parse_schedule(self, cron_job: api.CronJob) -> Schedule | None:
         """Returns the schedule. If it is invalid, records an Event and returns None."""
         spec = cron_job["spec"]
         try:
@@ -192,41 +198,41 @@ class CronJobController(Controller):
 
     # ------------------------------------------------------------------------------------------------ writes
 
-    async def _create(self, cron_job: Object, name: str, due_s: float) -> bool:
+    async def _create(self, cron_job: api.CronJob, name: str, due_s: float) -> bool:
         """Creates a Job and records it in the status. Returns False if its name is taken, or the namespace is terminating."""
         built = build_job(cron_job, name, due_s)
         try:
-            job = await self._client.create(JOBS, built)
+            job = await self._client.create(api.JOBS, built)
         except StatusError as error:
             if is_namespace_terminating(error):
                 return False
             if error.reason != "AlreadyExists":
                 self._recorder.event(cron_job, "Warning", "FailedCreate", f"Error creating job: {error.message}")
                 raise
-            job = await self._client.get(JOBS, name, cron_job["metadata"]["namespace"])
+            job = await self._client.get(api.JOBS, name, cron_job["metadata"]["namespace"])
             if (controller_of(job) or {}).get("uid") != cron_job["metadata"]["uid"]:
                 return False
         else:
             self._recorder.event(cron_job, "Normal", "SuccessfulCreate", f"Created job {name}")
         status = cron_job["status"]
-        others = [r for r in status.get("active") or () if r["uid"] != job["metadata"]["uid"]]
+        others = [reference for reference in status.get("active") or () if reference["uid"] != job["metadata"]["uid"]]
         status["active"] = others if is_finished(job) else [*others, reference_to(job)]
         status["lastScheduleTime"] = format_time(due_s)
         return True
 
-    async def _delete_active_jobs(self, cron_job: Object, jobs: Objects) -> None:
+    async def _delete_active_jobs(self, cron_job: api.CronJob, jobs: list[api.Job]) -> None:
         status = cron_job["status"]
         running = {reference["uid"] for reference in status.get("active") or ()}
         for job in jobs:
             if job["metadata"]["uid"] in running:
                 await self._delete(cron_job, job)
-        _set_or_remove(status, "active", [])
+        status.pop("active", None)
 
-    async def _delete(self, cron_job: Object, job: Object) -> None:
+    async def _delete(self, cron_job: api.CronJob, job: api.Job) -> None:
         metadata = job["metadata"]
         try:
             await self._client.delete(
-                JOBS, metadata["name"], metadata["namespace"], uid=metadata["uid"], propagation_policy="Background"
+                api.JOBS, metadata["name"], metadata["namespace"], uid=metadata["uid"], propagation_policy="Background"
             )
         except StatusError as error:
             if error.reason in ("NotFound", "Conflict"):
@@ -236,12 +242,13 @@ class CronJobController(Controller):
         self._recorder.event(cron_job, "Normal", "SuccessfulDelete", f"Deleted job {metadata['name']}")
 
 
-def build_job(cron_job: Object, name: str, due_s: float) -> Object:
+def build_job(cron_job: api.CronJob | Object, name: str, due_s: float) -> api.Job:
+    cron_job = cast(api.CronJob, cron_job)  # it may be a user's manifest
     template = cron_job["spec"]["jobTemplate"]
     metadata = template.get("metadata") or {}
     zone = cron_job["spec"].get("timeZone")
     when = datetime.fromtimestamp(due_s, ZoneInfo(zone) if zone else UTC).isoformat().replace("+00:00", "Z")
-    job_metadata: Object = {
+    job_metadata: api.ObjectMeta = {
         "name": name,
         "namespace": cron_job["metadata"]["namespace"],
         "annotations": {**(metadata.get("annotations") or {}), SCHEDULED_AT: when},
@@ -250,10 +257,3 @@ def build_job(cron_job: Object, name: str, due_s: float) -> Object:
     if metadata.get("labels"):
         job_metadata["labels"] = dict(metadata["labels"])
     return {"apiVersion": "batch/v1", "kind": "Job", "metadata": job_metadata, "spec": copy.deepcopy(template["spec"])}
-
-
-def _set_or_remove(status: Object, name: str, value: object) -> None:
-    if value:
-        status[name] = value
-    else:
-        status.pop(name, None)

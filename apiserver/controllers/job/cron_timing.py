@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.client import Object
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 from apiserver.objects.meta.cron import CronError, Schedule
 
@@ -50,7 +50,7 @@ class Missed(NamedTuple):
         return self.latest_s is not None and self.number > MANY_MISSED
 
 
-def find_missed(cron_job: Object, schedule: Schedule, now_s: float) -> Missed:
+def find_missed(cron_job: api.CronJob, schedule: Schedule, now_s: float) -> Missed:
     """Estimates the missed times that are within startingDeadlineSeconds. Raises NeverFiresError.
 
     Earlier times are not seen at all, so upstream never gets to record its Event MissSchedule. `@every` counts from the
@@ -63,7 +63,7 @@ def find_missed(cron_job: Object, schedule: Schedule, now_s: float) -> Missed:
     return _estimate(schedule, since_s, now_s)
 
 
-def next_time_s(cron_job: Object, schedule: Schedule, now_s: float) -> float | None:
+def next_time_s(cron_job: api.CronJob, schedule: Schedule, now_s: float) -> float | None:
     """Returns the scheduled time for which the CronJob is requeued, in Unix seconds, or None if there is none.
 
     It follows the latest missed time or the last run, not `now_s`, so that `@every` keeps its phase.
@@ -124,7 +124,7 @@ def _skip_ahead_s(schedule: Schedule, scheduled_s: float, now_s: float) -> float
     return scheduled_s
 
 
-def _last_run_s(cron_job: Object) -> float:
+def _last_run_s(cron_job: api.CronJob) -> float:
     """Returns the time of the last run, or of the CronJob's creation."""
     status = cron_job.get("status") or {}
     return parse_time(status.get("lastScheduleTime") or cron_job["metadata"]["creationTimestamp"])

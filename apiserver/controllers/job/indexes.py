@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from apiserver.client import Object
+from apiserver.objects import api
 
 COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"
 FAILURE_COUNT = "batch.kubernetes.io/job-index-failure-count"
@@ -16,7 +16,7 @@ MAX_INDEXES = 1_000_000
 """Indexes are expanded into a set, so an interval of billions would exhaust the memory. Higher ones are ignored."""
 
 
-def index_of(pod: Object) -> int | None:
+def index_of(pod: api.Pod) -> int | None:
     """Returns the pod's completion index, or None if it is missing or invalid."""
     return _annotated_number(pod, COMPLETION_INDEX)
 
@@ -57,12 +57,12 @@ def format_indexes(indexes: Iterable[int]) -> str:
     return ",".join(intervals)
 
 
-def failure_count(pod: Object, annotation: str = FAILURE_COUNT) -> int:
+def failure_count(pod: api.Pod, annotation: str = FAILURE_COUNT) -> int:
     """Returns the number of earlier failures of the pod's index, from an annotation."""
     return _annotated_number(pod, annotation) or 0
 
 
-def _annotated_number(pod: Object, annotation: str) -> int | None:
+def _annotated_number(pod: api.Pod, annotation: str) -> int | None:
     return _number((pod["metadata"].get("annotations") or {}).get(annotation, ""))
 
 

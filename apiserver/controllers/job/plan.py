@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
-from apiserver.client import Object, Objects, is_deleting, is_finished, is_ready
+from apiserver.client import is_deleting, is_finished, is_ready
 from apiserver.controllers.job.backoff import NO_BACKOFF, JobBackoff, finished_s
 from apiserver.controllers.job.indexes import (
     COMPLETION_INDEX,
@@ -27,25 +27,26 @@ from apiserver.controllers.job.indexes import (
 from apiserver.controllers.job.policies import COUNT, FAIL_INDEX, FAIL_JOB, IGNORE, match_failure_policy
 from apiserver.controllers.workload.pod_control import BURST, pod_from_template
 from apiserver.controllers.workload.pods import is_active, is_terminating, rank_for_deletion
+from apiserver.objects import api
 from apiserver.objects.meta import MAX_GENERATED_BASE
 
 TRACKING = "batch.kubernetes.io/job-tracking"
 
 
-def is_indexed(job: Object) -> bool:
+def is_indexed(job: api.Job) -> bool:
     return bool(job["spec"].get("completionMode") == "Indexed")
 
 
-def is_suspended(job: Object) -> bool:
+def is_suspended(job: api.Job) -> bool:
     return bool(job["spec"].get("suspend"))
 
 
-def replaces_only_failed(job: Object) -> bool:
+def replaces_only_failed(job: api.Job) -> bool:
     """Returns whether a terminating pod counts as running until it has failed."""
     return bool(job["spec"].get("podReplacementPolicy") == "Failed" or job["spec"].get("podFailurePolicy"))
 
 
-def has_failed(job: Object, pod: Object) -> bool:
+def has_failed(job: api.Job, pod: api.Pod) -> bool:
     phase = (pod.get("status") or {}).get("phase")
     if phase == "Failed":
         return True
@@ -58,10 +59,10 @@ def has_failed(job: Object, pod: Object) -> bool:
 class JobState:
     """The pods of a Job, and the numbers of succeeded and failed pods."""
 
-    pods: Objects
-    active: Objects
+    pods: list[api.Pod]
+    active: list[api.Pod]
     # The pods with the tracking finalizer.
-    tracked: Objects
+    tracked: list[api.Pod]
     ready: int
     terminating: int
     # The counts for the status.
@@ -75,10 +76,10 @@ class JobState:
     # The failed indexes, or None unless the Job has backoffLimitPerIndex.
     failed_indexes: set[int] | None = None
     # Tracked pods that have finished, except those in last_failed.
-    finished: Objects = field(default_factory=list)
+    finished: list[api.Pod] = field(default_factory=list)
     # With backoffLimitPerIndex: the last failed pod of each index that has no other pod yet. Its annotations count the failures
     # of the index, so it keeps its finalizer until the next pod continues the count.
-    last_failed: dict[int, Object] = field(default_factory=dict)
+    last_failed: dict[int, api.Pod] = field(default_factory=dict)
     backoff: JobBackoff = NO_BACKOFF
     fail_message: str = ""
 
@@ -90,12 +91,12 @@ class JobState:
     def failed(self) -> int:
         return self.counted_failed + len(self.uncounted_failed) + len(self.last_failed)
 
-    def count_as_terminating(self, pods: Objects) -> None:
+    def count_as_terminating(self, pods: list[api.Pod]) -> None:
         """Counts active pods that were just deleted as terminating, so that ready never exceeds active."""
         self.ready -= sum(map(is_ready, pods))
         self.terminating += len(pods)
 
-    def finish_all(self, job: Object, *, fail_running: bool) -> None:
+    def finish_all(self, job: api.Job, *, fail_running: bool) -> None:
         """Marks all tracked pods as finished when the Job finishes. With `fail_running`, running pods count as failed."""
         known = {pod["metadata"]["uid"] for pod in self.finished}
         for pod in self.tracked:
@@ -106,7 +107,9 @@ class JobState:
         self.last_failed = {}
 
 
-def count_pods(job: Object, pods: Objects, released: Collection[str], backoff: JobBackoff = NO_BACKOFF) -> JobState:
+def count_pods(
+    job: api.Job, pods: list[api.Pod], released: Collection[str], backoff: JobBackoff = NO_BACKOFF
+) -> JobState:
     """Counts a Job's pods.
 
     `released` has the UIDs of pods whose finalizer was removed, even if `pods` still shows the finalizer. `backoff` is
@@ -123,7 +126,7 @@ def count_pods(job: Object, pods: Objects, released: Collection[str], backoff: J
     return state
 
 
-def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
+def _count(job: api.Job, state: JobState, backoff: JobBackoff) -> None:
     status = job.get("status") or {}
     held = {pod["metadata"]["uid"] for pod in state.tracked}
     uncounted = status.get("uncountedTerminatedPods") or {}
@@ -178,7 +181,9 @@ def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
         )
 
 
-def _retain_last_failed_pods(state: JobState, new: Objects, settled: Collection[int | None], completions: int) -> None:
+def _retain_last_failed_pods(
+    state: JobState, new: list[api.Pod], settled: Collection[int | None], completions: int
+) -> None:
     """Moves the last failed pod of each index from `new`, the uncounted pods, to `state.last_failed`.
 
     It skips the `settled` indexes, which have an active pod or need no further pod.
@@ -195,7 +200,7 @@ def _retain_last_failed_pods(state: JobState, new: Objects, settled: Collection[
     state.uncounted_failed = [uid for uid in state.uncounted_failed if uid not in kept]
 
 
-def _total_failure_count(pod: Object) -> int:
+def _total_failure_count(pod: api.Pod) -> int:
     """Returns the number of earlier failures of the pod's index, including those that podFailurePolicy ignores."""
     return failure_count(pod) + failure_count(pod, IGNORED_FAILURE_COUNT)
 
@@ -215,11 +220,11 @@ class JobPlan(NamedTuple):
     """The pods to create and delete, and the seconds until a backoff expires and the Job must be requeued."""
 
     create: Sequence[PlannedPod] = ()
-    delete: Sequence[Object] = ()
+    delete: Sequence[api.Pod] = ()
     wait_s: float | None = None
 
 
-def wanted_pods(job: Object, active: int, succeeded: int, failed_indexes: int = 0) -> int:
+def wanted_pods(job: api.Job, active: int, succeeded: int, failed_indexes: int = 0) -> int:
     """Returns how many pods of a Job that is not suspended should run now."""
     parallelism, completions = int(job["spec"].get("parallelism", 1)), job["spec"].get("completions")
     if completions is None:
@@ -228,7 +233,7 @@ def wanted_pods(job: Object, active: int, succeeded: int, failed_indexes: int = 
     return max(min(int(completions) - succeeded - failed_indexes, parallelism), 0)
 
 
-def plan(job: Object, state: JobState, now_s: float) -> JobPlan:
+def plan(job: api.Job, state: JobState, now_s: float) -> JobPlan:
     active = state.active
     if is_suspended(job):
         return JobPlan(delete=active)
@@ -246,7 +251,7 @@ def plan(job: Object, state: JobState, now_s: float) -> JobPlan:
     return _plan_indexes(job, state, missing, now_s)
 
 
-def _plan_indexes(job: Object, state: JobState, missing: int, now_s: float) -> JobPlan:
+def _plan_indexes(job: api.Job, state: JobState, missing: int, now_s: float) -> JobPlan:
     """Plans pods for the lowest free indexes. With backoffLimitPerIndex, each index has its own backoff."""
     spec = job["spec"]
     per_index = spec.get("backoffLimitPerIndex") is not None
@@ -274,7 +279,7 @@ def _plan_indexes(job: Object, state: JobState, missing: int, now_s: float) -> J
     return JobPlan(starts, wait_s=min(waits) if waits else None)
 
 
-def _plan_replacement(job: Object, index: int, last: Object | None) -> PlannedPod:
+def _plan_replacement(job: api.Job, index: int, last: api.Pod | None) -> PlannedPod:
     """Plans the pod that replaces the failed pod `last`."""
     if last is None:
         return PlannedPod(index, 0)
@@ -284,7 +289,7 @@ def _plan_replacement(job: Object, index: int, last: Object | None) -> PlannedPo
     return PlannedPod(index, counts + 1, ignored)
 
 
-def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
+def _excess_pods(job: api.Job, state: JobState, min_count: int) -> list[api.Pod]:
     """Returns the pods to delete.
 
     For Indexed Jobs, pods with an invalid or duplicate index are deleted first. The rest are ranked as for any Job,
@@ -298,8 +303,8 @@ def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
     valid = {index for index in indexes if index is not None and index < completions and index not in dead}
     if not min_count and len(valid) == len(state.active):
         return []  # the usual case, in which ranking the pods would be the largest cost of a reconcile
-    to_delete: Objects = []
-    kept: Objects = []
+    to_delete: list[api.Pod] = []
+    kept: list[api.Pod] = []
     seen: set[int] = set()
     for pod in reversed(rank_for_deletion(state.active, for_job=True)):
         index = index_of(pod)
@@ -312,7 +317,7 @@ def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
     return to_delete + rank_for_deletion(kept, for_job=True)[: max(min_count - len(to_delete), 0)]
 
 
-def build_pod(job: Object, planned: PlannedPod) -> Object:
+def build_pod(job: api.Job, planned: PlannedPod) -> api.Pod:
     name = job["metadata"]["name"]
     prefix = f"{name}-"
     if planned.number is not None:
@@ -321,7 +326,8 @@ def build_pod(job: Object, planned: PlannedPod) -> Object:
         prefix = name[: MAX_GENERATED_BASE - len(suffix)] + suffix
     pod = pod_from_template(job["spec"]["template"], job, prefix)
     metadata = pod["metadata"]
-    metadata["finalizers"] = [*(f for f in metadata.get("finalizers") or () if f != TRACKING), TRACKING]
+    other_finalizers = [finalizer for finalizer in metadata.get("finalizers") or () if finalizer != TRACKING]
+    metadata["finalizers"] = [*other_finalizers, TRACKING]
     if planned.number is None:
         return pod
     metadata.setdefault("annotations", {})[COMPLETION_INDEX] = str(planned.number)
@@ -331,8 +337,8 @@ def build_pod(job: Object, planned: PlannedPod) -> Object:
         if planned.ignored:
             metadata["annotations"][IGNORED_FAILURE_COUNT] = str(planned.ignored)
     pod["spec"]["hostname"] = f"{name}-{planned.number}"
-    source = {"fieldRef": {"fieldPath": f"metadata.labels['{COMPLETION_INDEX}']"}}
-    for container in [*(pod["spec"].get("initContainers") or ()), *(pod["spec"].get("containers") or ())]:
+    source: api.EnvVarSource = {"fieldRef": {"fieldPath": f"metadata.labels['{COMPLETION_INDEX}']"}}
+    for container in (pod["spec"].get("initContainers") or []) + (pod["spec"].get("containers") or []):
         env = container.setdefault("env", [])
         if not any(variable.get("name") == "JOB_COMPLETION_INDEX" for variable in env):
             env.append({"name": "JOB_COMPLETION_INDEX", "valueFrom": source})

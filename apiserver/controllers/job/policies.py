@@ -9,9 +9,10 @@ from bisect import bisect_left
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from apiserver.client import Object, key_of
+from apiserver.client import key_of
 from apiserver.controllers.job.indexes import parse_intervals
 from apiserver.controllers.workload.pods import container_statuses
+from apiserver.objects import api
 
 FAIL_JOB = "FailJob"
 FAIL_INDEX = "FailIndex"
@@ -26,7 +27,7 @@ class FailurePolicyMatch(NamedTuple):
     message: str = ""
 
 
-def match_failure_policy(job: Object, pod: Object) -> FailurePolicyMatch:
+def match_failure_policy(job: api.Job, pod: api.Pod) -> FailurePolicyMatch:
     """Returns the action of the first matching rule, or COUNT if no rule matches."""
     policy = job["spec"].get("podFailurePolicy")
     if not policy or (pod.get("status") or {}).get("phase") != "Failed":
@@ -38,7 +39,7 @@ def match_failure_policy(job: Object, pod: Object) -> FailurePolicyMatch:
     return FailurePolicyMatch(COUNT)
 
 
-def _match(rule: Object, pod: Object) -> str:
+def _match(rule: api.PodFailurePolicyRule, pod: api.Pod) -> str:
     """Returns upstream's description of the rule's match, or "" if the rule does not match."""
     codes = rule.get("onExitCodes")
     if codes:
@@ -49,14 +50,15 @@ def _match(rule: Object, pod: Object) -> str:
             if (code in (codes.get("values") or ())) == (codes.get("operator") == "In"):
                 return f"Container {status['name']} for pod {key_of(pod)} failed with exit code {code}"
         return ""
-    held = {c["type"]: c.get("status") for c in (pod.get("status") or {}).get("conditions") or ()}
+    conditions = (pod.get("status") or {}).get("conditions") or ()
+    status_by_type = {condition["type"]: condition.get("status") for condition in conditions}
     for pattern in rule.get("onPodConditions") or ():
-        if held.get(pattern["type"]) == pattern.get("status", "True"):
+        if status_by_type.get(pattern["type"]) == pattern.get("status", "True"):
             return f"Pod {key_of(pod)} has condition {pattern['type']}"
     return ""
 
 
-def match_success(job: Object, succeeded: Iterable[int]) -> str:
+def match_success(job: api.Job, succeeded: Iterable[int]) -> str:
     """Returns a message such as "Matched rules at index 0", or "" if no rule of successPolicy is met."""
     policy = job["spec"].get("successPolicy")
     if not policy:
@@ -69,9 +71,9 @@ def match_success(job: Object, succeeded: Iterable[int]) -> str:
     return ""
 
 
-def _is_rule_met(rule: Object, done: list[int], completions: int) -> bool:
+def _is_rule_met(rule: api.SuccessPolicyRule, done: list[int], completions: int) -> bool:
     """Returns whether the succeeded indexes `done`, in ascending order, meet one rule of a successPolicy."""
-    required_count: int | None = rule.get("succeededCount")
+    required_count = rule.get("succeededCount")
     if not rule.get("succeededIndexes"):
         return required_count is not None and len(done) >= required_count
     # A few characters can name millions of indexes, so the intervals are never expanded. Validation rejects overlaps.

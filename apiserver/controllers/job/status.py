@@ -11,11 +11,12 @@ Upstream: pkg/controller/job/job_controller.go.
 
 from __future__ import annotations
 
-from apiserver.client import Object, find_condition
+from apiserver.client import find_condition
 from apiserver.controllers.job.plan import JobState, is_indexed, is_suspended
 from apiserver.controllers.job.policies import match_success
 from apiserver.controllers.workload.pods import restarts
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import format_time, parse_time, set_condition
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 
@@ -23,23 +24,23 @@ Event = tuple[str, str, str]
 """An Event to record: (type, reason, message)."""
 
 
-def find_true_condition(job: Object, type: str) -> Object | None:
+def find_true_condition(job: api.Job, type: str) -> api.JobCondition | None:
     """Returns the condition of this type if its status is "True", else None."""
     condition = find_condition(job, type)
     return condition if condition is not None and condition.get("status") == "True" else None
 
 
-def is_finished(job: Object) -> bool:
+def is_finished(job: api.Job) -> bool:
     return find_true_condition(job, "Complete") is not None or find_true_condition(job, "Failed") is not None
 
 
-def _set_condition(job: Object, type: str, value: str, reason: str, message: str, now_s: float) -> bool:
+def _set_condition(job: api.Job, type: str, value: str, reason: str, message: str, now_s: float) -> bool:
     """Sets a condition, and returns whether it changed."""
-    condition = {"type": type, "status": value, "reason": reason, "message": message}
+    condition: api.JobCondition = {"type": type, "status": value, "reason": reason, "message": message}
     return set_condition(job.setdefault("status", {}), condition, format_time(now_s), "lastProbeTime")
 
 
-def set_outcome_condition(job: Object, state: JobState, now_s: float) -> None:
+def set_outcome_condition(job: api.Job, state: JobState, now_s: float) -> None:
     """Sets FailureTarget or SuccessCriteriaMet once the Job's outcome is certain."""
     if find_true_condition(job, "FailureTarget") or find_true_condition(job, "SuccessCriteriaMet"):
         return
@@ -57,7 +58,7 @@ def set_outcome_condition(job: Object, state: JobState, now_s: float) -> None:
         _set_condition(job, "SuccessCriteriaMet", "True", "CompletionsReached", message, now_s)
 
 
-def _find_failure(job: Object, state: JobState, now_s: float) -> tuple[str, str] | None:
+def _find_failure(job: api.Job, state: JobState, now_s: float) -> tuple[str, str] | None:
     """Returns (reason, message) if the Job has failed, else None."""
     spec = job["spec"]
     for pod in state.pods:
@@ -83,7 +84,7 @@ def _find_failure(job: Object, state: JobState, now_s: float) -> tuple[str, str]
     return None
 
 
-def _restarts_reach_limit(job: Object, state: JobState, limit: int) -> bool:
+def _restarts_reach_limit(job: api.Job, state: JobState, limit: int) -> bool:
     """Returns whether container restarts reach the backoff limit. They count only with restartPolicy OnFailure."""
     if (job["spec"]["template"].get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
@@ -91,7 +92,7 @@ def _restarts_reach_limit(job: Object, state: JobState, limit: int) -> bool:
     return sum(map(restarts, pods)) >= max(limit, 1)
 
 
-def seconds_until_deadline(job: Object, now_s: float) -> float | None:
+def seconds_until_deadline(job: api.Job, now_s: float) -> float | None:
     """Returns the seconds until activeDeadlineSeconds expire, or None without a deadline or while suspended."""
     deadline_s, started = job["spec"].get("activeDeadlineSeconds"), (job.get("status") or {}).get("startTime")
     if deadline_s is None or not started or is_suspended(job):
@@ -99,14 +100,14 @@ def seconds_until_deadline(job: Object, now_s: float) -> float | None:
     return parse_time(started) + float(deadline_s) - now_s
 
 
-def _is_complete(job: Object, state: JobState) -> bool:
+def _is_complete(job: api.Job, state: JobState) -> bool:
     completions = job["spec"].get("completions")
     if completions is None:
         return state.succeeded > 0 and not state.active
     return state.succeeded >= completions and (not is_indexed(job) or not state.failed_indexes)
 
 
-def sync_suspended_condition(job: Object, now_s: float) -> tuple[str, str] | None:
+def sync_suspended_condition(job: api.Job, now_s: float) -> tuple[str, str] | None:
     """Updates the condition Suspended. Returns (reason, message) of an event if it has changed."""
     status = job.setdefault("status", {})
     if is_suspended(job):
@@ -122,7 +123,7 @@ def sync_suspended_condition(job: Object, now_s: float) -> tuple[str, str] | Non
     return "Resumed", "Job resumed"
 
 
-def enact_finished(job: Object, now_s: float) -> Event | None:
+def enact_finished(job: api.Job, now_s: float) -> Event | None:
     """Sets Failed after FailureTarget, or Complete after SuccessCriteriaMet. Returns the Event to record, or None.
 
     Call it once all pods are gone.

@@ -5,22 +5,21 @@ Upstream: pkg/controller/ttlafterfinished.
 
 from __future__ import annotations
 
-from apiserver.client import Object, is_deleting
+from apiserver.client import is_deleting
 from apiserver.controllers.controller import ObjectController, delete_object
 from apiserver.controllers.job.status import find_true_condition
+from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 
-JOBS = "batch/v1/jobs"
 
+class TtlAfterFinishedController(ObjectController[api.Job]):
+    resource = api.JOBS
 
-class TtlAfterFinishedController(ObjectController):
-    resource = JOBS
-
-    def _changed(self, job: Object) -> None:
+    def _changed(self, job: api.Job) -> None:
         if not is_deleting(job) and _expires_s(job) is not None:
             self.enqueue(job)
 
-    async def reconcile_object(self, key: str, job: Object) -> None:
+    async def reconcile_object(self, key: str, job: api.Job) -> None:
         if is_deleting(job) or (expires_s := _expires_s(job)) is None:
             return
         remaining_s = expires_s - self._clock.now_s()
@@ -28,10 +27,10 @@ class TtlAfterFinishedController(ObjectController):
             self.queue.add_after(key, remaining_s, is_routine=True)
             return
         version = job["metadata"]["resourceVersion"]
-        await delete_object(self._client, JOBS, job, resource_version=version, propagation_policy="Foreground")
+        await delete_object(self._client, api.JOBS, job, resource_version=version, propagation_policy="Foreground")
 
 
-def _expires_s(job: Object) -> float | None:
+def _expires_s(job: api.Job) -> float | None:
     """Returns the Job's expiry time in seconds since the epoch, or None if it is unfinished or has no TTL."""
     ttl_s = job["spec"].get("ttlSecondsAfterFinished")
     finished = find_true_condition(job, "Complete") or find_true_condition(job, "Failed")

@@ -9,9 +9,17 @@ Upstream: pkg/controller/replicaset.
 
 from __future__ import annotations
 
-from apiserver.client import Object, Objects, controller_of, find_condition, is_deleting, is_ready, key_of
+from typing import Never
+
+from apiserver.client import (
+    controller_of,
+    find_condition,
+    is_deleting,
+    is_ready,
+    key_of,
+)
 from apiserver.controllers.controller import ControllerContext
-from apiserver.controllers.replica_set.replicas import Replica, ReplicaCache, version_of
+from apiserver.controllers.replica_set.replicas import Replica, ReplicaCache, ReplicaOwner, version_of
 from apiserver.controllers.workload.ownership import claim
 from apiserver.controllers.workload.pod_control import BURST, is_namespace_terminating, pod_from_template
 from apiserver.controllers.workload.pod_owner import PodOwnerController
@@ -34,8 +42,8 @@ Each write also reconciles the Deployment, so more would slow down a large rollo
 """
 
 
-class ReplicaSetController(PodOwnerController):
-    resource = api.REPLICA_SETS
+class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
+    resource: str = api.REPLICA_SETS
     kind = "ReplicaSet"
     component = "replicaset-controller"
     counts_terminating = True
@@ -47,11 +55,11 @@ class ReplicaSetController(PodOwnerController):
         self._unavailable_counts: dict[str, int] = {}
         self._replicas: dict[str, ReplicaCache] = {}
 
-    def _delay_s(self, owner: Object) -> float:
+    def _delay_s(self, owner: ReplicaOwner) -> float:
         cache = self._replicas.get(key_of(owner))  # a ReplicaSet that is scaled to 0 still has its pods
         return batch_period_s(max(owner["spec"].get("replicas") or 0, 0 if cache is None else len(cache)))
 
-    def _owner_updated(self, old: Object, owner: Object) -> None:
+    def _owner_updated(self, old: ReplicaOwner, owner: ReplicaOwner) -> None:
         """Delays the reconcile after a status-only update, unless pods are missing or surplus.
 
         Otherwise each status write would trigger the next.
@@ -60,7 +68,7 @@ class ReplicaSetController(PodOwnerController):
         is_status_only = is_complete and version_of(old) == version_of(owner)
         self.queue.add_after(key_of(owner), self._delay_s(owner) if is_status_only else 0)
 
-    def _is_relevant(self, old: Object, pod: Object) -> bool:
+    def _is_relevant(self, old: api.Pod, pod: api.Pod) -> bool:
         if not super()._is_relevant(old, pod):
             return False
         key = f"{pod['metadata']['namespace']}/{(controller_of(pod) or {}).get('name')}"
@@ -112,7 +120,7 @@ class ReplicaSetController(PodOwnerController):
             raise failure
         self._reconcile_when_available(key, owner, active, now_s)
 
-    async def _manage(self, key: str, owner: Object, active: Objects) -> None:
+    async def _manage(self, key: str, owner: ReplicaOwner, active: list[api.Pod]) -> None:
         difference = (owner["spec"].get("replicas") or 0) - len(active)
         if difference > 0:
             pod = pod_from_template(owner["spec"]["template"], owner)  # the server generates each name
@@ -124,7 +132,7 @@ class ReplicaSetController(PodOwnerController):
         """Returns the seconds until the next progress-only status write is allowed."""
         return self._written_s.get(key, -PROGRESS_S) + PROGRESS_S - self._clock.monotonic_s()
 
-    async def _write_status(self, key: str, owner: Object, status: Object) -> None:
+    async def _write_status(self, key: str, owner: ReplicaOwner, status: api.ReplicaSetStatus) -> None:
         if _is_progress_only(owner, status):
             wait_s = self._write_delay_s(key)
             if wait_s > 0:
@@ -133,17 +141,19 @@ class ReplicaSetController(PodOwnerController):
         self._written_s[key] = self._clock.monotonic_s()
         await self._update_status(self.resource, owner, status)
 
-    def _build_status(self, owner: Object, active: list[Replica], failure: StatusError | None, now_s: float) -> Object:
+    def _build_status(
+        self, owner: ReplicaOwner, active: list[Replica], failure: StatusError | None, now_s: float
+    ) -> api.ReplicaSetStatus:
         min_ready_s = owner["spec"].get("minReadySeconds") or 0
         ready = [replica.pod for replica in active if replica.is_ready]
-        counts = {
+        counts: api.ReplicaSetStatus = {
             "fullyLabeledReplicas": sum(replica.has_all_labels for replica in active),
             "readyReplicas": len(ready),
             "availableReplicas": sum(is_available(pod, min_ready_s, now_s) for pod in ready)
             if min_ready_s
             else len(ready),
         }
-        status: Object = {"replicas": len(active), **without_zeros(counts)}
+        status: api.ReplicaSetStatus = {"replicas": len(active), **without_zeros(counts)}
         status["observedGeneration"] = owner["metadata"].get("generation", 0)
         old_conditions = (owner.get("status") or {}).get("conditions") or ()
         conditions = [condition for condition in old_conditions if condition["type"] != "ReplicaFailure"]
@@ -153,7 +163,7 @@ class ReplicaSetController(PodOwnerController):
             status["conditions"] = conditions
         return status
 
-    def _failure_condition(self, owner: Object, failure: StatusError, now_s: float) -> Object:
+    def _failure_condition(self, owner: ReplicaOwner, failure: StatusError, now_s: float) -> api.ReplicaSetCondition:
         """Returns the condition ReplicaFailure. The first failure is kept, because each later one names another pod."""
         old = find_condition(owner, "ReplicaFailure")
         if old is not None:
@@ -167,17 +177,18 @@ class ReplicaSetController(PodOwnerController):
         }
 
 
-def _is_progress_only(owner: Object, status: Object) -> bool:
+def _is_progress_only(owner: ReplicaOwner, status: api.ReplicaSetStatus) -> bool:
     """Returns whether the only change is that more pods of a large ReplicaSet are ready, but still not all."""
     old = owner.get("status") or {}
     replicas = status["replicas"]
     available = status.get("availableReplicas", 0)
-    ready = {name: status.get(name, 0) for name in ("readyReplicas", "availableReplicas")}
+    ready = status.get("readyReplicas", 0)
     return (
         batch_period_s(replicas) > 0
         and available < replicas
-        and all(count >= old.get(name, 0) for name, count in ready.items())
-        and without_zeros({**old, **ready}) == without_zeros(status)
+        and ready >= old.get("readyReplicas", 0)
+        and available >= old.get("availableReplicas", 0)
+        and without_zeros({**old, "readyReplicas": ready, "availableReplicas": available}) == without_zeros(status)
     )
 
 

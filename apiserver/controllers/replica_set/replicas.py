@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from apiserver.client import Object, is_ready
+from apiserver.client import is_ready
 from apiserver.controllers.workload.pods import is_active, is_terminating
+from apiserver.objects import api
+
+ReplicaOwner = api.ReplicaSet | api.ReplicationController
 
 
 class Replica(NamedTuple):
@@ -15,7 +18,7 @@ class Replica(NamedTuple):
     `is_matching` refers to the owner's selector, and `has_all_labels` to the labels of its template.
     """
 
-    pod: Object
+    pod: api.Pod
     is_matching: bool
     is_active: bool
     is_terminating: bool
@@ -26,7 +29,7 @@ class Replica(NamedTuple):
 class ReplicaCache:
     """The cache of one owner, valid until its spec changes. `matches` is the predicate of its selector."""
 
-    def __init__(self, owner: Object, matches: Callable[[Object], bool]) -> None:
+    def __init__(self, owner: ReplicaOwner, matches: Callable[[api.Pod], bool]) -> None:
         self.version = version_of(owner)
         self._matches = matches
         self._labels = ((owner["spec"]["template"].get("metadata") or {}).get("labels") or {}).items()
@@ -35,7 +38,7 @@ class ReplicaCache:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def find(self, pod: Object) -> Replica:
+    def find(self, pod: api.Pod) -> Replica:
         """Returns the results for this version of the pod, and computes them if necessary."""
         metadata = pod["metadata"]
         entry = self._entries.get(metadata["name"])
@@ -52,7 +55,7 @@ class ReplicaCache:
             self._entries = {replica.pod["metadata"]["name"]: replica for replica in replicas}
 
 
-def version_of(owner: Object) -> tuple[str, int]:
+def version_of(owner: ReplicaOwner) -> tuple[str, int]:
     """Returns the owner's UID and generation, which change with its spec."""
     metadata = owner["metadata"]
     return metadata["uid"], metadata.get("generation", 0)

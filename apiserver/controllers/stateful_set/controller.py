@@ -20,9 +20,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, Never
 
-from apiserver.client import Object, Objects, is_deleting, is_finished
+from apiserver.client import is_deleting, is_finished
 from apiserver.controllers.controller import ControllerContext, patch_metadata
 from apiserver.controllers.deployment.rollout import resolve_int_or_percent
 from apiserver.controllers.stateful_set.pods import (
@@ -50,7 +50,7 @@ from apiserver.features import is_enabled
 from apiserver.objects import api
 
 
-class StatefulSetController(PodOwnerController):
+class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
     resource = api.STATEFUL_SETS
     kind = "StatefulSet"
     component = "statefulset-controller"
@@ -61,10 +61,10 @@ class StatefulSetController(PodOwnerController):
         self._revisions = context.informers.informer(api.CONTROLLER_REVISIONS)
         index_orphans(self._revisions)
 
-    def _delay_s(self, owner: Object) -> float:
+    def _delay_s(self, owner: api.StatefulSet) -> float:
         return batch_period_s(replicas_of(owner))
 
-    def matcher(self, owner: Object) -> Callable[[Object], bool]:
+    def matcher(self, owner: api.StatefulSet) -> Callable[[api.Pod], bool]:
         """Returns the pod predicate, which also checks the name: "web-0" belongs to "web"."""
         name, matches = owner["metadata"]["name"], super().matcher(owner)
         return lambda pod: parent_and_ordinal(pod["metadata"]["name"])[0] == name and matches(pod)
@@ -79,8 +79,8 @@ class StatefulSetController(PodOwnerController):
         pods = await claim(self._client, api.PODS, owner, self._pods, self.matcher(owner))
         history = await revisions.ensure_revision(self._client, owner, self._revisions, revisions.HASH_LABEL)
         update = history.current
-        names = {revision["metadata"]["name"]: revision for revision in history.revisions}
-        current = names.get((owner.get("status") or {}).get("currentRevision") or "", update)
+        revisions_by_name = {revision["metadata"]["name"]: revision for revision in history.revisions}
+        current = revisions_by_name.get((owner.get("status") or {}).get("currentRevision") or "", update)
         sync = _Sync(self, owner, pods, current, update, now_s)
         failure: StatusError | None = None
         try:
@@ -95,15 +95,15 @@ class StatefulSetController(PodOwnerController):
         await revisions.truncate(self._client, owner, history, live)
         self._reconcile_when_available(key, owner, pods, now_s)
 
-    async def _write_status(self, owner: Object, status: Object) -> None:
+    async def _write_status(self, owner: api.StatefulSet, status: api.StatefulSetStatus) -> None:
         before = owner.get("status") or {}
         if status != {name: before.get(name, 0) for name in status}:
-            conditions = {"conditions": before["conditions"]} if before.get("conditions") else {}
+            conditions: api.StatefulSetStatus = {"conditions": before["conditions"]} if before.get("conditions") else {}
             await self._update_status(api.STATEFUL_SETS, owner, {**status, **conditions})
 
     # ------------------------------------------------------------------------------------------------ writes
 
-    def record_event(self, owner: Object, verb: str, pod: Object, error: StatusError | None) -> None:
+    def record_event(self, owner: api.StatefulSet, verb: str, pod: api.Pod, error: StatusError | None) -> None:
         """Records an Event such as "Create Pod web-0 in StatefulSet web successful", where `verb` is "Create"."""
         action = f"{_event_verb(verb)} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
         if error is None:
@@ -112,7 +112,7 @@ class StatefulSetController(PodOwnerController):
             message = f"{action} failed error: {error.message}"
             self._recorder.event(owner, "Warning", f"Failed{verb}", message)
 
-    async def create(self, owner: Object, pod: Object) -> Object:
+    async def create(self, owner: api.StatefulSet, pod: api.Pod) -> api.Pod:
         """Creates a pod and its PVCs.
 
         Raises StatusError AlreadyExists while another pod has the name. Only a retry detects that pod's deletion.
@@ -128,7 +128,7 @@ class StatefulSetController(PodOwnerController):
         await self.update_claims(owner, created)  # for PVCs that already existed
         return created
 
-    async def delete(self, owner: Object, pod: Object) -> None:
+    async def delete(self, owner: api.StatefulSet, pod: api.Pod) -> None:
         metadata = pod["metadata"]
         try:
             await self._client.delete(api.PODS, metadata["name"], metadata["namespace"], uid=metadata["uid"])
@@ -139,13 +139,13 @@ class StatefulSetController(PodOwnerController):
             raise
         self.record_event(owner, "Delete", pod, None)
 
-    async def update(self, owner: Object, pod: Object) -> None:
+    async def update(self, owner: api.StatefulSet, pod: api.Pod) -> None:
         """Restores the labels that identify the pod, and the owners of its PVCs."""
         is_changed = await self._update_identity(pod)
         if await self.update_claims(owner, pod) or is_changed:
             self.record_event(owner, "Update", pod, None)
 
-    async def _update_identity(self, pod: Object) -> bool:
+    async def _update_identity(self, pod: api.Pod) -> bool:
         """Restores the pod's identity labels. Returns whether any was missing."""
         metadata = pod["metadata"]
         wanted = identity_labels(metadata["name"], ordinal_of(pod))
@@ -155,7 +155,7 @@ class StatefulSetController(PodOwnerController):
         await self._client.patch(api.PODS, metadata["name"], patch, metadata["namespace"])
         return True
 
-    async def create_claims(self, owner: Object, pod: Object) -> None:
+    async def create_claims(self, owner: api.StatefulSet, pod: api.Pod) -> None:
         """Creates the pod's missing PVCs.
 
         Raises StatusError if a creation fails, or while an earlier PVC of the same name is terminating.
@@ -186,7 +186,7 @@ class StatefulSetController(PodOwnerController):
             message = f"{_event_verb('Create')} Claim {metadata['name']} {pod_ref} success"
             self._recorder.event(owner, "Normal", "SuccessfulCreate", message)
 
-    async def update_claims(self, owner: Object, pod: Object) -> bool:
+    async def update_claims(self, owner: api.StatefulSet, pod: api.Pod) -> bool:
         """Applies persistentVolumeClaimRetentionPolicy to the owners of the pod's PVCs. Returns whether any changed."""
         is_changed = False
         for name in claim_names(owner, ordinal_of(pod)).values():
@@ -206,10 +206,10 @@ class _Sync:
     def __init__(
         self,
         controller: StatefulSetController,
-        owner: Object,
-        pods: Objects,
-        current: Object,
-        update: Object,
+        owner: api.StatefulSet,
+        pods: list[api.Pod],
+        current: api.ControllerRevision,
+        update: api.ControllerRevision,
         now_s: float,
     ) -> None:
         self._controller = controller
@@ -219,7 +219,7 @@ class _Sync:
         self._is_ordered = owner["spec"].get("podManagementPolicy") != "Parallel"
         self._now_s = now_s
 
-    def current_pods(self) -> Objects:
+    def current_pods(self) -> list[api.Pod]:
         """Returns the pods after `run`, for the status."""
         return list(self._pods.values())
 
@@ -231,14 +231,14 @@ class _Sync:
             return
         for pod in condemned:
             await self._controller.update_claims(self._owner, pod)
-        unhealthy = next((p for p in [*replicas, *reversed(condemned)] if not self._is_healthy(p)), None)
+        unhealthy = next((pod for pod in [*replicas, *reversed(condemned)] if not self._is_healthy(pod)), None)
         if await self._for_each(replicas, self._process_replica):
             return
         if await self._for_each(condemned, lambda pod: self._process_condemned(pod, unhealthy)):
             return
         await self._rolling_update(replicas)
 
-    def _replicas(self) -> Objects:
+    def _replicas(self) -> list[api.Pod]:
         """Returns the pods in ordinal order. Missing pods are built, and the list ends when no more may be created now."""
         start, missing = first_ordinal(self._owner), 1 if self._is_ordered else BURST
         pods = []
@@ -249,7 +249,7 @@ class _Sync:
                 break
         return pods
 
-    def _pod_or_new(self, ordinal: int) -> Object:
+    def _pod_or_new(self, ordinal: int) -> api.Pod:
         pod = self._pods.get(f"{self._owner['metadata']['name']}-{ordinal}")
         if pod is not None:
             return pod
@@ -263,14 +263,14 @@ class _Sync:
         partition = int((strategy.get("rollingUpdate") or {}).get("partition") or 0)
         return ordinal < first_ordinal(self._owner) + partition
 
-    def _is_available(self, pod: Object) -> bool:
+    def _is_available(self, pod: api.Pod) -> bool:
         min_ready_s = self._owner["spec"].get("minReadySeconds") or 0
         return is_running_and_ready(pod) and is_available(pod, min_ready_s, self._now_s)
 
-    def _is_healthy(self, pod: Object) -> bool:
+    def _is_healthy(self, pod: api.Pod) -> bool:
         return is_running_and_ready(pod) and not is_deleting(pod)
 
-    async def _for_each(self, pods: Objects, act: Callable[[Object], Coroutine[Any, Any, bool]]) -> bool:
+    async def _for_each(self, pods: list[api.Pod], act: Callable[[api.Pod], Coroutine[Any, Any, bool]]) -> bool:
         """Calls `act` for each pod. With OrderedReady, it stops and returns True as soon as `act` returns True."""
         if self._is_ordered:
             for pod in pods:
@@ -282,7 +282,7 @@ class _Sync:
             raise failure
         return False
 
-    async def _process_replica(self, pod: Object) -> bool:
+    async def _process_replica(self, pod: api.Pod) -> bool:
         """Creates or repairs the pod of one ordinal. Returns True if later ordinals have to wait for it."""
         if is_created(pod) and is_finished(pod):
             if not is_deleting(pod):
@@ -300,14 +300,14 @@ class _Sync:
             await self._controller.update(self._owner, pod)
         return False
 
-    async def _process_condemned(self, pod: Object, unhealthy: Object | None) -> bool:
+    async def _process_condemned(self, pod: api.Pod, unhealthy: api.Pod | None) -> bool:
         """Deletes a pod beyond the last ordinal, unless it has to wait for another pod that is unhealthy. Returns True."""
         waits = self._is_ordered and pod is not unhealthy and not self._is_available(pod)
         if not is_deleting(pod) and not waits:
             await self._controller.delete(self._owner, pod)
         return True
 
-    async def _rolling_update(self, replicas: Objects) -> None:
+    async def _rolling_update(self, replicas: list[api.Pod]) -> None:
         """Deletes outdated pods, highest ordinal first: all unavailable ones, and available ones within maxUnavailable."""
         strategy = self._owner["spec"].get("updateStrategy") or {}
         if strategy.get("type") == "OnDelete":
@@ -328,10 +328,23 @@ class _Sync:
             await self._controller.delete(self._owner, pod)
 
 
-def _status(owner: Object, pods: Objects, current: Object, update: Object, collisions: int, now_s: float) -> Object:
+def _status(
+    owner: api.StatefulSet,
+    pods: list[api.Pod],
+    current: api.ControllerRevision,
+    update: api.ControllerRevision,
+    collisions: int,
+    now_s: float,
+) -> api.StatefulSetStatus:
     current_name, update_name = current["metadata"]["name"], update["metadata"]["name"]
     min_ready_s = owner["spec"].get("minReadySeconds") or 0
-    counts = dict.fromkeys(("replicas", "readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"), 0)
+    counts: api.StatefulSetStatus = {
+        "replicas": 0,
+        "readyReplicas": 0,
+        "currentReplicas": 0,
+        "updatedReplicas": 0,
+        "availableReplicas": 0,
+    }
     for pod in pods:
         counts["replicas"] += 1
         if is_running_and_ready(pod):
@@ -342,7 +355,7 @@ def _status(owner: Object, pods: Objects, current: Object, update: Object, colli
             counts["updatedReplicas"] += revision_of(pod) == update_name
     wanted = replicas_of(owner)
     rolling = (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete"
-    reached = all(counts[name] == wanted for name in ("replicas", "readyReplicas", "updatedReplicas"))
+    reached = counts["replicas"] == counts["readyReplicas"] == counts["updatedReplicas"] == wanted
     if rolling and reached:
         counts["currentReplicas"], current_name = counts["updatedReplicas"], update_name
     return {

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import copy
 
-from apiserver.client import Object, Objects, is_ready
+from apiserver.client import is_ready
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.controllers.workload.pod_control import pod_from_template
 from apiserver.controllers.workload.revisions import REVISION_LABEL
+from apiserver.objects import api
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
 POD_INDEX = "apps.kubernetes.io/pod-index"
@@ -24,37 +25,37 @@ def parent_and_ordinal(name: str) -> tuple[str, int]:
     return parent, int(ordinal)
 
 
-def ordinal_of(pod: Object) -> int:
+def ordinal_of(pod: api.Pod) -> int:
     return parent_and_ordinal(pod["metadata"]["name"])[1]
 
 
-def first_ordinal(owner: Object) -> int:
+def first_ordinal(owner: api.StatefulSet) -> int:
     return int((owner["spec"].get("ordinals") or {}).get("start") or 0)
 
 
-def replicas_of(owner: Object) -> int:
+def replicas_of(owner: api.StatefulSet) -> int:
     return int(owner["spec"].get("replicas", 1))
 
 
-def is_in_range(owner: Object, ordinal: int) -> bool:
+def is_in_range(owner: api.StatefulSet, ordinal: int) -> bool:
     start = first_ordinal(owner)
     return start <= ordinal < start + replicas_of(owner)
 
 
-def revision_of(pod: Object) -> str:
+def revision_of(pod: api.Pod) -> str:
     return str((pod["metadata"].get("labels") or {}).get(REVISION_LABEL, ""))
 
 
-def is_created(pod: Object) -> bool:
+def is_created(pod: api.Pod) -> bool:
     """Returns whether the pod exists on the server. A pod from `build_pod` does not."""
     return "uid" in pod["metadata"]
 
 
-def is_running_and_ready(pod: Object) -> bool:
+def is_running_and_ready(pod: api.Pod) -> bool:
     return (pod.get("status") or {}).get("phase") == "Running" and is_ready(pod)
 
 
-def build_pod(owner: Object, template: Object, ordinal: int, revision: str) -> Object:
+def build_pod(owner: api.StatefulSet, template: api.PodTemplateSpec, ordinal: int, revision: str) -> api.Pod:
     """Builds the pod of an ordinal, with its labels and the volumes of its PVCs."""
     name = f"{owner['metadata']['name']}-{ordinal}"
     pod = pod_from_template(template, owner)
@@ -67,8 +68,10 @@ def build_pod(owner: Object, template: Object, ordinal: int, revision: str) -> O
     claims = claim_names(owner, ordinal)
     if claims:
         other_volumes = [volume for volume in spec.get("volumes") or () if volume.get("name") not in claims]
-        own = [{"name": volume, "persistentVolumeClaim": {"claimName": claim}} for volume, claim in claims.items()]
-        spec["volumes"] = own + other_volumes
+        claim_volumes: list[api.Volume] = [
+            {"name": volume, "persistentVolumeClaim": {"claimName": claim}} for volume, claim in claims.items()
+        ]
+        spec["volumes"] = claim_volumes + other_volumes
     return pod
 
 
@@ -80,20 +83,20 @@ def identity_labels(name: str, ordinal: int) -> dict[str, str]:
 # ------------------------------------------------------------------------------------------------ PVCs
 
 
-def claim_names(owner: Object, ordinal: int) -> dict[str, str]:
+def claim_names(owner: api.StatefulSet, ordinal: int) -> dict[str, str]:
     """Returns the names of the ordinal's PVCs, by volume name."""
     name = owner["metadata"]["name"]
     templates = owner["spec"].get("volumeClaimTemplates") or ()
-    return {t["metadata"]["name"]: f"{t['metadata']['name']}-{name}-{ordinal}" for t in templates}
+    return {template["metadata"]["name"]: f"{template['metadata']['name']}-{name}-{ordinal}" for template in templates}
 
 
-def build_claims(owner: Object, ordinal: int) -> Objects:
+def build_claims(owner: api.StatefulSet, ordinal: int) -> list[api.PersistentVolumeClaim]:
     """Builds the PVCs of an ordinal, with the labels of their template and of the StatefulSet's selector."""
-    claims = []
+    claims: list[api.PersistentVolumeClaim] = []
     names = claim_names(owner, ordinal)
     for template in owner["spec"].get("volumeClaimTemplates") or ():
         metadata = template["metadata"]
-        claim_metadata: Object = {
+        claim_metadata: api.ObjectMeta = {
             "name": names[metadata["name"]],
             "namespace": owner["metadata"]["namespace"],
             "labels": {
@@ -108,7 +111,9 @@ def build_claims(owner: Object, ordinal: int) -> Objects:
     return claims
 
 
-def claim_owners(owner: Object, claim: Object, pod: Object | None) -> Objects:
+def claim_owners(
+    owner: api.StatefulSet, claim: api.PersistentVolumeClaim, pod: api.Pod | None
+) -> list[api.OwnerReference]:
     """Returns a PVC's owner references under persistentVolumeClaimRetentionPolicy. Other owners are kept.
 
     whenDeleted: Delete    the StatefulSet owns the PVC, so that both are deleted together
@@ -118,7 +123,8 @@ def claim_owners(owner: Object, claim: Object, pod: Object | None) -> Objects:
     uids = {owner["metadata"]["uid"]}
     if pod is not None and is_created(pod):
         uids.add(pod["metadata"]["uid"])
-    kept = [r for r in claim["metadata"].get("ownerReferences") or () if r["uid"] not in uids and not _is_stale(r, pod)]
+    references = claim["metadata"].get("ownerReferences") or ()
+    kept = [reference for reference in references if reference["uid"] not in uids and not _is_stale(reference, pod)]
     condemned = pod is not None and not is_in_range(owner, ordinal_of(pod))
     if policy.get("whenScaled") == "Delete" and condemned and pod is not None and is_created(pod):
         return [*kept, controller_reference(pod)]
@@ -127,6 +133,6 @@ def claim_owners(owner: Object, claim: Object, pod: Object | None) -> Objects:
     return kept
 
 
-def _is_stale(reference: Object, pod: Object | None) -> bool:
+def _is_stale(reference: api.OwnerReference, pod: api.Pod | None) -> bool:
     """Returns whether the reference is to an earlier pod of the same name."""
     return pod is not None and reference.get("kind") == "Pod" and reference.get("name") == pod["metadata"].get("name")

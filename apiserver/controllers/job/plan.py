@@ -122,75 +122,142 @@ def count_pods(
     ]
     active = [pod for pod in pods if is_active(pod)]
     state = JobState(pods, active, tracked, sum(map(is_ready, active)), sum(map(is_terminating, pods)))
-    _count(job, state, backoff)
+
+    # Begin with what earlier reconciles wrote to the status.
+    recorded_uids = _restore_counts(job.get("status") or {}, state)
+
+    # Add the pods that have finished since then. A pod with an invalid index only loses its finalizer.
+    state.finished = _find_finished_pods(job, state)
+    countable_pods = [pod for pod in state.finished if _is_countable(job, pod)]
+    new_pods = [pod for pod in countable_pods if pod["metadata"]["uid"] not in recorded_uids]
+    _record_new_pods(job, state, new_pods, backoff)
+    state.fail_message = _find_fail_message(job, state.finished)
+
+    if is_indexed(job):
+        # Each index succeeds once, however many of its pods do.
+        state.succeeded_indexes = _find_succeeded_indexes(job, countable_pods)
+        state.counted_succeeded = len(state.succeeded_indexes)
+        if job["spec"].get("backoffLimitPerIndex") is not None:
+            state.failed_indexes = _find_failed_indexes(job, countable_pods, state.succeeded_indexes)
+            if not is_deleting(job):  # otherwise no further pod will continue the count of failures
+                _retain_last_failed_pods(state, new_pods, state.succeeded_indexes | state.failed_indexes)
     return state
 
 
-def _count(job: api.Job, state: JobState, backoff: JobBackoff) -> None:
-    status = job.get("status") or {}
-    held = {pod["metadata"]["uid"] for pod in state.tracked}
-    uncounted = status.get("uncountedTerminatedPods") or {}
-    succeeded, failed = uncounted.get("succeeded") or [], uncounted.get("failed") or []
-    state.counted_succeeded = (status.get("succeeded") or 0) + sum(uid not in held for uid in succeeded)
-    state.counted_failed = (status.get("failed") or 0) + sum(uid not in held for uid in failed)
-    state.uncounted_succeeded = [uid for uid in succeeded if uid in held]
-    state.uncounted_failed = [uid for uid in failed if uid in held]
-    known = {*succeeded, *failed}
-    completions = int(job["spec"].get("completions") or 0)
-    indexed = is_indexed(job)
-    done = parse_indexes(status.get("completedIndexes") or "", completions)
-    finish_times_s: dict[bool, list[float]] = {True: [], False: []}  # by whether the pod failed
-    for pod in state.tracked:
-        uid, index = pod["metadata"]["uid"], index_of(pod)
-        valid = index is not None and index < completions
-        if uid not in known and (valid or not indexed) and (is_finished(pod) or has_failed(job, pod)):
-            finish_times_s[has_failed(job, pod)].append(finished_s(pod))
-        if (pod.get("status") or {}).get("phase") == "Succeeded" and uid not in state.uncounted_failed:
-            state.finished.append(pod)
-            if indexed and valid:
-                done.add(index or 0)
-            elif not indexed and uid not in known:
-                state.uncounted_succeeded.append(uid)
-        elif has_failed(job, pod):
-            state.finished.append(pod)
-            match = match_failure_policy(job, pod)
-            if match.action == FAIL_JOB and not state.fail_message:
-                state.fail_message = match.message
-            if uid not in known and match.action != IGNORE and (valid or not indexed):
-                state.uncounted_failed.append(uid)
-    state.backoff = backoff.with_finished_pods(finish_times_s[False], finish_times_s[True])
-    if not indexed:
-        return
-    state.succeeded_indexes = done
-    state.counted_succeeded = len(done)
-    limit = job["spec"].get("backoffLimitPerIndex")
-    if limit is None:
-        return
-    state.failed_indexes = parse_indexes(status.get("failedIndexes") or "", completions)
-    for pod in state.finished:
-        index = index_of(pod)
-        if index is None or index >= completions or index in done or not has_failed(job, pod):
-            continue
-        action = match_failure_policy(job, pod).action
-        if action == FAIL_INDEX or (action in (COUNT, FAIL_JOB) and failure_count(pod) >= limit):
-            state.failed_indexes.add(index)
-    if not is_deleting(job):
-        settled = done | state.failed_indexes | {index_of(pod) for pod in state.active}
-        _retain_last_failed_pods(
-            state, [pod for pod in state.finished if pod["metadata"]["uid"] not in known], settled, completions
-        )
+def _restore_counts(status: api.JobStatus, state: JobState) -> set[str]:
+    """Copies the counts of the status into `state`. Returns the UIDs that status.uncountedTerminatedPods has recorded.
 
-
-def _retain_last_failed_pods(
-    state: JobState, new: list[api.Pod], settled: Collection[int | None], completions: int
-) -> None:
-    """Moves the last failed pod of each index from `new`, the uncounted pods, to `state.last_failed`.
-
-    It skips the `settled` indexes, which have an active pod or need no further pod.
+    A recorded pod is counted as soon as its finalizer is gone. Until then, it stays uncounted.
     """
-    for pod in new:
+    tracked_uids = {pod["metadata"]["uid"] for pod in state.tracked}
+    recorded = status.get("uncountedTerminatedPods") or {}
+    succeeded_uids = recorded.get("succeeded") or []
+    failed_uids = recorded.get("failed") or []
+
+    state.counted_succeeded = status.get("succeeded") or 0
+    for uid in succeeded_uids:
+        if uid in tracked_uids:
+            state.uncounted_succeeded.append(uid)
+        else:
+            state.counted_succeeded += 1
+
+    state.counted_failed = status.get("failed") or 0
+    for uid in failed_uids:
+        if uid in tracked_uids:
+            state.uncounted_failed.append(uid)
+        else:
+            state.counted_failed += 1
+    return {*succeeded_uids, *failed_uids}
+
+
+def _has_succeeded(pod: api.Pod) -> bool:
+    return (pod.get("status") or {}).get("phase") == "Succeeded"
+
+
+def _completions(job: api.Job) -> int:
+    return int(job["spec"].get("completions") or 0)
+
+
+def _find_finished_pods(job: api.Job, state: JobState) -> list[api.Pod]:
+    """Returns the tracked pods that have succeeded or failed."""
+    finished = []
+    for pod in state.tracked:
+        if _has_succeeded(pod):
+            # A pod that was recorded as failed when it was deleted may still succeed within its grace period.
+            if pod["metadata"]["uid"] not in state.uncounted_failed:
+                finished.append(pod)
+        elif has_failed(job, pod):
+            finished.append(pod)
+    return finished
+
+
+def _is_countable(job: api.Job, pod: api.Pod) -> bool:
+    """Returns False for a pod of an Indexed Job whose index is missing, or too high after spec.completions was lowered."""
+    if not is_indexed(job):
+        return True
+    index = index_of(pod)
+    return index is not None and index < _completions(job)
+
+
+def _record_new_pods(job: api.Job, state: JobState, new_pods: list[api.Pod], backoff: JobBackoff) -> None:
+    """Adds newly finished pods to the uncounted ones, and to the backoff."""
+    succeeded_s = []
+    failed_s = []
+    for pod in new_pods:
+        uid = pod["metadata"]["uid"]
+        if _has_succeeded(pod):
+            succeeded_s.append(finished_s(pod))
+            if not is_indexed(job):  # an Indexed Job records the index instead
+                state.uncounted_succeeded.append(uid)
+        else:
+            failed_s.append(finished_s(pod))  # even an ignored failure delays the next pod
+            if match_failure_policy(job, pod).action != IGNORE:
+                state.uncounted_failed.append(uid)
+    state.backoff = backoff.with_finished_pods(succeeded_s, failed_s)
+
+
+def _find_fail_message(job: api.Job, finished_pods: list[api.Pod]) -> str:
+    """Returns the message for the first pod that matches a FailJob rule of podFailurePolicy, or ""."""
+    for pod in finished_pods:
+        match = match_failure_policy(job, pod)
+        if match.action == FAIL_JOB:
+            return match.message
+    return ""
+
+
+def _find_succeeded_indexes(job: api.Job, finished_pods: list[api.Pod]) -> set[int]:
+    """Returns status.completedIndexes, together with the indexes of the pods that have succeeded."""
+    status = job.get("status") or {}
+    indexes = parse_indexes(status.get("completedIndexes") or "", _completions(job))
+    for pod in finished_pods:
         index = index_of(pod)
-        if index is None or index >= completions or index in settled:
+        if index is not None and _has_succeeded(pod):
+            indexes.add(index)
+    return indexes
+
+
+def _find_failed_indexes(job: api.Job, finished_pods: list[api.Pod], succeeded_indexes: set[int]) -> set[int]:
+    """Returns status.failedIndexes, together with the indexes that match a FailIndex rule or have no retry left."""
+    status = job.get("status") or {}
+    indexes = parse_indexes(status.get("failedIndexes") or "", _completions(job))
+    for pod in finished_pods:
+        index = index_of(pod)
+        if index is None or index in succeeded_indexes:
+            continue
+        # The pod has failed, because its index has not succeeded.
+        action = match_failure_policy(job, pod).action
+        was_last_try = failure_count(pod) >= job["spec"]["backoffLimitPerIndex"]
+        if action == FAIL_INDEX or (action in (COUNT, FAIL_JOB) and was_last_try):
+            indexes.add(index)
+    return indexes
+
+
+def _retain_last_failed_pods(state: JobState, new_pods: list[api.Pod], finished_indexes: set[int]) -> None:
+    """Moves the last failed pod of each index that still needs a replacement from `state.finished` to `state.last_failed`."""
+    active_indexes = {index_of(pod) for pod in state.active}
+    for pod in new_pods:
+        index = index_of(pod)
+        if index is None or index in finished_indexes or index in active_indexes:
             continue
         last = state.last_failed.get(index)
         if last is None or _total_failure_count(last) <= _total_failure_count(pod):

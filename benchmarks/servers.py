@@ -89,8 +89,8 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def wait_healthy(name: str, port: int, process: subprocess.Popen[bytes], path: str = "/health") -> None:
-    deadline = time.monotonic() + START_TIMEOUT_S
+def wait_healthy(name: str, port: int, process: subprocess.Popen[bytes], path: str = "/health", timeout_s: float = START_TIMEOUT_S) -> None:
+    deadline = time.monotonic() + timeout_s
     while time.monotonic() < deadline:
         if process.poll() is not None:
             raise RuntimeError(f"{name} exited with code {process.returncode}")
@@ -102,7 +102,7 @@ def wait_healthy(name: str, port: int, process: subprocess.Popen[bytes], path: s
         except OSError:
             pass
         time.sleep(POLL_S)
-    raise RuntimeError(f"{name} was not healthy within {START_TIMEOUT_S:.0f} s")
+    raise RuntimeError(f"{name} was not healthy within {timeout_s:.0f} s")
 
 
 def stop(processes: list[subprocess.Popen[bytes]]) -> None:

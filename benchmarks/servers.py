@@ -89,7 +89,9 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def wait_healthy(name: str, port: int, process: subprocess.Popen[bytes], path: str = "/health", timeout_s: float = START_TIMEOUT_S) -> None:
+def wait_healthy(
+    name: str, port: int, process: subprocess.Popen[bytes], path: str = "/health", timeout_s: float = START_TIMEOUT_S
+) -> None:
     deadline = time.monotonic() + timeout_s
     while time.monotonic() < deadline:
         if process.poll() is not None:

@@ -143,7 +143,7 @@ def _emit_sorted(
     ordered = yield from merge_runs(runs, sort_key, step_records, reverse=is_descending)
     for kvs in batched(islice(ordered, limit or None), step_records):
         yield RECORD_COST * len(kvs) + emit(kvs)
-    # The pairs beyond the limit may be decoded copies of cold records. Freeing all of them at once would be a long step.
+    # The pairs beyond the limit may be decompressed copies of records. Freeing all of them at once would be a long step.
     for kvs in batched(ordered, step_records):
         yield RECORD_COST * len(kvs)
     return matching

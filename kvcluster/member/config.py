@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from kvcluster.mvcc import DEFAULT_LIMITS, TierLimits
 from kvcluster.steps import STEP_RECORDS, TURN_COST
 
 
@@ -99,8 +98,6 @@ class MemberConfig:
     # The records in one step of a large request, and the budget of a turn of the event loop (kvcluster/steps.py).
     step_records: int = STEP_RECORDS
     turn_cost: int = TURN_COST
-    # Which records the store keeps in slabs instead of as objects.
-    tier_limits: TierLimits = DEFAULT_LIMITS
     # Expired leases: the check interval, the batch size, and the limit of revocations in flight (etcd: 500 ms, 500,
     # 16). The rest wait for the next check.
     lease_check_ticks: int = 5

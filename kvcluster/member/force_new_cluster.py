@@ -58,6 +58,5 @@ def _replay(config: MemberConfig, storage: LogStorage) -> State:
             if entry.data:
                 applier.apply(entry.data[0], entry.data[ENTRY_HEADER_BYTES:])
         store.finish_compaction()
-        store.limit_hot_keys()
         index += len(entries)
     return state

@@ -142,7 +142,7 @@ class Member:
         self.id = config.id
         self.cluster_id = config.cluster_id
         self.name = config.record.name
-        self.store = Store(config.tier_limits, config.step_records)
+        self.store = Store(config.step_records)
         self.lessor = Lessor(ticks_per_second=1000 / config.tick_ms, min_ttl_s=config.min_lease_ttl_s)
         hold_ticks = max(MAX_HOLD_S * 1000 // config.tick_ms, 1)
         watch_limits = CatchUpLimits(max_round_events=8 * config.step_records, hold_ticks=hold_ticks)
@@ -170,7 +170,6 @@ class Member:
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
         self._startup = Startup(storage.last_index())
         self._snapshot_receiver = SnapshotReceiver(self.store)
-        self._is_tiering_due = False
         self._node = RawNode(
             Config(
                 id=config.id,
@@ -477,8 +476,6 @@ class Member:
         self._expire_requests()
         self._snapshot_receiver.tick(self.applied_index)
         self._snapshot_offers.tick(self.now_tick)
-        # During the replay, tiering would delay the first response.
-        self._is_tiering_due = not self._startup.replay_end
         self.leadership.complete_transfers(self.now_tick)
         if self.lessor.is_primary:
             self._revoker.tick(self.lessor, self.now_tick)
@@ -759,8 +756,8 @@ class Member:
     def background(self) -> bool:
         """Does a bounded amount of background work, and returns whether there is more.
 
-        The work is: a paused write, unsynced watchers, physical compaction, moving cold records, sending and receiving
-        snapshots, dropping log entries, and `deferred_calls`.
+        The work is: a paused write, unsynced watchers, physical compaction, sending and receiving snapshots,
+        dropping log entries, and `deferred_calls`.
         """
         if self.is_storage_stalled:
             return False
@@ -772,7 +769,6 @@ class Member:
         if self.disk_queue.held:
             self._run(self.disk_queue.release)
         more_watchers = self.hub.catch_up()
-        more_tiering = self._is_tiering_due = self._is_tiering_due and self.store.tier_step()
         more_log = self.log.step(self.now_tick)
         # A snapshot waits for the committed entries, so that it never replaces the state in the middle of a large write.
         may_read = self._snapshot_receiver.is_receiving and self.applied_index == self.commit_index
@@ -797,7 +793,7 @@ class Member:
             _, done = self._compaction_waiters.pop(0)
             self._respond(done, Applied(self.store.revision))
         more_requests = self.is_write_paused or bool(self.deferred_calls)
-        return more_requests or more_watchers or more_compaction or more_tiering or more_log or is_reading
+        return more_requests or more_watchers or more_compaction or more_log or is_reading
 
     def stop(self, error: EtcdError | None = None) -> None:
         """Fails all pending and future requests with `error` (default: server stopped)."""
@@ -942,7 +938,6 @@ class Member:
         if self._startup.replay_end:
             self.applier.state.reset_counts()
             self.store.finish_compaction()  # otherwise data that was compacted long ago would count against the quota
-            self.store.limit_hot_keys()
             if self.applied_index >= self._startup.replay_end:
                 self._startup.replay_end = 0
                 self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago

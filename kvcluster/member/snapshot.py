@@ -20,7 +20,6 @@ from kvcluster.auth import AuthStore
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.lease import Lessor, encode_header, read_snapshot, split_body
 from kvcluster.mvcc import (
-    DEFAULT_LIMITS,
     END_OF_STEP,
     ChunkReader,
     Image,
@@ -28,15 +27,10 @@ from kvcluster.mvcc import (
     SnapshotDecoder,
     SnapshotEncoder,
     Store,
-    TierLimits,
+    reject_retired_format,
 )
 
 MAGIC: Final = b"kvcluster member 1\n"
-LEASED_KEY_COST_BYTES: Final = 256
-"""The cost of a key with a lease in a snapshot. It is high, because all leases are copied in one step.
-
-It is an estimate. With a lower one, a store of many leases would take that pause more often.
-"""
 LEASE_ITEM_BYTES: Final = 64
 """The estimated size of a lease or of one of its keys in a snapshot: about that of the key of a Kubernetes Event."""
 _LENGTH: Final = struct.Struct("<Q")
@@ -49,9 +43,9 @@ def encode_state(state: State) -> bytes:
     return MAGIC + b"".join(map(_encode_section, sections))
 
 
-def estimate_snapshot_cost(state: State) -> int:
-    """Estimates the work of a `StateEncoder`, in the unit of `Store.snapshot_cost_bytes`."""
-    return state.store.snapshot_cost_bytes() + state.lessor.key_count * LEASED_KEY_COST_BYTES
+def check_snapshot_format(start: bytes) -> None:
+    """Raises CorruptSnapshotError if the first bytes of a snapshot show that it needs a migration."""
+    reject_retired_format(start[len(MAGIC) + _LENGTH.size :])
 
 
 def estimate_snapshot_bytes(state: State) -> int:
@@ -77,10 +71,7 @@ def _encode_section(section: bytes) -> bytes:
 
 
 class StateEncoder:
-    """Builds the image of a state in steps. `begin_snapshot` and `StateDecoder.begin_image` create it. Always call `close`.
-
-    Unlike `encode_state`, it writes the store's slabs as they are, so equal states may give different bytes.
-    """
+    """Builds the image of a state in steps. `begin_snapshot` and `StateDecoder.begin_image` create it. Always call `close`."""
 
     __slots__ = ("_release", "_store", "_leases", "_lease_image", "_lease_checksum", "_settings")
 
@@ -117,7 +108,7 @@ class StateEncoder:
         )
 
     def close(self) -> None:
-        """Allows the store to free compacted data and to demote keys again. The image stays valid."""
+        """Allows the store to free compacted data again. The image stays valid."""
         self._store.abort()
         self._release()
 
@@ -135,9 +126,9 @@ class StateDecoder:
 
     __slots__ = ("_source", "_store", "_lessor", "_encoded_settings", "_settings", "_budget", "_work")
 
-    def __init__(self, chunks: Iterable[bytes | None], limits: TierLimits = DEFAULT_LIMITS) -> None:
+    def __init__(self, chunks: Iterable[bytes | None]) -> None:
         self._source = ChunkReader(chunks)
-        self._store = SnapshotDecoder(self._source, limits)
+        self._store = SnapshotDecoder(self._source)
         self._lessor = Lessor()
         self._encoded_settings = b""
         self._settings: _Settings | None = None
@@ -164,7 +155,7 @@ class StateDecoder:
         """Starts a snapshot of the decoded state, after the last step. Close the encoder before `adopt_into`."""
         decoded = self._store
         encoder = SnapshotEncoder(decoded.index, decoded.history, decoded.revision, decoded.compacted_revision)
-        return StateEncoder(encoder, self._lessor, self._encoded_settings, decoded.index.cold.end_sharing)
+        return StateEncoder(encoder, self._lessor, self._encoded_settings, release=lambda: None)
 
     def discard(self, store: Store) -> None:
         """Stops decoding. `store` frees what was decoded, in steps."""
@@ -209,9 +200,8 @@ class StateDecoder:
         self._source.begin_section(_LENGTH.unpack(length)[0])
 
     def _attach(self, key: bytes, lease: int) -> None:
-        """Attaches a key to its lease. A hot record and the lease share the key's bytes, as in a running store."""
-        index = self._store.index
-        kv = index.find(key) if index.is_hot(key) else None
+        """Attaches a key to its lease. The record and the lease share the key's bytes, as in a running store."""
+        kv = self._store.index.find(key)
         self._lessor.attach(key if kv is None else kv.key, lease)
 
 
@@ -220,7 +210,7 @@ def load_state(state: State, chunks: Iterable[bytes]) -> None:
 
     If it raises CorruptSnapshotError, nothing has changed.
     """
-    decoder = StateDecoder(chunks, state.store.limits)
+    decoder = StateDecoder(chunks)
     decoder.step(0)
     decoder.adopt_into(state)
 

@@ -74,7 +74,7 @@ class SnapshotReceiver:
             self._incoming = incoming
             self._stalled_ticks = 0
             chunks = chunks_of(snapshot.data) if incoming is None else incoming.take_chunks()
-            self._decoder = StateDecoder(chunks, self._store.limits)
+            self._decoder = StateDecoder(chunks)
             return True
         if incoming is not None:
             incoming.discard()

@@ -13,9 +13,14 @@ from kvcluster.mvcc.chunks import END_OF_STEP, ChunkReader, Image, Part
 from kvcluster.mvcc.hashing import hash_all, hash_at
 from kvcluster.mvcc.history import Batch
 from kvcluster.mvcc.index import FROM_KEY
-from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
 from kvcluster.mvcc.records import DELETE, DELETED_KVS, PUT, Event, KeyValue, WireCache, encode_change, encode_pairs
-from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_version_chunks, encode_versions
+from kvcluster.mvcc.snapshot import (
+    SnapshotDecoder,
+    SnapshotEncoder,
+    encode_version_chunks,
+    encode_versions,
+    reject_retired_format,
+)
 from kvcluster.mvcc.store import FIRST_REVISION, Store
 from kvcluster.mvcc.txn import Txn
 from kvcluster.mvcc.view import Cursor, ReadView

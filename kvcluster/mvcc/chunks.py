@@ -12,10 +12,8 @@ Chunks may still be arriving from another member. A decoder is therefore a gener
 
 from __future__ import annotations
 
-import sys
-from array import array
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Final
 from zlib import crc32
 
@@ -23,19 +21,6 @@ MAX_CHECKED_BYTES: Final = 1 << 20
 """The checksum is updated after about this many bytes, so that no later step has much to catch up on.
 
 It is the size of a step (snapshot.py).
-"""
-
-MIN_SHARING_FACTOR: Final = 16
-"""`read_shared` shares a chunk that is this many times larger than the bytes read.
-
-Bytes that span two chunks are copied, and then exist twice. With smaller chunks, that would waste too much memory. This
-factor limits the waste to about a sixteenth.
-"""
-
-MAX_SHARED_CHUNK_BYTES: Final = 16 << 20
-"""`read_shared` shares no larger chunk, because a single slab would keep all of it in memory.
-
-The limit must be at least SNAPSHOT_CHUNK_BYTES (wal/snapshot_file.py), or a restart copies all slabs.
 """
 
 END_OF_STEP: Final = 1 << 62
@@ -66,14 +51,6 @@ class Image:
         return map(encode_part, self.parts)
 
 
-def encode_array(typecode: str, numbers: Sequence[int]) -> bytes:
-    """Encodes numbers of a fixed size, little endian. `ChunkReader.read_array` decodes them."""
-    copy = array(typecode, numbers)
-    if sys.byteorder == "big":
-        copy.byteswap()
-    return copy.tobytes()
-
-
 class ChunkReader:
     """Reads bytes across chunks. A None among the chunks means that the next chunk has not arrived yet.
 
@@ -83,7 +60,7 @@ class ChunkReader:
     """
 
     __slots__ = ("remaining_bytes", "is_waiting", "_chunks", "_ahead", "_ahead_bytes", "_chunk", "_offset", "_checked_to",
-                 "_checksum", "_is_shared")  # fmt: skip
+                 "_checksum")  # fmt: skip
 
     def __init__(self, chunks: Iterable[bytes | None]) -> None:
         self.remaining_bytes = 0
@@ -95,7 +72,6 @@ class ChunkReader:
         self._offset = 0
         self._checked_to = 0
         self._checksum = 0
-        self._is_shared: bool | None = None  # whether `read_shared` shares the current chunk; None until it has decided
 
     def begin_section(self, size_bytes: int) -> None:
         self.remaining_bytes = size_bytes
@@ -147,26 +123,6 @@ class ChunkReader:
             missing -= self._offset
         return b"".join(pieces)
 
-    def read_array(self, typecode: str, count: int) -> array[int]:
-        """Returns the next `count` numbers."""
-        numbers = array(typecode, self.read(count * array(typecode).itemsize))
-        if sys.byteorder == "big":
-            numbers.byteswap()
-        return numbers
-
-    def read_shared(self, count: int) -> tuple[bytes, int]:
-        """Returns a bytes object that contains the next `count` bytes, and their offset. It may be the current chunk.
-
-        The first call in a chunk decides for all. If only some shared the chunk, the bytes of the others would exist twice.
-        """
-        chunk, begin, end = self.unread()
-        if self._is_shared is None:
-            self._is_shared = MIN_SHARING_FACTOR * count <= len(chunk) <= MAX_SHARED_CHUNK_BYTES
-        if begin + count > end or not self._is_shared:
-            return self.read(count), 0
-        self.skip(count)
-        return chunk, begin
-
     def unread(self) -> tuple[bytes, int, int]:
         """Returns the current chunk, and the start and end offsets of its unread bytes. Call `skip` to consume them."""
         return self._chunk, self._offset, min(len(self._chunk), self._offset + self.remaining_bytes)
@@ -210,5 +166,4 @@ class ChunkReader:
             raise EOFError("unexpected end of data")
         self._chunk = self._ahead.popleft()
         self._ahead_bytes -= len(self._chunk)
-        self._is_shared = None
         self._offset = self._checked_to = 0

@@ -23,7 +23,6 @@ from typing import Final
 
 from kvcluster.mvcc.history import EventHistory, records_of
 from kvcluster.mvcc.index import KeyIndex
-from kvcluster.mvcc.slabs import Slab
 
 MAX_STEP_BYTES: Final = 16 << 20
 """Maximum step size, in bytes of values. One record is always processed, however large.
@@ -86,16 +85,12 @@ class Compaction:
 def drop_records(history: EventHistory, end: int, budget: int) -> dict[bytes, int]:
     """Drops up to `budget` records below revision `end` from the front of the history.
 
-    Returns a dict that maps the key of each dropped record to its last dropped revision. Records in slabs are left out: they
-    created their keys, so they supersede nothing.
+    Returns a dict that maps the key of each dropped record to its last dropped revision.
     """
     changed: dict[bytes, int] = {}
     remaining, size_bytes = budget, 0
     revision = history.first
-    for item in history.slots(revision, min(budget, end - revision)):
-        if isinstance(item, Slab):
-            revision += 1
-            continue
+    for item in history.items(revision, min(budget, end - revision)):
         is_split = isinstance(item, list) and len(item) > remaining
         kvs = records_of(item)[-remaining:] if is_split else records_of(item)
         for kv in kvs:

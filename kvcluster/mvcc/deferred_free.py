@@ -54,4 +54,4 @@ def _free_index(index: KeyIndex, budget: int) -> bool:
         count = min(len(keys), budget)
         keys.remove_run(b"", count)
         budget -= count
-    return index.cold.free(budget) <= 0
+    return budget <= 0

@@ -12,8 +12,6 @@ bytes in addition to the record that the index holds anyway. The value of the ve
 
 A revision with many events (a deleted prefix) is condensed at once, because doing it later would cause one long pause.
 
-The slot of a revision whose records are cold (tiering.py) refers to their slab. `items` decodes them on request.
-
 Compaction drops records from the front, then whole blocks. No step moves more than a block.
 """
 
@@ -23,7 +21,6 @@ from collections.abc import Callable
 from typing import Final
 
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
-from kvcluster.mvcc.slabs import Slab
 from kvcluster.support.encoding.packed import GroupCompressor
 
 BLOCK: Final = 1024
@@ -44,7 +41,6 @@ LARGE_BATCH: Final = 64
 
 Batch = tuple[Event, ...]
 Item = Batch | KeyValue | list[KeyValue] | None
-Slot = Item | Slab
 FindBefore = Callable[[KeyValue], KeyValue | None]
 
 
@@ -59,8 +55,8 @@ class EventHistory:
         self.uncommitted: list[KeyValue] = []
         """The records of the open transaction, which are in the index already. They will be revision last + 1."""
         self._size = BLOCK
-        self._newest: list[Slot] = []
-        self._blocks: list[list[Slot]] = [self._newest]
+        self._newest: list[Item] = []
+        self._blocks: list[list[Item]] = [self._newest]
         self._replaced = GroupCompressor[
             KeyValue
         ]()  # compresses versions that are not the newest of their keys any more
@@ -87,22 +83,6 @@ class EventHistory:
         if not len(newest) % STEP or len(newest) == self._size:
             self._condense_old_revisions(len(newest))
 
-    def append_slab(self, slab: Slab, revision_count: int) -> None:
-        """Adds past revisions whose records are in a slab."""
-        remaining = revision_count
-        self.last += remaining
-        while remaining:
-            count = min(remaining, self._size - len(self._newest))
-            self._newest += [slab] * count
-            remaining -= count
-            if len(self._newest) == self._size:
-                self._condense_old_revisions(self._size)
-
-    def replace(self, revision: int, slot: Slot) -> None:
-        """Replaces the slot of a revision by another form of the same records."""
-        number, position = divmod(revision - self._start, self._size)
-        self._blocks[number][position] = slot
-
     def _condense_old_revisions(self, count: int) -> None:
         """Condenses the revisions that are a block older than the newest ones. `count` is the newest block's length."""
         if len(self._blocks) > 1:
@@ -116,38 +96,29 @@ class EventHistory:
             self._blocks.append(self._newest)
 
     def items(self, from_revision: int, limit: int) -> list[Item]:
-        """Returns the same as `slots`, with decoded copies of the records that are in slabs."""
-        return [
-            slot.records_in(revision) if isinstance(slot, Slab) else slot
-            for revision, slot in enumerate(self.slots(from_revision, limit), from_revision)
-        ]
-
-    def slots(self, from_revision: int, limit: int) -> list[Slot]:
         """Returns the stored changes of up to `limit` revisions, beginning with from_revision.
 
-        from_revision must not be below `first`. The slots belong to the history: do not change them. A compaction may later take
+        from_revision must not be below `first`. The items belong to the history: do not change them. A compaction may later take
         records from the end of a list below the compacted revision.
         """
         limit = min(limit, self.last + 1 - from_revision)
         if limit <= 0:
             return []
         number, start = divmod(from_revision - self._start, self._size)
-        slots = self._blocks[number][start : start + limit]
-        while len(slots) < limit:
+        items = self._blocks[number][start : start + limit]
+        while len(items) < limit:
             number += 1
-            slots += self._blocks[number][: limit - len(slots)]
-        return slots
+            items += self._blocks[number][: limit - len(items)]
+        return items
 
     def sizes(self, from_revision: int, limit: int) -> list[int]:
         """Returns the number of records in each of up to `limit` revisions, beginning with from_revision."""
         sizes: list[int] = []
-        for revision, slot in enumerate(self.slots(from_revision, limit), from_revision):
-            if isinstance(slot, KeyValue):
+        for item in self.items(from_revision, limit):
+            if isinstance(item, KeyValue):
                 sizes.append(1)
-            elif isinstance(slot, Slab):
-                sizes.append(len(slot.positions_of(revision)))
             else:
-                sizes.append(len(slot or ()))
+                sizes.append(len(item or ()))
         return sizes
 
     def records(self, from_revision: int, limit: int) -> list[list[KeyValue]]:

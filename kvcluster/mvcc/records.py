@@ -53,7 +53,7 @@ instead of copying them. So the value bounds the uncounted bytes to 8 MiB for ea
 MAX_HEAD_BYTES: Final = 256
 """A record that has been read keeps its encoded key and revisions, up to this size, which covers Kubernetes' keys.
 
-That halves the cost of the next read. For a key of 40 bytes it takes 96 bytes, a third of what a hot record takes anyway.
+That halves the cost of the next read. For a key of 40 bytes it takes 96 bytes, a third of what a record takes anyway.
 """
 
 

@@ -4,21 +4,17 @@ Layout, little endian:
 
     header   magic "kvms" | version u16 | reserved u16 | crc32 of the body u32 | length of the body u64
     body     revision i64 | compacted revision i64 | number of base records u64 | number of revisions u64
-             cold:       only in version 2: the slabs and their index (cold_snapshot.py)
              base:       the live key-value pairs at the compacted revision that were last changed before it, sorted
              batches:    for each revision from the compacted one (or 2) to the current one: count u32, records
     record   key length u32 | value length u32 | create, mod, version, lease i64 | key | value
 
 The base records serve reads at the compacted revision; the batches replay every later revision and form the history. Versions
-that a compaction has made invisible are not written even if they are not freed yet, so version 1 is the same on all members.
-
-Version 2 is for a store with slabs (tiering.py). Its base leaves out the cold keys, and a reference replaces the batches that
-are in a slab: count 0 u32 | number of the slab u32. It stands for the slab's revisions up to their next gap.
+that a compaction has made invisible are not written even if they are not freed yet, so the bytes are the same on all members.
 
 `SnapshotEncoder` and `SnapshotDecoder` work in steps, with the bytes in chunks. The encoder captures the state of the revision at
 which it began. Versions never change, so the store only has to keep them meanwhile: it delays its physical compaction. Keys that
 are added, deleted or put again do not affect the encoder, which visits the keys in order and reads at the old revision.
-`encode_snapshot` writes version 1 in one call.
+`encode_snapshot` writes the same bytes in one call.
 
 The decoder validates the length, then each record, and finally the checksum. Any corruption and unknown
 versions raise CorruptSnapshotError. Its results may be used only after the last step.
@@ -35,26 +31,16 @@ from zlib import crc32
 
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.mvcc.chunks import END_OF_STEP, ChunkReader, Image, encode_part
-from kvcluster.mvcc.cold_snapshot import encode_leaves, encode_slabs, read_cold_section
 from kvcluster.mvcc.history import EventHistory, records_of
 from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import version_at
-from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
 from kvcluster.mvcc.records import KeyValue
-from kvcluster.mvcc.slabs import Slab, fits_in_slab
-from kvcluster.mvcc.tiering import Tiering
 from kvcluster.support.encoding.packed import MIN_BYTES, GroupCompressor
 
 MAX_STEP_BYTES: Final = 1 << 20
 """Maximum step size, in bytes of records. One record is always processed, however large.
 
 It keeps steps short if values are large: with 1,000 records in a step, it applies above 1 KiB for each.
-"""
-
-ENCODED_SPEEDUP: Final = 4
-"""A step takes this many times more bytes that are already encoded, because they are only shared or checksummed.
-
-It is an estimate; a higher one makes these steps longer than the others.
 """
 
 MAX_UNPACKED_BYTES: Final = 4 << 20
@@ -66,7 +52,7 @@ It is a tenth of an empty member's memory. Smaller stores, such as those of test
 ALL: Final = 1 << 62
 
 STRIDE: Final = 256
-"""Number of revisions that are looked up at once.
+"""Number of revisions or keys that are looked up at once.
 
 A longer stride saves calls, but a step may look up that many without using them.
 """
@@ -75,14 +61,14 @@ FIRST_CHANGE: Final = 2
 """The revision of a store's first change."""
 
 _MAGIC: Final = b"kvms"
-_PLAIN: Final = 1
-_TIERED: Final = 2
+_VERSION: Final = 1
+_VERSION_WITH_SLABS: Final = 2
+"""Development versions wrote this format for stores of more than 50,000 keys. A new format must not reuse the number."""
 _HEADER: Final = Struct("<4sHHIQ")
 _COUNTS: Final = Struct("<qqQQ")
 _BATCH: Final = Struct("<I")
 _BATCH_OF_ONE: Final = _BATCH.pack(1)
 _RECORD: Final = Struct("<IIqqqq")
-_SLAB_NUMBER: Final = Struct("<I")
 _SINGLE: Final = Struct("<IIIqqqq")
 """The header of a batch of one record, followed by the header of the record."""
 
@@ -90,7 +76,7 @@ _SINGLE: Final = Struct("<IIIqqqq")
 def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> bytes:
     """Encodes the whole snapshot in one call."""
     base: list[KeyValue] = []
-    for versions in index.walk() if compacted_revision > 0 else ():
+    for versions in index.walk(STRIDE) if compacted_revision > 0 else ():
         kv = version_at(versions, compacted_revision)
         if kv is not None and kv.mod_revision < compacted_revision:
             base.append(kv)
@@ -134,7 +120,7 @@ def encode_version_chunks(versions: Iterable[KeyValue], compacted_revision: int,
 
 
 def _encode(base: list[KeyValue], batches: list[list[KeyValue]], revision: int, compacted_revision: int) -> list[bytes]:
-    """Returns the chunks of a snapshot of version 1. It empties both lists, so that each record is freed when it is encoded."""
+    """Returns the chunks of a snapshot. It empties both lists, so that each record is freed when it is encoded."""
     chunks = [_COUNTS.pack(revision, compacted_revision, len(base), len(batches))]
     items: deque[KeyValue | bytes] = deque(base)
     for kvs in batches:
@@ -152,7 +138,7 @@ def _encode(base: list[KeyValue], batches: list[list[KeyValue]], revision: int, 
     checksum = 0
     for encoded in chunks:
         checksum = crc32(encoded, checksum)
-    return [_HEADER.pack(_MAGIC, _PLAIN, 0, checksum, sum(map(len, chunks))), *chunks]
+    return [_HEADER.pack(_MAGIC, _VERSION, 0, checksum, sum(map(len, chunks))), *chunks]
 
 
 def _encode_record(kv: KeyValue) -> bytes:
@@ -170,14 +156,13 @@ class SnapshotEncoder:
     """Builds the image of a store in steps. Created by Store.begin_snapshot.
 
     It first collects references to the records, and then encodes them once for the size and the checksum, which are in the
-    header. Until the last step, the store must not free any version that was visible when the encoder was created, and must
-    not create or dissolve a slab.
+    header. Until the last step, the store must not free any version that was visible when the encoder was created.
 
     Attributes:
         image: The snapshot, when `step` has returned False.
     """
 
-    __slots__ = ("image", "_run", "_index", "_history", "_revision", "_compacted_revision", "_cold", "_work")
+    __slots__ = ("image", "_run", "_index", "_history", "_revision", "_compacted_revision", "_work")
 
     def __init__(self, index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> None:
         self.image = Image([], 0)
@@ -186,7 +171,6 @@ class SnapshotEncoder:
         self._history = history
         self._revision = revision
         self._compacted_revision = compacted_revision
-        self._cold = index.cold.share()
         self._work = self._write()
 
     def step(self, budget: int) -> bool:
@@ -211,17 +195,9 @@ class SnapshotEncoder:
     def _write(self) -> Iterator[int]:
         """Builds the image, and yields the number of bytes processed after each small step."""
         image = self.image
-        slab_parts = 0
-        if self._cold.slabs:
-            for parts, size_bytes in encode_slabs(self._cold):
-                image.parts.extend(parts)
-                yield size_bytes // ENCODED_SPEEDUP
-            slab_parts = len(image.parts)
-            for leaf in encode_leaves(self._cold):
-                yield self._add(leaf)
         base = 0
         if self._compacted_revision > 0:
-            for versions in self._index.walk(only_hot=True):
+            for versions in self._index.walk(STRIDE):
                 kv = version_at(versions, self._compacted_revision)
                 if kv is not None and kv.mod_revision < self._compacted_revision:
                     base += 1
@@ -235,36 +211,23 @@ class SnapshotEncoder:
         counts = _COUNTS.pack(self._revision, self._compacted_revision, base, end - first)
         checksum = crc32(counts)
         length = len(counts)
-        for number, part in enumerate(image.parts):
+        for part in image.parts:
             chunk = encode_part(part)
             checksum = crc32(chunk, checksum)
             length += len(chunk)
-            if number < slab_parts:
-                yield len(chunk) // ENCODED_SPEEDUP
-            else:
-                yield END_OF_STEP  # a run has the size of a step
-        version = _TIERED if self._cold.slabs else _PLAIN
-        image.parts.insert(0, _HEADER.pack(_MAGIC, version, 0, checksum, length) + counts)
+            yield END_OF_STEP  # a run has the size of a step
+        image.parts.insert(0, _HEADER.pack(_MAGIC, _VERSION, 0, checksum, length) + counts)
         image.size_bytes = _HEADER.size + length
 
-    def _write_batches(self, revision: int, end: int) -> Iterator[int]:
-        """Encodes the revisions from `revision` up to `end`."""
-        numbers = {id(slab): number for number, slab in self._cold.slabs.items()}
-        while revision < end:
-            for slot in self._history.slots(revision, min(STRIDE, end - revision)):
-                if isinstance(slot, Slab):
-                    revision = slot.next_gap(revision)
-                    yield self._add(_BATCH.pack(0) + _SLAB_NUMBER.pack(numbers[id(slot)]))
-                    break
-                kvs = records_of(slot)
-                self._add(_BATCH_OF_ONE if len(kvs) == 1 else _BATCH.pack(len(kvs)))  # the image keeps these bytes
+    def _write_batches(self, first: int, end: int) -> Iterator[int]:
+        """Encodes the revisions from `first` up to `end`."""
+        for start in range(first, end, STRIDE):
+            for item in self._history.items(start, min(STRIDE, end - start)):
+                kvs = records_of(item)
+                # The image keeps these bytes, so the most common ones are shared.
+                self._run.append(_BATCH_OF_ONE if len(kvs) == 1 else _BATCH.pack(len(kvs)))
                 for kv in kvs:
                     yield self._add_record(kv)
-                revision += 1
-
-    def _add(self, data: bytes) -> int:
-        self._run.append(data)
-        return len(data)
 
     def _add_record(self, kv: KeyValue) -> int:
         self._run.append(kv)
@@ -284,22 +247,18 @@ class SnapshotDecoder:
         "revision",
         "compacted_revision",
         "_source",
-        "_limits",
-        "_slabs",
         "_compressor",
         "_work",
         "_left_records",
         "_left_bytes",
     )
 
-    def __init__(self, source: ChunkReader, limits: TierLimits = DEFAULT_LIMITS) -> None:
-        self.index = KeyIndex(limits)
+    def __init__(self, source: ChunkReader) -> None:
+        self.index = KeyIndex()
         self.history = EventHistory(0)
         self.revision = self.compacted_revision = 0
         self._left_records = self._left_bytes = 0  # the remaining budget of the current step
         self._source = source
-        self._limits = limits
-        self._slabs: dict[int, Slab] = {}  # those of the cold section, by number
         self._compressor = GroupCompressor[KeyValue]()
         self._work = self._read()
 
@@ -314,9 +273,9 @@ class SnapshotDecoder:
                     return True
         except EOFError as error:
             raise CorruptSnapshotError("corrupt store snapshot: the body ends too early") from error
-        except (LookupError, ValueError, ArithmeticError) as error:
-            # The cold section is used before its checksum is compared.
-            raise CorruptSnapshotError("corrupt store snapshot: the slabs and their index do not agree") from error
+        except LookupError as error:
+            # Records are indexed before the checksum is compared.
+            raise CorruptSnapshotError("corrupt store snapshot: the versions of a key do not agree") from error
         return False
 
     def abort(self) -> None:
@@ -327,68 +286,42 @@ class SnapshotDecoder:
         """Decodes the snapshot, and yields the number of bytes processed after each small step."""
         source = self._source
         yield from source.wait_for(_HEADER.size + _COUNTS.size)
-        version, checksum = _check_header(source)
-        yield from self._read_body(version)
+        checksum = _check_header(source)
+        yield from self._read_body()
         if source.remaining_bytes:
             raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} unexpected bytes at the end")
         if source.checksum() != checksum:
             raise CorruptSnapshotError("corrupt store snapshot: the checksum does not match")
 
-    def _read_body(self, version: int) -> Iterator[int]:
+    def _read_body(self) -> Iterator[int]:
         source = self._source
         self.revision, self.compacted_revision, base, batches = _COUNTS.unpack(source.read(_COUNTS.size))
         first = max(self.compacted_revision, FIRST_CHANGE)
         if batches != self.revision - first + 1:
             raise CorruptSnapshotError(f"corrupt store snapshot: {batches} revisions from {first} to {self.revision}")
-        if version == _TIERED:
-            content = yield from read_cold_section(source)
-            self.index.load_cold(content)
-            self._slabs = content.slabs
-        is_large = base + batches > self._limits.min_keys
-        yield from self._read_base(base, is_large)
+        for _ in range(base):
+            kv = yield from self._read_record(0)
+            self.index.load([kv])
+            yield kv.size_bytes
         history = self.history = EventHistory(first)
-        # Python's allocator would keep the memory of the hot records if they were all demoted after the last one.
-        tiering = Tiering(self.index, history, self._limits) if is_large and version == _PLAIN else None
         while history.last < self.revision:
-            if size_bytes := self._read_single_changes(self._limits.slab_records if tiering else ALL):
+            if size_bytes := self._read_single_changes():
                 yield size_bytes
             else:
                 yield from self._read_batch()
-            while tiering and tiering.step(self.compacted_revision):
-                yield MAX_STEP_BYTES
         if first == self.compacted_revision:
             for kvs in history.records(first, 1):
                 for kv in kvs:
                     self.index.compact_key(kv.key, first)
                     yield 0
 
-    def _read_base(self, count: int, is_large: bool) -> Iterator[int]:
-        """Reads the base records. Those of a large store become cold."""
-        index, limits = self.index, self._limits
-        small: list[KeyValue] = []
-        for _ in range(count):
-            kv = yield from self._read_record(0)
-            # A key that was promoted while the snapshot was written may be in both sections.
-            if not self._slabs or index.cold.find(kv.key) is None:
-                if is_large and kv.version and fits_in_slab(kv):
-                    small.append(kv)
-                else:
-                    index.load([kv])
-            if len(small) == limits.slab_records:
-                index.load_as_slab(small)
-                small = []
-            yield kv.size_bytes
-        index.load(small)
-
     def _read_batch(self) -> Iterator[int]:
-        """Reads the records of the next revision, or a reference to a slab."""
+        """Reads the records of the next revision."""
         revision = self.history.last + 1
         yield from self._source.wait_for(_BATCH.size)
         (count,) = _BATCH.unpack(self._source.read(_BATCH.size))
         if not count:
-            yield from self._source.wait_for(_SLAB_NUMBER.size)
-            yield self._read_slab_reference(revision)
-            return
+            raise CorruptSnapshotError(f"corrupt store snapshot: revision {revision} is empty")
         kvs = []
         for _ in range(count):
             kv = yield from self._read_record(revision)
@@ -401,22 +334,8 @@ class SnapshotDecoder:
             yield kv.size_bytes
         self.history.append_records(kvs if len(kvs) > 1 else kvs[0])
 
-    def _read_slab_reference(self, first: int) -> int:
-        """Adds revisions of a slab to the history, and their promoted records to the index. Returns the bytes decoded."""
-        if not self._slabs:
-            raise CorruptSnapshotError(f"corrupt store snapshot: revision {first} is empty")
-        slab = self._slabs[_SLAB_NUMBER.unpack(self._source.read(_SLAB_NUMBER.size))[0]]
-        end = slab.next_gap(first)
-        if not first < end <= self.revision + 1:
-            raise CorruptSnapshotError(f"corrupt store snapshot: revision {first} is not in its slab")
-        self.history.append_slab(slab, end - first)
-        promoted = slab.promoted_records(first, end)
-        self.index.load(promoted)
-        self._left_records -= len(promoted)
-        return sum(kv.size_bytes for kv in promoted)
-
-    def _read_single_changes(self, limit: int) -> int:
-        """Reads up to `limit` revisions with one change as hot records, within this step and the current chunk.
+    def _read_single_changes(self) -> int:
+        """Reads revisions with one change, within this step and the current chunk.
 
         Returns the number of bytes read, or 0 if the next revision needs the general path.
         """
@@ -426,7 +345,7 @@ class SnapshotDecoder:
         first = self.history.last + 1
         kvs: list[KeyValue] = []
         offset = begin
-        for revision in range(first, min(first + min(limit, self._left_records), self.revision + 1)):
+        for revision in range(first, min(first + self._left_records, self.revision + 1)):
             key_offset = offset + header_size
             if key_offset > end or offset >= step_end:
                 break
@@ -482,18 +401,28 @@ class SnapshotDecoder:
         )
 
 
-def _check_header(source: ChunkReader) -> tuple[int, int]:
-    """Checks the header. Returns the version and the expected checksum of the body, which comes next."""
+def reject_retired_format(start: bytes) -> None:
+    """Raises CorruptSnapshotError, with the steps of a migration, if a snapshot that begins with `start` has slabs."""
+    if len(start) >= _HEADER.size and _HEADER.unpack_from(start)[:2] == (_MAGIC, _VERSION_WITH_SLABS):
+        raise CorruptSnapshotError(
+            "the snapshot was written by a development version that kept keys in slabs, which this version cannot read. "
+            "To migrate, run the cluster with that version, and save it with `kvcluster snapshot save FILE`. Then use this "
+            "version's `kvcluster up --from-snapshot FILE --data-dir NEW_DIR`, or `kvcluster snapshot restore` for each member"
+        )
+
+
+def _check_header(source: ChunkReader) -> int:
+    """Checks the header. Returns the expected checksum of the body, which comes next."""
     if source.remaining_bytes < _HEADER.size:
         raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} bytes is too short for a header")
-    magic, version, _, checksum, length = _HEADER.unpack(source.read(_HEADER.size))
+    header = source.read(_HEADER.size)
+    reject_retired_format(header)
+    magic, version, _, checksum, length = _HEADER.unpack(header)
     if magic != _MAGIC:
         raise CorruptSnapshotError(f"not a store snapshot: it begins with {magic!r}, not {_MAGIC!r}")
-    if version not in (_PLAIN, _TIERED):
-        raise CorruptSnapshotError(
-            f"store snapshot of version {version}; this release reads version {_PLAIN} or {_TIERED}"
-        )
+    if version != _VERSION:
+        raise CorruptSnapshotError(f"store snapshot of version {version}; this release reads version {_VERSION}")
     if source.remaining_bytes != length:
         raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} bytes of {length}")
     source.begin_checksum()
-    return version, checksum
+    return int(checksum)

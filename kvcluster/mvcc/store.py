@@ -17,11 +17,10 @@ write is revision 2. Reads at the compacted revision work; below it they raise C
     ------[==========================]------      watches start: events of the compacted revision itself are kept
 
 Invariants (`check_invariants`): the history contains exactly the changes of the visible revisions (and more until a compaction is
-physically finished); every event's kv is the stored record itself, or a copy of a record in a slab.
+physically finished); every event's kv is the stored record itself.
 A method that raises has changed nothing.
 
 The same calls produce the same store on every member. The progress of `compact_step` is visible only in `size_bytes`.
-That of `tier_step`, which moves old records to a compact form (tiering.py), is not visible at all.
 """
 
 from __future__ import annotations
@@ -36,11 +35,8 @@ from kvcluster.mvcc.hashing import hash_all, hash_at
 from kvcluster.mvcc.history import Batch, EventHistory, records_of
 from kvcluster.mvcc.index import FROM_KEY, KeyIndex, end_of
 from kvcluster.mvcc.keyindex import as_list
-from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
 from kvcluster.mvcc.records import Event, KeyValue, RangeResult, WireCache
-from kvcluster.mvcc.slabs import Slab
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_snapshot
-from kvcluster.mvcc.tiering import Tiering
 from kvcluster.mvcc.txn import Txn
 from kvcluster.mvcc.view import ReadView
 from kvcluster.mvcc.walk import HistoryWalk
@@ -49,17 +45,6 @@ from kvcluster.support.encoding.packed import Packed
 
 FIRST_REVISION: Final = 1
 NEVER_COMPACTED: Final = -1
-SLAB_BYTES_PER_HOT_KEY: Final = 2048
-"""During a replay, one more key may stay hot for this many bytes of slabs, because demotions delay the first response.
-
-A hot key takes 270 bytes more (decision 0039), so that adds about an eighth to the memory of the slabs.
-"""
-SLAB_SPEEDUP: Final = 32
-"""A byte of a slab costs the event loop this many times less in a snapshot than a byte of a hot record: only its checksum.
-
-A higher value shortens restarts, but writes snapshots more often. With this one, snapshots write up to 16 times as many
-bytes as the WAL (decision 0039).
-"""
 
 
 class Store:
@@ -69,7 +54,6 @@ class Store:
         "revision",
         "compacted_revision",
         "previous_compacted_revision",
-        "limits",
         "step_records",
         "max_small_events",
         "wire_cache",
@@ -78,16 +62,14 @@ class Store:
         "_history",
         "_txn",
         "_compaction",
-        "_tiering",
         "_old_state",
         "_is_held",
         "_holds",
     )
 
-    def __init__(self, limits: TierLimits = DEFAULT_LIMITS, step_records: int = STEP_RECORDS) -> None:
+    def __init__(self, step_records: int = STEP_RECORDS) -> None:
         self.revision = FIRST_REVISION
         self.compacted_revision = self.previous_compacted_revision = NEVER_COMPACTED
-        self.limits = limits
         self.step_records = step_records
         self.max_small_events = max(step_records // 4, 1)
         """A revision with more events is *large*, and reaches its watchers in steps.
@@ -96,13 +78,12 @@ class Store:
         """
         self.wire_cache = WireCache()
         self._pins: dict[ReadView, None] = {}
-        self._index = KeyIndex(limits)
+        self._index = KeyIndex()
         self._history = EventHistory(first=FIRST_REVISION + 1)
         self._txn: Txn | None = None
         self._compaction = Compaction(self.compacted_revision)
-        self._tiering = Tiering(self._index, self._history, limits)
         self._old_state = DeferredFree()
-        self._is_held = False  # while a snapshot is written, nothing is freed or demoted
+        self._is_held = False  # while a snapshot is written, nothing is freed
         self._holds = 0  # number of HistoryWalks in progress, for which nothing is freed either
 
     # -- writes -----------------------------------------------------------------------------------------------------
@@ -168,7 +149,7 @@ class Store:
     @property
     def key_count(self) -> int:
         """The number of keys, for metrics. It includes the changes of an open transaction."""
-        return len(self._index.live) + self._index.cold.count
+        return len(self._index.live)
 
     def range(
         self, key: bytes, range_end: bytes = b"", *, revision: int = 0, limit: int = 0, count_only: bool = False
@@ -290,44 +271,16 @@ class Store:
 
     def share_packed(self, key: bytes, revision: int, value: bytes, packed: Packed) -> None:
         """Replaces this value of `key` with the caller's compressed copy. Does nothing if the stored value differs."""
-        # The record of a cold key is only a decoded copy, so packing it would save nothing.
-        self._index.promote(key)
         kv = self._index.find_at(key, revision)
         if kv is not None and not kv.is_packed and kv.value == value:
             kv.pack(packed)
 
     # -- maintenance ------------------------------------------------------------------------------------------------
 
-    def tier_step(self) -> bool:
-        """Moves some hundred records between the hot and the cold tier. Returns whether there may be more to do."""
-        if self._is_held or self._holds or self._txn is not None:
-            return False
-        return self._tiering.step(self.compacted_revision)
-
-    def limit_hot_keys(self) -> None:
-        """Demotes keys until their memory is close to that of a store that had time for `tier_step`. For a replay."""
-        index = self._index
-        max_hot_keys = self.limits.min_keys + index.cold.slab_bytes // SLAB_BYTES_PER_HOT_KEY
-        while index.cold.sparse_slab() or len(index.live) > max_hot_keys:
-            if not self.tier_step():
-                break
-
     @property
     def has_garbage(self) -> bool:
-        """Whether `compact_step` or `tier_step` has yet to free records."""
-        return self.freed_revision < self.compacted_revision or self._index.cold.sparse_slab() is not None
-
-    @property
-    def cold_count(self) -> int:
-        """Number of keys in the cold tier."""
-        return self._index.cold.count
-
-    def snapshot_cost_bytes(self) -> int:
-        """Estimates the work of a snapshot, as the size of hot records that take as long to encode and write.
-
-        Slabs are cheap, because they are written as they are.
-        """
-        return self._index.hot_bytes + self._index.cold.slab_bytes // SLAB_SPEEDUP
+        """Whether `compact_step` has yet to free records."""
+        return self.freed_revision < self.compacted_revision
 
     @property
     def size_bytes(self) -> int:
@@ -349,7 +302,7 @@ class Store:
     def snapshot(self) -> bytes:
         """Encodes everything visible, with the history that watchers may need, as bytes with a checksum.
 
-        Equal stores give equal bytes, whichever of their keys are cold.
+        Equal stores give equal bytes.
         """
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
@@ -358,8 +311,7 @@ class Store:
     def begin_snapshot(self) -> SnapshotEncoder:
         """Starts a snapshot of the current state that is written in steps while the store is in use.
 
-        Delays physical compaction and demotion until `end_snapshot`. Raises RuntimeError while another snapshot is being
-        written.
+        Delays physical compaction until `end_snapshot`. Raises RuntimeError while another snapshot is being written.
         """
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
@@ -369,14 +321,13 @@ class Store:
         return SnapshotEncoder(self._index, self._history, self.revision, self.compacted_revision)
 
     def end_snapshot(self) -> None:
-        """Allows physical compaction and demotion again, after the snapshot has been written or aborted."""
+        """Allows physical compaction again, after the snapshot has been written or aborted."""
         self._is_held = False
-        self._index.cold.end_sharing()
 
     def begin_history_walk(self) -> HistoryWalk:
         """Lists all readable versions in the order of their revisions, in steps while the store is in use.
 
-        Delays physical compaction and demotion until `end_history_walk`. Several walks may run at the same time.
+        Delays physical compaction until `end_history_walk`. Several walks may run at the same time.
         """
         self._holds += 1
         return HistoryWalk(self._index, self._history, self.revision, self.compacted_revision, self.step_records)
@@ -385,9 +336,9 @@ class Store:
         self._holds -= 1
 
     @classmethod
-    def restore(cls, snapshot: bytes, limits: TierLimits = DEFAULT_LIMITS) -> Store:
-        """Creates a store from a snapshot of either version. Raises CorruptSnapshotError."""
-        store = cls(limits)
+    def restore(cls, snapshot: bytes) -> Store:
+        """Creates a store from a snapshot. Raises CorruptSnapshotError."""
+        store = cls()
         store.load(snapshot)
         return store
 
@@ -395,7 +346,7 @@ class Store:
         """Replaces the content of this store by that of a snapshot. Raises CorruptSnapshotError."""
         source = ChunkReader([snapshot])
         source.begin_section(len(snapshot))
-        decoder = SnapshotDecoder(source, self.limits)
+        decoder = SnapshotDecoder(source)
         decoder.step(0)
         self.adopt(decoder)
 
@@ -412,7 +363,6 @@ class Store:
         self.revision, self.compacted_revision = decoded.revision, decoded.compacted_revision
         self.previous_compacted_revision = self.compacted_revision
         self._compaction = Compaction(self.compacted_revision)
-        self._tiering = Tiering(self._index, self._history, self.limits)
         self._is_held = False
 
     def discard(self, decoded: SnapshotDecoder) -> None:
@@ -428,9 +378,6 @@ class Store:
         assert is_compacting or self._history.first == max(self.compacted_revision, FIRST_REVISION + 1)
         first = max(self.compacted_revision, self._history.first)
         for revision, events in enumerate(self.batches(first, self.revision + 1 - first), first):
-            if isinstance(self._history.slots(revision, 1)[0], Slab):
-                assert all(e.kv.version == 1 and e.kv == self._index.find_at(e.kv.key, revision) for e in events)
-                continue
             for event in events:
                 kept = as_list(self._index.versions_of(event.kv.key))
                 repeated = sum(other.kv.key == event.kv.key for other in events) > 1

@@ -8,8 +8,8 @@
                 yield cursor.cost                       # writes, compactions and snapshots may happen here
 
 A view copies nothing. A write only adds versions with higher revisions, which the view skips. A cursor remembers the next key
-instead of a position, so keys may be added, and may move between the hot and the cold tier. If a snapshot replaces the content
-of the store, the view goes on reading the old content.
+instead of a position, so keys may be added. If a snapshot replaces the content of the store, the view goes on reading the
+old content.
 """
 
 from __future__ import annotations
@@ -22,11 +22,10 @@ from kvcluster.errors import CompactedError, FutureRevisionError
 from kvcluster.mvcc.history import Batch, EventHistory, events_of, records_of
 from kvcluster.mvcc.index import KeyIndex, end_of
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
-from kvcluster.mvcc.slabs import Slab
 from kvcluster.steps import RECORD_COST, Steps, batched
 
 KEYS_PER_COUNT_COST: Final = 64
-"""A count adds up the sizes of the index's blocks and leaves. For this many keys, that takes as long as one unit of cost."""
+"""A count adds up the sizes of the index's blocks. For this many keys, that takes as long as one unit of cost."""
 
 
 class ReadView:
@@ -148,14 +147,11 @@ class ReadView:
 
     def _records(self, first: int, last: int) -> Iterator[KeyValue]:
         for start in range(first, last + 1, self.step_records):
-            slots = self._history.slots(start, min(self.step_records, last + 1 - start))
-            for revision, slot in enumerate(slots, start):
-                if isinstance(slot, KeyValue):
-                    yield slot
-                elif isinstance(slot, Slab):
-                    yield from slot.records_in(revision)
+            for item in self._history.items(start, min(self.step_records, last + 1 - start)):
+                if isinstance(item, KeyValue):
+                    yield item
                 else:
-                    yield from records_of(slot)
+                    yield from records_of(item)
 
     def event_of(self, kv: KeyValue) -> Event:
         """Returns the event that has written a record of the history, or of the open transaction."""

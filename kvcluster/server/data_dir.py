@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.config import MEMBER_FILE, ServerConfig
-from kvcluster.errors import ConfigError, CorruptLogError
-from kvcluster.member import MemberConfig, MemberRecord
+from kvcluster.errors import ConfigError, CorruptLogError, CorruptSnapshotError
+from kvcluster.member import MemberConfig, MemberRecord, check_snapshot_format
 from kvcluster.peer.identity import Identity, identity_from_json, identity_to_json
 from kvcluster.server.assembly import common_fields
 from kvcluster.support.process.own_dir import find_data_dir_warning, read_own_file
 from kvcluster.support.shell import format_command
-from kvcluster.wal import LOCK_FILE, DirFiles, DiskStorage
+from kvcluster.wal import LOCK_FILE, DirFiles, DiskStorage, peek_snapshot
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +43,8 @@ class DataDir:
         """Opens or creates the directory.
 
         Raises:
-            ConfigError: Another process uses the directory, or it contains the data of etcd or of a whole cluster.
+            ConfigError: Another process uses the directory, or it contains the data of etcd or of a whole cluster,
+                or data that needs a migration.
             CorruptLogError: member.json is corrupt.
             OSError: The directory cannot be accessed.
         """
@@ -62,6 +63,12 @@ class DataDir:
                 f"start it with `kvcluster up --data-dir {format_command(directory)}`, "
                 "or name the directory of one member in it"
             )
+        # Checked first, because opening the directory and recovering the log change files.
+        for path in directory.glob("*-*.snapshot"):
+            try:
+                check_snapshot_format(peek_snapshot(path))
+            except CorruptSnapshotError as error:
+                raise ConfigError(f"--data-dir: {path}: {error}") from None
         self._files = DirFiles(directory, is_synced=not config.unsafe_no_fsync)
         if warning := find_data_dir_warning(directory):
             log.warning("%s", warning)

@@ -108,7 +108,7 @@ class DiskSpace:
     async def _reclaim(self) -> None:
         """Replaces all files by a snapshot and a new segment. Raises OSError, RequestTimeoutError or StoppedError."""
         storage, member, writer = self._storage, self._member, self._writer
-        # Records that are not freed yet may be in slabs, which a snapshot contains as they are. Continuous compactions
+        # Records that are not freed yet count toward the store's size, and so toward the estimate below. Continuous compactions
         # could prolong the wait forever.
         with suppress(RequestTimeoutError):
             await self._wait_briefly(lambda: not member.store.has_garbage)

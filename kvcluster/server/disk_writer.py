@@ -21,7 +21,7 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import TypeVar
 
-from kvcluster.member import Member, estimate_snapshot_cost
+from kvcluster.member import Member, estimate_snapshot_bytes
 from kvcluster.support.timing.histogram import DISK_BUCKETS_S, Histogram
 from kvcluster.wal import DiskStorage
 
@@ -49,7 +49,7 @@ class DiskWriter:
         self.snapshot_times = Histogram(DISK_BUCKETS_S)
         self.save_error: OSError | None = None
         """The last error in saving a snapshot or removing old files. A caller that waits for them clears it first."""
-        storage.snapshot_cost_bytes = lambda: estimate_snapshot_cost(member.applier.state)
+        storage.estimate_snapshot_bytes = lambda: estimate_snapshot_bytes(member.applier.state)
         self._storage = storage
         self._member = member
         self._failed = failed

@@ -125,8 +125,8 @@ class DiskStorage:
         """Set by the driver while space is short. Only a snapshot for `request_snapshot` is then written."""
         self.has_disk_alarm = _DISK_ALARM in names
         """Whether the NOSPACE alarm is due to a full disk. `set_disk_alarm` sets it, and it survives a restart."""
-        self.snapshot_cost_bytes: Callable[[], int] = lambda: MAX_LOG_BYTES
-        """Set by the driver. Estimates the cost of a new snapshot in bytes. A cost below its size makes it due earlier."""
+        self.estimate_snapshot_bytes: Callable[[], int] = lambda: MAX_LOG_BYTES
+        """Set by the driver. Estimates the size of a new snapshot, which is due earlier if the store has shrunk."""
 
         recent = self._recent = MemoryStorage(voters, learners)
         recent.load(recovery.hard_state, *recovery.previous, recovery.entries, recovery.snapshot)
@@ -194,8 +194,8 @@ class DiskStorage:
             return True
         if self.saves_only_on_request or self._end.index - self._created < self._snapshot_entries:
             return False
-        cost_bytes = min(self._snapshot_bytes, self.snapshot_cost_bytes())
-        return self._bytes_since_snapshot >= min(2 * cost_bytes, MAX_LOG_BYTES)
+        snapshot_bytes = min(self._snapshot_bytes, self.estimate_snapshot_bytes())
+        return self._bytes_since_snapshot >= min(2 * snapshot_bytes, MAX_LOG_BYTES)
 
     def append(self, entries: Sequence[Entry]) -> None:
         if not entries:

@@ -4,7 +4,7 @@
 
 It is `kvcluster serve`, with these changes:
 
-- The limits of the cold tier and of the log are so small that a run of seconds has cold keys and needs snapshots.
+- The log is so short that a run of seconds needs snapshots.
 - SIGUSR1 cuts the power: the process dies, and a part of what it has not synced is lost.
 - While CONTROL_DIR/NAME.capacity exists, its data directory cannot grow beyond the number of bytes in that file.
 - While CONTROL_DIR/slow-link exists, a snapshot blocks its link for SNAPSHOT_S.
@@ -31,13 +31,10 @@ from typing import Any
 
 from kvcluster.cli import run
 from kvcluster.member import Member, MemberConfig, PeerMessage
-from kvcluster.mvcc import TierLimits
-from kvcluster.mvcc.index import KeyIndex
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import Message
 from kvcluster.wal import SECTOR_BYTES, DirFiles, files
 
-TIER_LIMITS = TierLimits(min_keys=8, hot_revisions=16, slab_records=16, min_slab_records=2, leaf_keys=8)
 CATCH_UP_ENTRIES = 50
 SNAPSHOT_S = 1.5
 """Five election timeouts of the chaos test, and more than twice the time for which a leader holds a snapshot."""
@@ -54,7 +51,6 @@ class FaultyMember:
 
     def install(self) -> None:
         self._shrink_limits()
-        self._record_cold_keys()
         self._slow_down_snapshots()
         self._limit_disk()
         self._allow_power_cuts()
@@ -67,23 +63,9 @@ class FaultyMember:
         initialize = Member.__init__
 
         def initialize_small(member: Member, config: MemberConfig, storage: Any) -> None:
-            initialize(member, replace(config, tier_limits=TIER_LIMITS, catch_up_entries=CATCH_UP_ENTRIES), storage)
-            self._member = member
+            initialize(member, replace(config, catch_up_entries=CATCH_UP_ENTRIES), storage)
 
         Member.__init__ = initialize_small
-
-    def _count_cold_keys(self) -> int:
-        return self._member.store._index.cold.count
-
-    def _record_cold_keys(self) -> None:
-        demote = KeyIndex.demote
-
-        def demote_and_record(index: KeyIndex, records: Any) -> Any:
-            slab = demote(index, records)
-            self._record("demoted", cold_keys=index.cold.count)
-            return slab
-
-        KeyIndex.demote = demote_and_record
 
     def _slow_down_snapshots(self) -> None:
         send = TcpPeerTransport.send
@@ -94,8 +76,7 @@ class FaultyMember:
             for message in messages:
                 to = message.to
                 if isinstance(message, Message) and message.snapshot is not None:
-                    index, cold_keys = message.snapshot.index, self._count_cold_keys()
-                    self._record("snapshot", term=message.term, to=to, index=index, cold_keys=cold_keys)
+                    self._record("snapshot", term=message.term, to=to, index=message.snapshot.index)
                     if to not in queues and (self._control_dir / "slow-link").exists():
                         queues[to] = []
                         asyncio.get_running_loop().call_later(SNAPSHOT_S, lambda to=to: send(transport, queues.pop(to)))

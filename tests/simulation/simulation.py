@@ -26,7 +26,6 @@ from random import Random
 from kvcluster import pb
 from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage, ops
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES
-from kvcluster.mvcc import TierLimits
 from kvcluster.raft import Entry, Message, Role
 from kvcluster.steps import STEP_RECORDS, TURN_COST
 from kvcluster.watch import WatcherState
@@ -60,7 +59,6 @@ class SimulationOptions:
     # With 1 for both, a range delete or a revocation takes several steps of the simulation, in which faults may happen.
     step_records: int = STEP_RECORDS
     turn_cost: int = TURN_COST
-    tier_limits: TierLimits = TierLimits(min_keys=0, hot_revisions=0, slab_records=2, min_slab_records=1, leaf_keys=2)
     max_sync_steps: int = 0
     """The maximum fsync latency, in steps. Each disk has a constant latency between 0 and this value."""
     decode_steps: int = 0
@@ -434,7 +432,6 @@ def build_member_config(
         snapshot_entries=options.snapshot_entries,
         catch_up_entries=options.catch_up_entries,
         max_append_bytes=options.max_append_bytes,
-        tier_limits=options.tier_limits,
         step_records=options.step_records,
         turn_cost=options.turn_cost,
     )

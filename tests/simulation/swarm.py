@@ -10,7 +10,6 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
-from kvcluster.mvcc import TierLimits
 from tests.simulation.checkers import Kind
 from tests.simulation.faults import FAULTS, FaultOptions
 from tests.simulation.network import NetworkOptions
@@ -124,11 +123,4 @@ def _draw_faults(seed: int, members: int, steps: int) -> SimulationOptions:
             call=random.choice([0.1, 0.5, 1.0]),
         ),
         max_sync_steps=random.choice([0, 0, 1, 3]),
-        tier_limits=TierLimits(
-            min_keys=random.choice([0, 0, 2, 100]),
-            hot_revisions=random.choice([0, 2]),
-            slab_records=random.choice([1, 2, 5]),
-            min_slab_records=1,
-            leaf_keys=random.choice([1, 3]),
-        ),
     )

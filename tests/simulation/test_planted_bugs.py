@@ -13,7 +13,7 @@ from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.member.leadership import Leadership
 from kvcluster.member.snapshot_receiver import SnapshotReceiver
 from kvcluster.mvcc import ReadView
-from kvcluster.mvcc.cold_index import ColdIndex
+from kvcluster.mvcc.index import KeyIndex
 from kvcluster.raft import Role, confchange, rawnode, reads, replication
 from kvcluster.raft.log import RaftLog
 from kvcluster.server.disk_policy import DiskPolicy
@@ -37,9 +37,15 @@ def read_without_asking_a_quorum(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(rawnode, "begin_read", respond_at_once)
 
 
-def miss_cold_keys(patch: pytest.MonkeyPatch) -> None:
-    """A read of one key does not look at the cold tier."""
-    patch.setattr(ColdIndex, "find", lambda *_: None)
+def miss_unchanged_keys(patch: pytest.MonkeyPatch) -> None:
+    """A read of one key misses a key that has not changed since its creation."""
+    find = KeyIndex.find
+
+    def find_changed(self, key):
+        kv = find(self, key)
+        return kv if kv is not None and kv.version > 1 else None
+
+    patch.setattr(KeyIndex, "find", find_changed)
 
 
 def forget_votes(patch: pytest.MonkeyPatch) -> None:
@@ -179,7 +185,7 @@ def raise_the_alarm_without_catching_up(patch: pytest.MonkeyPatch) -> None:
 BUGS = {
     # bug: (the first seed that finds it, to save time; the error that the simulator reports)
     read_without_asking_a_quorum: (66, "stale"),
-    miss_cold_keys: (1, "read|was"),
+    miss_unchanged_keys: (1, "read|was"),
     forget_votes: (102, "both led term"),
     vote_for_any_candidate: (5, "commit|lost"),
     commit_alone: (5, "commit|lost"),

@@ -8,8 +8,8 @@ lost, no read is stale, no event is missing, duplicated or out of order. Leases 
 Other clients list in pages or as a stream, and then watch from that revision, while the store is compacted (lists.py).
 After each fault the cluster must pass the simulator's liveness check, while the load continues.
 
-The members have small limits (tests/helpers/faulty_member.py), so that most keys are cold and a restarted member needs a
-snapshot. With --disks, they also lose power and fill their disks. A run fails if it did not reach the cold tier.
+The members have small limits (tests/helpers/faulty_member.py), so that a restarted member needs a
+snapshot. With --disks, they also lose power and fill their disks.
 
 The simulator finds bugs in the algorithm, reproducible by seed; this test finds bugs that involve sockets, processes and clocks.
 

@@ -21,7 +21,7 @@ REGISTERS = [b"r%d" % number for number in range(5)]
 PAIR = (b"p0", b"p1")
 """Keys that are always written together, in one transaction."""
 NEW_KEY_SHARE = 0.5
-"""The share of puts that create a key. Only keys that stay unchanged for a while become cold."""
+"""The share of puts that create a key."""
 OLD_KEY_SHARE = 0.2
 """The share of the other calls that use such a key, and not a register. Fewer are changed than created."""
 TIMEOUT_S = 2.0

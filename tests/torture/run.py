@@ -51,10 +51,8 @@ class TortureReport(NamedTuple):
     compactions: int
     compacted_lists: int
     """The lists, or their watches, that a compaction has ended."""
-    cold_keys: int
-    """The most cold keys that every member has had."""
     snapshots: int
-    """The snapshots that were sent by a leader with cold keys."""
+    """The snapshots that were sent by a leader."""
     power_cuts: int
     torn_writes: int
     """The power cuts that destroyed unsynced data."""
@@ -68,7 +66,7 @@ class TortureReport(NamedTuple):
             f"outcome, {self.revisions:,} revisions, {self.events:,} watch events, {self.leases:,} leases that expired, "
             f"{self.paged_lists:,} paged and {self.streamed_lists:,} streamed lists during writes, "
             f"{self.compactions:,} compactions that ended {self.compacted_lists:,} more, "
-            f"{self.cold_keys:,} cold keys, {self.snapshots:,} snapshots with cold keys, {self.power_cuts:,} power cuts with "
+            f"{self.snapshots:,} snapshots, {self.power_cuts:,} power cuts with "
             f"{self.torn_writes:,} torn writes, {self.failed_writes:,} writes to a full disk; the longest liveness check took "
             f"{self.slowest_catch_up_s:.1f} s"
         )
@@ -86,7 +84,7 @@ async def torture(
         disks: Whether the members keep their data on disk, which adds power cuts and full disks to the faults.
 
     Raises:
-        Violation: A guarantee was broken, or the cold tier was not reached. The message has the last lines of the members' logs.
+        Violation: A guarantee was broken. The message has the last lines of the members' logs.
     """
     with TemporaryDirectory(prefix="kvcluster-torture-") as directory:
         cluster = FaultyCluster(Path(directory), disks=disks)
@@ -171,8 +169,7 @@ class _Run:
             streamed_lists=sum(lister.checked["streamed"] for lister in self._listers),
             compactions=self._compactor.compactions,
             compacted_lists=sum(lister.compacted for lister in self._listers),
-            cold_keys=self._count_cold_keys(),
-            snapshots=sum(event["cold_keys"] > 0 for event in self._cluster.events("snapshot")),
+            snapshots=len(self._cluster.events("snapshot")),
             power_cuts=len(power_cuts),
             torn_writes=sum(event["lost_bytes"] > 0 for event in power_cuts),
             failed_writes=len(self._cluster.events("no space")),
@@ -187,15 +184,6 @@ class _Run:
                 if time.monotonic() > deadline_s:
                     raise Violation(f"only {self._compactor.compactions} compactions, and on {name} {lister.checked}")
                 await asyncio.sleep(RETRY_S)
-
-    def _count_cold_keys(self) -> int:
-        """Returns the most cold keys that every member has had. Raises Violation if a member never had any."""
-        counts = dict.fromkeys(self._urls, 0)
-        for event in self._cluster.events("demoted"):
-            counts[event["member"]] = max(counts[event["member"]], event["cold_keys"])
-        if not all(counts.values()):
-            raise Violation(f"the run did not reach the cold tier on every member: {counts}")
-        return min(counts.values())
 
     async def _run_round(self, target: TortureCluster, number: int, name: str, log: Callable[[str], object]) -> None:
         """Injects one fault. Returns when the liveness check has passed, and every member serves its clients again."""

@@ -30,16 +30,8 @@ async def test_members_without_disks_are_replaced_without_a_violation():
 @pytest.mark.timeout(600)
 async def test_no_fault_causes_a_violation_on_members_with_disks():
     report = await torture(len(DISK_FAULTS), seed=20, disks=True)
-    assert report.leases and report.cold_keys and report.snapshots, report
+    assert report.leases and report.snapshots, report
     assert report.power_cuts == 4 and report.failed_writes, report
-
-
-@pytest.mark.integration
-async def test_a_run_that_does_not_reach_the_cold_tier_fails(monkeypatch):
-    monkeypatch.setattr("tests.torture.load.NEW_KEY_SHARE", 0)
-    monkeypatch.setattr("tests.torture.run.HOLDERS_PER_MEMBER", 0)
-    with pytest.raises(Violation, match="did not reach the cold tier"):
-        await torture(1)
 
 
 def test_a_lease_that_ends_early_is_a_violation():

@@ -12,14 +12,13 @@ from kvcluster.apply import State
 from kvcluster.lease import Lessor
 from kvcluster.member.backup import Backup
 from kvcluster.member.snapshot import StateDecoder, begin_snapshot, encode_state, load_state
-from kvcluster.mvcc import Image, Store, TierLimits
+from kvcluster.mvcc import Image, Store
 from kvcluster.wal import DirFiles
 from kvcluster.watch import WatchHub
 from tests.helpers.repetitions import integration_after
 from tests.kvcluster.member.network import Network, put
 
-LIMITS = TierLimits(min_keys=20, hot_revisions=0, slab_records=16, min_slab_records=1)
-SHAPES = {"large values": (400, 400, 20_000), "hot keys": (4000, 10, 400), "cold keys": (4000, 4000, 1000)}
+SHAPES = {"large values": (400, 400, 20_000), "few keys": (4000, 10, 400), "many keys": (4000, 4000, 1000)}
 """The number of writes and of keys, and the size of the values."""
 
 
@@ -33,10 +32,9 @@ def peak_bytes(action: Callable[[], object]) -> int:
 
 
 def build_state(writes: int = 0, keys: int = 0, value_bytes: int = 0) -> State:
-    store = Store(LIMITS)
+    store = Store()
     for number in range(writes):
         store.put(b"k%d" % (number % keys), bytes(value_bytes))
-        store.tier_step()
     return State(store, Lessor(), WatchHub(store))
 
 
@@ -77,14 +75,13 @@ def test_the_decoder_can_wait_at_every_byte():
     state.lessor.grant(7, 60)
     state.lessor.attach(b"k1", 7)
     state.store.compact(50)
-    assert state.store.cold_count
 
     def trickle() -> Iterator[bytes | None]:
         for byte in b"".join(build_image(state).chunks()):
             yield None
             yield bytes([byte])
 
-    decoder = StateDecoder(trickle(), LIMITS)
+    decoder = StateDecoder(trickle())
     while decoder.step(5):
         pass
     loaded = build_state()
@@ -113,14 +110,3 @@ def test_a_restart_does_not_hold_its_files_in_memory(tmp_path: Path, has_snapsho
     assert peak_bytes(restart) < 1.25 * member.store.size_bytes
     assert host.member.store.hash() == member.store.hash()
     files.close()
-
-
-def test_a_replay_demotes_keys():
-    network = Network(1, on_disk=True, tier_limits=LIMITS)
-    member = network.settle()
-    for number in range(200):
-        put(member, b"k%d" % number)
-    network.pump()
-    network.hosts[1].restart()
-    network.pump()
-    assert network[1].store.cold_count > 150

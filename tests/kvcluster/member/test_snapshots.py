@@ -16,8 +16,8 @@ from kvcluster.lease import Lessor
 from kvcluster.member import LeaseRequest, LeaseResponse, MemberRecord, decode_peer_message, encode_peer_message, ops
 from kvcluster.member.backup import Backup
 from kvcluster.member.restore import convert_backup
-from kvcluster.member.snapshot import encode_state, estimate_snapshot_cost, load_state
-from kvcluster.mvcc import Store, TierLimits
+from kvcluster.member.snapshot import encode_state, load_state
+from kvcluster.mvcc import Store
 from kvcluster.raft import Message, MessageType
 from kvcluster.watch import Subscription, WatchHub
 from tests.helpers.repetitions import more_examples
@@ -148,19 +148,6 @@ def filled_state() -> State:
         state.lessor.attach(b"k%d" % (number % 2), 7)
     state.attributes[1 << 63] = ("käse", ("http://a", "http://b"))
     return state
-
-
-@pytest.mark.parametrize(("lease", "is_cheap"), [(0, True), (7, False)])
-def test_a_snapshot_of_cold_keys_is_cheap_unless_they_have_leases(lease: int, is_cheap: bool) -> None:
-    store = Store(TierLimits(min_keys=0, hot_revisions=0))
-    state = State(store, Lessor(), WatchHub(store))
-    state.lessor.grant(7, 60)
-    for number in range(store.limits.slab_records):
-        store.put(b"k%d" % number, b"v" * 256, lease)
-        if lease:
-            state.lessor.attach(b"k%d" % number, lease)
-    assert store.tier_step()
-    assert (estimate_snapshot_cost(state) < store.size_bytes // 2) == is_cheap
 
 
 def test_a_loaded_state_equals_the_encoded_one() -> None:

@@ -136,7 +136,7 @@ def test_a_revision_with_many_events_stores_only_records():
 
 
 def _count_versions(index: KeyIndex, key: bytes) -> int:
-    return len(as_list(index.versions_of(key))) if index.is_hot(key) else 0
+    return len(as_list(index.versions_of(key))) if key in index._table_of(key) else 0
 
 
 class CutCounter:

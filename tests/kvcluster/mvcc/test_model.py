@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
 from kvcluster.errors import CompactedError, FutureRevisionError
-from kvcluster.mvcc import DEFAULT_LIMITS, DELETE, PUT, Event, SnapshotEncoder, Store, TierLimits, history
+from kvcluster.mvcc import DELETE, PUT, Event, SnapshotEncoder, Store, history
 from kvcluster.steps import finish
 from tests.helpers.repetitions import divide_seeds
 
@@ -82,13 +82,11 @@ VALUES = st.binary(max_size=4)
 PUTS = st.tuples(st.just("put"), KEYS, VALUES, st.integers(0, 3))
 DELETES = st.tuples(st.just("delete"), KEYS, ENDS)
 
-SMALL_TIERS = TierLimits(min_keys=0, hot_revisions=0, slab_records=2, min_slab_records=1, leaf_keys=2)
-
 
 class StoreComparedWithModel(RuleBasedStateMachine):
-    def __init__(self, limits: TierLimits = SMALL_TIERS) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self.store = Store(limits)
+        self.store = Store()
         self.model = ModelStore()
         self.encoder: SnapshotEncoder | None = None
         self.expected_snapshot = b""
@@ -147,10 +145,6 @@ class StoreComparedWithModel(RuleBasedStateMachine):
         self.store.compact_step(budget)
 
     @rule()
-    def tier_step(self) -> None:
-        self.store.tier_step()
-
-    @rule()
     def begin_snapshot(self) -> None:
         """The next operations change the store while the snapshot is being written."""
         if self.encoder is None:
@@ -161,9 +155,10 @@ class StoreComparedWithModel(RuleBasedStateMachine):
     def step_snapshot(self, budget: int) -> None:
         if self.encoder is not None and not self.encoder.step(budget):
             written = b"".join(self.encoder.image.chunks())
-            restored = Store.restore(written, self.store.limits)
+            restored = Store.restore(written)
             restored.check_invariants()
-            assert restored.snapshot() == self.expected_snapshot and self.encoder.image.size_bytes == len(written)
+            assert written == restored.snapshot() == self.expected_snapshot
+            assert self.encoder.image.size_bytes == len(written)
             self.end_snapshot()
 
     @rule()
@@ -183,7 +178,7 @@ class StoreComparedWithModel(RuleBasedStateMachine):
         if in_place:
             self.store.load(snapshot)
         else:
-            self.store = Store.restore(snapshot, self.store.limits)
+            self.store = Store.restore(snapshot)
         assert self.store.snapshot() == snapshot and self.store.hash() == number
 
     @rule(key=KEYS, range_end=ENDS, back=st.integers(-1, 15), limit=st.integers(0, 4))
@@ -245,7 +240,7 @@ def test_the_store_behaves_like_a_simple_model(examples: int):
 def test_long_random_histories(seed: int):
     """The same operations in longer runs, with more writes than Hypothesis chooses."""
     random = Random(seed)
-    machine = StoreComparedWithModel(SMALL_TIERS if seed % 2 else DEFAULT_LIMITS)
+    machine = StoreComparedWithModel()
     keys, ends = [b"a", b"ab", b"b", b"c", b"c\x00", b"\xff"], [b"", b"", b"\x00", b"b", b"c", b"c\x00", b"\xff\xff"]
 
     def operation() -> tuple:
@@ -266,7 +261,6 @@ def test_long_random_histories(seed: int):
         ),
         (6, lambda: machine.compact(random.randint(-1, 12))),
         (6, lambda: machine.compact_step(random.randint(1, 5))),
-        (10, machine.tier_step),
         (4, machine.begin_snapshot),
         (20, lambda: machine.step_snapshot(random.randint(1, 20))),
         (1, machine.end_snapshot),

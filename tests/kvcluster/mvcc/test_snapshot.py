@@ -157,6 +157,23 @@ def test_a_snapshot_is_decoded_in_steps_from_chunks_of_any_size(size: int):
     other.check_invariants()
 
 
+def test_a_history_walk_finds_each_version_once_although_keys_change_meanwhile():
+    store = Store(step_records=7)
+    for number in range(200):
+        store.put(b"%03d" % (number * 13 % 200), b"old")
+    store.compact(150)
+    walk = store.begin_history_walk()
+    for number, _ in enumerate(walk.capture()):
+        txn = store.begin()
+        txn.put(b"%03d" % (number * 37 % 200), b"new")
+        txn.delete_range(b"%03d" % (number * 11 % 200))
+        txn.commit()
+        store.compact(store.revision)
+        store.compact_step()
+    store.end_history_walk()
+    assert [kv.mod_revision for _, kv in filter(None, walk.versions())] == list(range(2, 202))
+
+
 def test_reading_a_history_continues_if_a_snapshot_replaces_the_store():
     store = Store()
     for number in range(1000):

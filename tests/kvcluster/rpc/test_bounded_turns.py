@@ -18,7 +18,7 @@ from google.protobuf import message_factory, text_format
 
 from kvcluster import pb
 from kvcluster.member import PutFields, ops
-from kvcluster.mvcc import KeyValue, TierLimits
+from kvcluster.mvcc import KeyValue
 from kvcluster.rpc import AuthOptions
 from kvcluster.steps import RECORD_COST
 from kvcluster.wire import UNARY
@@ -118,12 +118,10 @@ def fill_in(value: Any, revisions: dict[int, int]) -> Any:
 
 
 def build_bench(key_count: int) -> Bench:
-    """Returns a member with cold, changed and deleted keys, a compaction, a large revision, many leases and a watcher."""
-    tiers = TierLimits(min_keys=0, hot_revisions=0, slab_records=4, min_slab_records=1, leaf_keys=4)
+    """Returns a member with unchanged, changed and deleted keys, a compaction, a large revision, many leases and a watcher."""
     bench = Bench(
         step_records=STEP_RECORDS,
         turn_cost=2 * STEP_RECORDS * RECORD_COST,
-        tier_limits=tiers,
         auth=AuthOptions(bcrypt_cost=4),
     )
     member = bench.member
@@ -139,7 +137,6 @@ def build_bench(key_count: int) -> Bench:
         member.applier.apply(ops.PUT, b"", PutFields(key, b"changed", LEASE))
     bench.call("KV/DeleteRange", pb.DeleteRangeRequest(key=b"k/deleted/", range_end=b"k/deleted0"))
     bench.watch().create(b"k/", b"k0", prev_kv=True)
-    assert member.store.cold_count > 0
     return bench
 
 

@@ -12,14 +12,12 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.mvcc import TierLimits
 from kvcluster.rpc.fair import MAX_LONG_REQUESTS
 from tests.helpers.repetitions import slow_after
 
 from .conftest import Bench, FakeCall, Stream
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
-SMALL_TIERS = TierLimits(min_keys=0, hot_revisions=0, slab_records=3, min_slab_records=1, leaf_keys=3)
 
 
 def begin(bench: Bench, name: str, request: Any, client: str = "test") -> FakeCall:
@@ -105,7 +103,7 @@ def draw_write(random: Random, revision: int) -> tuple[str, Any]:
 def test_responses_equal_those_of_a_member_that_never_pauses(seed: int) -> None:
     random = Random(seed)
     oracle = Bench()
-    bench = Bench(step_records=random.choice([1, 2, 5]), turn_cost=1, tier_limits=SMALL_TIERS)
+    bench = Bench(step_records=random.choice([1, 2, 5]), turn_cost=1)
     watch, expected_watch = bench.watch(), oracle.watch()
     for stream in (watch, expected_watch):
         stream.create(b"k10", b"k50", prev_kv=True)

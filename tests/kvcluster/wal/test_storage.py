@@ -361,11 +361,11 @@ def test_a_large_snapshot_is_read_in_chunks_and_verified(tmp_path, monkeypatch: 
     files.close()
 
 
-def test_a_cheap_snapshot_is_due_earlier(new_files):
+def test_a_snapshot_is_due_earlier_if_the_store_has_shrunk(new_files):
     storage = open_log(new_files(), snapshot_entries=1)
     append_and_sync(storage, 1, b"a", b"b")
     storage.create_snapshot(1, bytes(100_000))
     append_and_sync(storage, 3, b"c" * 10_000)
     assert not storage.wants_snapshot
-    storage.snapshot_cost_bytes = lambda: 5000
+    storage.estimate_snapshot_bytes = lambda: 5000
     assert storage.wants_snapshot

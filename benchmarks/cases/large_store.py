@@ -9,6 +9,7 @@ import asyncio
 import os
 import re
 import subprocess
+import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
 from urllib.request import urlopen
@@ -16,7 +17,7 @@ from urllib.request import urlopen
 from benchmarks.case import Case, Figures, Row, Side
 from benchmarks.load import PUTS, STRIDE, call_all
 from benchmarks.meters import CPU_TIME
-from benchmarks.servers import disk_dir, member_flags, peak_rss_mb, python_with, rss_mb, stop, wait_healthy
+from benchmarks.servers import disk_dir, member_flags, memory_dir, peak_rss_mb, python_with, rss_mb, stop, wait_healthy
 from kvcluster import PutOp, connect
 from kvcluster.client import RemoteClient
 
@@ -26,16 +27,16 @@ KEYS = 1_000_000
 PUTS_PER_TXN = 100
 CATCH_UP_ENTRIES = 5_000
 """The default of --snapshot-catchup-entries. A follower that misses three times as many entries needs a snapshot."""
-WRITE_PAUSE_S = 0.005
+WRITE_PAUSE_S = 0.02
 TIMEOUT_S = 600.0
-"""The client's limit for a request or a catch-up. Both take less than a minute on an idle host."""
+"""The client's limit for a request or a catch-up. It leaves room for a busy host."""
 
 PHASES = {
     "fill": "the keys are created",
     "snapshot": "a snapshot on each member (`defrag`)",
     "compaction": "a physical compaction",
-    "backup": "`snapshot save`",
     "catch-up": "a follower catches up from a snapshot",
+    "backup": "`snapshot save`",
     "delete": "all keys are deleted and compacted",
 }
 
@@ -43,10 +44,10 @@ PHASES = {
 class MemberProcess:
     """One member, which can be started again."""
 
-    def __init__(self, packages: Path, directory: Path, port: int, flags: list[str]) -> None:
+    def __init__(self, packages: Path, directory: Path, turns_dir: Path, port: int, flags: list[str]) -> None:
         self.url = f"http://127.0.0.1:{port}"
         self._port = port
-        self._turns = directory / f"{port}.turns"
+        self._turns = turns_dir / str(port)
         data_flag = f"--data-dir={directory / str(port)}"
         self._command = [*python_with(packages), str(MEMBER), str(self._turns), "serve", data_flag, *flags]
         self.start()
@@ -61,11 +62,11 @@ class MemberProcess:
     async def wait_healthy(self) -> None:
         await asyncio.to_thread(wait_healthy, self.url, self._port, self.process, timeout_s=TIMEOUT_S)
 
-    def take_longest_turn_ms(self) -> int:
-        """Returns the CPU time of the longest turn since the last call."""
-        turns_ms = self._turns.read_text().split()
+    def take_longest_turn_ms(self) -> tuple[int, int]:
+        """Returns the highest CPU time and the highest wall time of a turn since the last call."""
+        times_ms = [int(word) for word in self._turns.read_text().split()]
         self._turns.write_text("")
-        return max(map(int, turns_ms), default=0)
+        return max(times_ms[0::2], default=0), max(times_ms[1::2], default=0)
 
     def has_received_snapshot(self) -> bool:
         with urlopen(f"{self.url}/metrics", timeout=TIMEOUT_S) as response:
@@ -82,7 +83,7 @@ async def run_phases(clients: dict[MemberProcess, RemoteClient], keys: int) -> F
     """Runs the phases. The first member must be the leader."""
     leader, follower, _ = clients
     client = clients[leader]
-    term = (await client.status()).raft_term
+    terms = {"start": (await client.status()).raft_term}
     value = os.urandom(PUTS.val_size)
     figures: Figures = {}
 
@@ -96,11 +97,13 @@ async def run_phases(clients: dict[MemberProcess, RemoteClient], keys: int) -> F
         await client.compact((await client.status()).revision, physical=True)
 
     async def end_phase(name: str) -> None:
-        for member, member_client in clients.items():
+        for member in clients:
             await member.wait_healthy()
-            if (await member_client.status()).raft_term != term:
-                raise RuntimeError(f"the leader was unseated in the phase {name}")
-        figures[name] = max(member.take_longest_turn_ms() for member in clients)
+        cpu_ms, wall_ms = zip(*(member.take_longest_turn_ms() for member in clients), strict=True)
+        figures[name] = max(cpu_ms)
+        terms[name] = (await client.status()).raft_term
+        # A wall time far above the CPU time means that the member waited for a core or for the disk.
+        print(f"  {name}: term {terms[name]}; longest turns in ms: CPU {cpu_ms}, wall {wall_ms}", file=sys.stderr)
 
     await call_all(fill, range(0, keys, PUTS_PER_TXN), ())
     await end_phase("fill")
@@ -117,10 +120,6 @@ async def run_phases(clients: dict[MemberProcess, RemoteClient], keys: int) -> F
     await compact()
     await end_phase("compaction")
 
-    async for _chunk in client.snapshot():
-        pass
-    await end_phase("backup")
-
     # The follower loads its own keys first, so it has to free them after the leader's snapshot.
     follower.kill()
     await call_all(lambda number: client.put(build_key(number), value), range(3 * CATCH_UP_ENTRIES), ())
@@ -134,11 +133,18 @@ async def run_phases(clients: dict[MemberProcess, RemoteClient], keys: int) -> F
     await end_phase("catch-up")
     figures["peak"] = peak_rss_mb([follower.process.pid])
 
+    async for _chunk in client.snapshot():
+        pass
+    await end_phase("backup")
+
     deletion = await client.delete(b"/large/", b"/large0")
     assert deletion.deleted == keys
     await client.put(b"/load", value)  # a compaction keeps the tombstones of its own revision
     await compact()
     await end_phase("delete")
+
+    if terms["delete"] != terms["start"]:
+        raise RuntimeError(f"the leader was unseated; the terms after the phases: {terms}; the figures: {figures}")
     return figures
 
 
@@ -169,10 +175,10 @@ def measure(side: Side) -> Figures:
     assert side.packages is not None
     keys = PUTS_PER_TXN if side.is_quick else KEYS
     members: list[MemberProcess] = []
-    with disk_dir() as directory:
+    with disk_dir() as directory, memory_dir() as turns_dir:
         try:
             for port, flags in zip(*member_flags(MEMBERS), strict=True):
-                members.append(MemberProcess(side.packages, directory, port, flags))
+                members.append(MemberProcess(side.packages, directory, turns_dir, port, flags))
             return asyncio.run(measure_members(members, keys))
         finally:
             stop([member.process for member in members])

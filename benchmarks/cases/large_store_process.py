@@ -1,4 +1,4 @@
-"""A member for large_store.py, which appends the CPU time of its event loop's turns to a file, in milliseconds.
+"""A member for large_store.py, which appends the CPU time and the wall time of each turn to a file, in milliseconds.
 
     python large_store_process.py FILE serve FLAGS
 
@@ -16,14 +16,15 @@ from unittest.mock import patch
 from kvcluster.cli import run
 from kvcluster.server import MemberServer
 
-SAMPLE_S = 0.005
+SAMPLE_S = 0.01
 """The time between two samples. A sample may include other turns of this much time."""
 
 
-def sample_turns(file: TextIO, previous_s: float) -> None:
-    now_s = time.thread_time()
-    print(round((now_s - previous_s) * 1000), file=file, flush=True)
-    asyncio.get_running_loop().call_later(SAMPLE_S, sample_turns, file, now_s)
+def sample_turns(file: TextIO, previous_cpu_s: float, previous_wall_s: float) -> None:
+    cpu_s, wall_s = time.thread_time(), time.monotonic()
+    file.write(f"{(cpu_s - previous_cpu_s) * 1000:.0f} {(wall_s - previous_wall_s) * 1000:.0f}\n")
+    file.flush()
+    asyncio.get_running_loop().call_later(SAMPLE_S, sample_turns, file, cpu_s, wall_s)
 
 
 def main() -> None:
@@ -32,7 +33,7 @@ def main() -> None:
 
     async def start_and_sample(server: MemberServer) -> None:
         await start(server)
-        sample_turns(file, time.thread_time())
+        sample_turns(file, time.thread_time(), time.monotonic())
 
     with open(path, "a") as file, patch.object(MemberServer, "start", start_and_sample):
         run(arguments)

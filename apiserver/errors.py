@@ -6,8 +6,7 @@ apimachinery/pkg/api/errors.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -138,14 +137,18 @@ class InvalidNameError(StatusError, ValueError):
         super().__init__(400, "BadRequest", message)
 
 
-@contextmanager
-def ignoring(*reasons: str) -> Iterator[None]:
+class ignoring:
     """Suppresses a StatusError with one of these reasons: `with ignoring("NotFound"): await client.delete(…)`."""
-    try:
-        yield
-    except StatusError as error:
-        if error.reason not in reasons:
-            raise
+
+    def __init__(self, *reasons: str) -> None:
+        self._reasons = reasons
+
+    def __enter__(self) -> None:
+        pass
+
+    # The result type tells type checkers that code after a block with a `return` can run. With `contextmanager`, mypy skips it.
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> bool:
+        return isinstance(error, StatusError) and error.reason in self._reasons
 
 
 def _details(group: str, kind: str, name: str = "", **extra: Any) -> dict[str, Any]:

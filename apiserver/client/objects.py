@@ -43,6 +43,6 @@ def is_finished(pod: api.Pod | Object) -> bool:
     return (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
 
 
-def is_ready(obj: AnyObject) -> bool:
+def is_ready(obj: api.PartialObjectMetadata | Object) -> bool:
     """Whether the condition Ready of a pod or node is "True"."""
     return is_condition_true(obj, "Ready")

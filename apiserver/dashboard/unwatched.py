@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-from apiserver.client import Client, Object
+from apiserver.client import AnyObject, Client, Object
 from apiserver.diagnosis.checks import CHECKED_KINDS
 from apiserver.diagnosis.known_objects import Targets, is_custom
 from apiserver.diagnosis.loading import OtherObjects, load_other_objects
@@ -78,6 +78,6 @@ class UnwatchedObjects:
         self._others, self._targets, self._referrers = polled
 
 
-def _identify(obj: Object) -> tuple[str, int]:
+def _identify(obj: AnyObject) -> tuple[str, int]:
     """Returns what identifies an object's spec."""
     return obj["metadata"]["uid"], obj["metadata"].get("generation", 0)

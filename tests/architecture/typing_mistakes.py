@@ -188,7 +188,7 @@ async def keep_plain_dicts(kube: KubeCluster, client: Client, informers: Informe
     kube.apply(pod)
     is_finished(pod)
     PodInfo(pod)
-    assert_type(kube.get("pod/web"), dict[str, Any])
+    assert_type(kube.list("pods"), list[dict[str, Any]])
     assert_type(await client.create("pods", pod), dict[str, Any])
     assert_type(informers.informer("pods").list(), list[dict[str, Any]])
     assert_type(find_condition(pod, "Ready"), dict[str, Any] | None)

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import Column, Object, age, find_field, parse_path, serialize_label_selector
+from apiserver.objects.meta import AnyObject, Column, Object, age, find_field, parse_path, serialize_label_selector
 
 _NAME_DESCRIPTION = (
     "Name must be unique within a namespace. Is required when creating resources, although some resources may allow a "
@@ -91,7 +91,7 @@ def name_of(obj: Object) -> str:
     return str(obj["metadata"].get("name", ""))
 
 
-def object_age(obj: Object, now: float) -> str:
+def object_age(obj: AnyObject, now: float) -> str:
     return age(obj["metadata"].get("creationTimestamp"), now)
 
 
@@ -104,7 +104,7 @@ ONLY_NAME = table_of(NAME, CREATED_AT)
 """The default table, for kinds without printer columns in Kubernetes."""
 
 
-def nested(obj: Object, field: str) -> Object:
+def nested(obj: AnyObject, field: str) -> Object:
     """Returns the nested object in a field, such as the spec or status; {} if it is missing."""
     return obj.get(field) or {}
 

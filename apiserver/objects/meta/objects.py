@@ -55,9 +55,9 @@ def find_field(obj: Any, path: str | Path, default: Any = None) -> Any:
 
 
 @overload
-def find_condition(obj: Object, type: str) -> Object | None: ...  # type: ignore[overload-overlap]
+def find_condition(obj: Object, type: str) -> Object | None: ...
 @overload
-def find_condition(obj: AnyObject, type: str) -> api.AnyCondition | None: ...
+def find_condition(obj: api.PartialObjectMetadata, type: str) -> api.AnyCondition | None: ...
 def find_condition(obj: AnyObject, type: str) -> Object | api.AnyCondition | None:
     """Returns the condition of this type in the object's status (not a copy), or None."""
     for condition in (obj.get("status") or {}).get("conditions") or ():
@@ -66,7 +66,7 @@ def find_condition(obj: AnyObject, type: str) -> Object | api.AnyCondition | Non
     return None
 
 
-def is_condition_true(obj: AnyObject, type: str) -> bool:
+def is_condition_true(obj: api.PartialObjectMetadata | Object, type: str) -> bool:
     """Whether the object has the condition with the status "True"."""
     return (find_condition(obj, type) or {}).get("status") == "True"
 

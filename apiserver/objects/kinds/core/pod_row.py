@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from apiserver.objects import api
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, Table, nested, object_age
-from apiserver.objects.meta import AnyObject, Column, Object, age, find_condition, is_condition_true, parse_time
+from apiserver.objects.meta import Column, Object, age, find_condition, is_condition_true, parse_time
 
 _COLUMNS = (
     NAME.column,
@@ -52,7 +53,7 @@ class PodSummary(NamedTuple):
     last_restart: str
 
 
-def _row(pod: AnyObject, now: float) -> list[Any]:
+def _row(pod: api.Pod | Object, now: float) -> list[Any]:
     spec, status = nested(pod, "spec"), nested(pod, "status")
     reason, ready, count, last_restart = summarize_pod(pod)
     restarts = f"{count} ({age(last_restart, now)} ago)" if count and last_restart else str(count)
@@ -70,7 +71,7 @@ def _row(pod: AnyObject, now: float) -> list[Any]:
     ]
 
 
-def summarize_pod(pod: AnyObject) -> PodSummary:
+def summarize_pod(pod: api.Pod | Object) -> PodSummary:
     spec = nested(pod, "spec")
     sidecars = {c.get("name") for c in spec.get("initContainers") or () if c.get("restartPolicy") == "Always"}
     summary = _summarize(pod, sidecars)
@@ -79,12 +80,12 @@ def summarize_pod(pod: AnyObject) -> PodSummary:
     return PodSummary(status, f"{summary.ready}/{total}", summary.restarts, summary.last_restart)
 
 
-def pod_status(pod: AnyObject) -> str:
+def pod_status(pod: api.Pod | Object) -> str:
     """Returns the Status cell, such as "Running", "CrashLoopBackOff" or "Terminating"."""
     return summarize_pod(pod).status
 
 
-def _deletion_status(pod: AnyObject, status: Object) -> str:
+def _deletion_status(pod: api.Pod | Object, status: Object) -> str:
     if not pod["metadata"].get("deletionTimestamp"):
         return ""
     if status.get("reason") == "NodeLost":
@@ -92,7 +93,7 @@ def _deletion_status(pod: AnyObject, status: Object) -> str:
     return "" if status.get("phase") in ("Failed", "Succeeded") else "Terminating"
 
 
-def _summarize(pod: AnyObject, sidecars: set[Any]) -> _Summary:
+def _summarize(pod: api.Pod | Object, sidecars: set[Any]) -> _Summary:
     status = nested(pod, "status")
     reason = status.get("reason") or status.get("phase", "")
     if (find_condition(pod, "PodScheduled") or {}).get("reason") == "SchedulingGated":
@@ -118,7 +119,7 @@ def _summarize(pod: AnyObject, sidecars: set[Any]) -> _Summary:
     return _Summary(reason, ready, *_restarts([c for c in started if c.get("name") in sidecars] + containers))
 
 
-def _summarize_init_containers(pod: AnyObject, sidecars: set[Any]) -> tuple[int, str, list[Object]]:
+def _summarize_init_containers(pod: api.Pod | Object, sidecars: set[Any]) -> tuple[int, str, list[Object]]:
     """Summarizes the init containers.
 
     Returns the number of ready sidecars, the "Init:…" reason of the container that the pod waits for (or ""), and the
@@ -168,7 +169,7 @@ def _exit_reason(terminated: Object) -> str:
     return f"Signal:{signal}" if signal else f"ExitCode:{terminated.get('exitCode', 0)}"
 
 
-def _format_readiness_gates(pod: AnyObject) -> str:
+def _format_readiness_gates(pod: api.Pod | Object) -> str:
     gates = nested(pod, "spec").get("readinessGates")
     if not gates:
         return NONE
@@ -178,7 +179,7 @@ def _format_readiness_gates(pod: AnyObject) -> str:
 _COMPLETED = {"Succeeded": "The pod has completed successfully.", "Failed": "The pod failed."}
 
 
-def row_conditions(pod: AnyObject) -> list[Object] | None:
+def row_conditions(pod: api.Pod | Object) -> list[Object] | None:
     """Returns the condition that marks the row of a terminated pod."""
     phase = (pod.get("status") or {}).get("phase", "")
     if phase not in _COMPLETED:

@@ -68,7 +68,9 @@ def find_condition(obj: AnyObject, type: str) -> Object | api.AnyCondition | Non
 
 def is_condition_true(obj: api.PartialObjectMetadata | Object, type: str) -> bool:
     """Whether the object has the condition with the status "True"."""
-    return (find_condition(obj, type) or {}).get("status") == "True"
+    # The status of a custom resource's condition may be a boolean, which compiled code would reject in an api.AnyCondition.
+    condition: AnyObject = find_condition(obj, type) or {}
+    return condition.get("status") == "True"
 
 
 def set_condition(

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from apiserver.client import controller_of, is_finished
+from apiserver.client import controller_of, is_deleting, is_finished
 from apiserver.objects import api
 from apiserver.objects.meta import Object, label_selector_of
 from apiserver.objects.placement.port_conflicts import host_ports
@@ -131,7 +131,7 @@ class PodInfo:
             self.host_ports = host_ports(spec)
             self.claims = _claims(self.key.name, spec)
             self.gates: list[api.PodSchedulingGate] = spec.get("schedulingGates") or []
-            self.is_terminating = bool(metadata.get("deletionTimestamp"))
+            self.is_terminating = is_deleting(pod)  # untyped, because YAML makes a datetime of an unquoted timestamp
             owner = controller_of(pod) or {}
             self.owner: str = owner.get("uid", "")
             self.owner_kind: str = owner.get("kind", "")

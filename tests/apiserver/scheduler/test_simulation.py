@@ -12,7 +12,7 @@ import yaml
 from click.testing import CliRunner
 
 from apiserver.cli.app import app
-from apiserver.scheduler import Simulation, simulate
+from apiserver.scheduler import PodInfo, Simulation, simulate
 from tests.helpers import builders
 
 
@@ -222,3 +222,8 @@ def test_pods_placed_again_may_get_other_devices():
         [node_manifest("n", "9")], [pod_manifest("p", **uses)], others=[*others, claim], reschedule=True
     ).run()
     assert placement.devices == ("n/a", "n/b")
+
+
+def test_a_manifest_may_have_an_unquoted_deletion_timestamp():
+    """YAML makes it a datetime, which the compiled build must not reject."""
+    assert PodInfo(yaml.safe_load("metadata: {name: web, deletionTimestamp: 2026-01-01T00:00:00Z}")).is_terminating

@@ -109,26 +109,26 @@ def _read_daemon_rollout(daemon_set: api.DaemonSet) -> _Rollout:
 
 
 def _read_replica_rollout(kind: str, workload: ReplicatedWorkload) -> _Rollout:
-    spec, status = workload.get("spec", {}), workload.get("status", {})
-    desired = spec.get("replicas", 1)
-    existing = status.get("replicas", 0)
+    spec, status = workload.get("spec"), workload.get("status")
+    desired = spec.get("replicas", 1) if spec else 1
+    existing = status.get("replicas", 0) if status else 0
     is_finished = existing <= desired
     is_paused = False
     if is_kind(workload, kind, DEPLOYMENT):
-        updated = workload.get("status", {}).get("updatedReplicas", 0)
+        updated = (workload.get("status") or {}).get("updatedReplicas", 0)
         is_finished = desired <= updated == existing
-        is_paused = workload.get("spec", {}).get("paused", False)
+        is_paused = (workload.get("spec") or {}).get("paused", False)
     elif is_kind(workload, kind, STATEFUL_SET):
-        strategy = workload.get("spec", {}).get("updateStrategy") or {}
+        strategy = (workload.get("spec") or {}).get("updateStrategy") or {}
         if strategy.get("type") == "RollingUpdate":
-            updated = workload.get("status", {}).get("updatedReplicas", 0)
+            updated = (workload.get("status") or {}).get("updatedReplicas", 0)
             partition = (strategy.get("rollingUpdate") or {}).get("partition", 0)
             is_finished = is_finished and updated >= desired - partition
     return _Rollout(
         desired,
-        ready=status.get("readyReplicas", 0),
-        available=status.get("availableReplicas", 0),
-        min_ready_s=spec.get("minReadySeconds", 0),
+        ready=status.get("readyReplicas", 0) if status else 0,
+        available=status.get("availableReplicas", 0) if status else 0,
+        min_ready_s=spec.get("minReadySeconds", 0) if spec else 0,
         is_finished=is_finished,
         is_paused=is_paused,
     )

@@ -13,6 +13,7 @@ from apiserver import LocalCluster
 from apiserver.cli.app import app
 from apiserver.client import Object
 from apiserver.diagnosis.progress import ReadinessExplainer
+from apiserver.diagnosis.readiness import describe_unready_state
 from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.helpers.builders import config_map, container, deployment, job, pod, pod_spec, service
 
@@ -219,3 +220,9 @@ def test_an_undeclared_probe_port_is_not_suspect_once_a_real_kubelet_has_probed_
     assert kube.why("pod/p").endswith("may have the wrong port: no container declares port 8181, only 53")
     on_real_node = json.loads(json.dumps(kube.get("pod/p")).replace("simulated://", "containerd://"))
     assert ReadinessExplainer({"Pod": [on_real_node]}).diagnose().problems == []
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
+def test_a_custom_kind_with_the_name_of_a_workload_may_have_null_fields(kind: str):
+    workload = {"metadata": {"name": "web"}, "spec": None, "status": None}
+    assert describe_unready_state(kind, workload) == "0 of 1 pods are ready"

@@ -3,7 +3,7 @@
 A workload gets only the pods that it lacks, so that a dump of a cluster with Deployments, ReplicaSets and pods counts
 each pod once. A manifest that was not read from the cluster may have another template, so its pods replace the old ones.
 
-The objects come from the user's files, so they have no types. They are cast where their `kind` selects a controller's code.
+The objects come from the user's files, so they have no types. A workload gets its type where `is_kind` checks it.
 """
 
 from __future__ import annotations
@@ -21,6 +21,16 @@ from apiserver.controllers.job import status as job_status
 from apiserver.controllers.stateful_set import pods as stateful_pods
 from apiserver.controllers.workload.pod_control import pod_from_template
 from apiserver.controllers.workload.pods import is_active
+from apiserver.diagnosis.kinds import (
+    DAEMON_SET,
+    JOB,
+    POD,
+    STATEFUL_SET,
+    KubeObject,
+    ReplicatedWorkload,
+    is_kind,
+    is_replicated,
+)
 from apiserver.errors import StatusError
 from apiserver.objects import api, kinds
 from kvcluster.cli.running import UsageError
@@ -44,7 +54,6 @@ REVISION = "simulated"
 """A placeholder for the hash of the pod template in the labels of pods."""
 
 Key = tuple[str, str, str]
-_Replicated = api.Deployment | api.ReplicaSet | api.ReplicationController
 
 
 class Expansion(NamedTuple):
@@ -53,7 +62,7 @@ class Expansion(NamedTuple):
     pods: Objects
     note: str
     claims: tuple[Object, ...] = ()
-    replaced: tuple[Object, ...] = ()
+    replaced: tuple[api.Pod, ...] = ()
 
 
 def key_of(obj: AnyObject) -> Key:
@@ -93,8 +102,8 @@ class _Expander:
         self._nodes = cast(list[api.Node], nodes)
         self._keys = {key_of(workload) for workload in workloads}
         self._remaining_pods = MAX_PODS
-        self._owned: dict[Key, Objects] = {}
-        active = [pod for pod in pods if is_active(cast(api.Pod, pod))]
+        self._owned: dict[Key, list[KubeObject]] = {}
+        active: list[KubeObject] = [pod for pod in pods if is_kind(pod, pod["kind"], POD) and is_active(pod)]
         for obj in [*active, *workloads]:
             for owner in _owners(obj):
                 self._owned.setdefault(owner, []).append(obj)
@@ -102,13 +111,13 @@ class _Expander:
     def expand(self, given: Object) -> Expansion:
         workload, warnings = _decode(given)
         owned = self._owned.get(key_of(given), [])
-        existing = [obj for obj in owned if obj["kind"] == "Pod"]
+        existing = [obj for obj in owned if is_kind(obj, obj["kind"], POD)]
         if reason := self._find_skip_reason(workload, owned):
             return Expansion([], "; ".join([f"{describe(given)}: no new pods, because {reason}", *warnings]))
         replaced = tuple(existing) if _is_rollout(given, existing) else ()
         existing = [] if replaced else existing
         pods = []
-        for pod in _missing_pods(workload, cast(list[api.Pod], existing), self._nodes):
+        for pod in _missing_pods(workload, existing, self._nodes):
             if not self._remaining_pods:
                 raise UsageError(f"{describe(given)}: the workloads have more than {MAX_PODS:,} pods")
             self._remaining_pods -= 1
@@ -119,12 +128,13 @@ class _Expander:
         if replaced:
             note += f", instead of {len(replaced)} in the files"
         claims: list[api.PersistentVolumeClaim] = []
-        if workload["kind"] == "StatefulSet":
+        if is_kind(workload, workload["kind"], STATEFUL_SET):
             for pod in pods:
-                claims += stateful_pods.build_claims(cast(api.StatefulSet, workload), stateful_pods.ordinal_of(pod))
+                claims += stateful_pods.build_claims(workload, stateful_pods.ordinal_of(pod))
+        # The new objects join those from the files.
         return Expansion(cast(Objects, pods), "; ".join([note, *warnings]), tuple(cast(Objects, claims)), replaced)
 
-    def _find_skip_reason(self, workload: Object, owned: Objects) -> str:
+    def _find_skip_reason(self, workload: Object, owned: list[KubeObject]) -> str:
         """Returns why the workload gets no pods regardless of its replicas, or ""."""
         kind = workload["kind"]
         if is_deleting(workload):
@@ -133,23 +143,27 @@ class _Expander:
             return "it is suspended"
         if workload["spec"].get("paused") and not owned:
             return "it is paused"
-        if kind == "Job" and job_status.is_finished(cast(api.Job, workload)):
+        if is_kind(workload, kind, JOB) and job_status.is_finished(workload):
             return "it finished"
-        if kind == "CronJob" and not all(map(job_status.is_finished, cast(list[api.Job], owned))):
+        if kind == "CronJob" and not all(map(_is_finished_job, owned)):
             return "its running Job is in the files"
         if kind == "ReplicaSet" and self._keys.intersection(_owners(workload)):
             return "its Deployment is in the files"
         return ""
 
 
-def _is_rollout(workload: Object, existing: Objects) -> bool:
+def _is_finished_job(obj: KubeObject) -> bool:
+    return is_kind(obj, obj["kind"], JOB) and job_status.is_finished(obj)
+
+
+def _is_rollout(workload: Object, existing: list[api.Pod]) -> bool:
     """Returns whether the workload is a manifest that would update pods which were read from a cluster."""
     is_manifest = not workload["metadata"].get("uid")
     are_live = any(pod["metadata"].get("creationTimestamp") for pod in existing)
     return is_manifest and are_live and workload["kind"] in ("Deployment", "StatefulSet", "DaemonSet")
 
 
-def _owners(obj: Object) -> Iterator[Key]:
+def _owners(obj: KubeObject) -> Iterator[Key]:
     """Yields the object's controller. For a pod of a Deployment, it yields the Deployment too."""
     owner, namespace = controller_of(obj), key_of(obj)[1]
     if owner is None:
@@ -189,28 +203,26 @@ def _decode(given: Object) -> tuple[Object, list[str]]:
 def _missing_pods(workload: Object, existing: list[api.Pod], nodes: list[api.Node]) -> Iterator[api.Pod]:
     """Yields the pods that the controller would run at the same time, except for the existing ones."""
     kind, spec = workload["kind"], workload["spec"]
-    if kind == "DaemonSet":
-        daemon_set = cast(api.DaemonSet, workload)
+    if is_kind(workload, kind, DAEMON_SET):
         covered = set(map(daemon_pods.node_of, existing))
         for node in nodes:
             name = node["metadata"]["name"]
-            if name not in covered and daemon_pods.node_eligibility(daemon_set, node).run:
-                yield daemon_pods.build_pod(daemon_set, name, REVISION)
-    elif kind == "StatefulSet":
-        stateful_set = cast(api.StatefulSet, workload)
-        first, taken = stateful_pods.first_ordinal(stateful_set), {key_of(pod)[2] for pod in existing}
-        for ordinal in range(first, first + stateful_pods.replicas_of(stateful_set)):
-            pod = stateful_pods.build_pod(stateful_set, spec["template"], ordinal, REVISION)
+            if name not in covered and daemon_pods.node_eligibility(workload, node).run:
+                yield daemon_pods.build_pod(workload, name, REVISION)
+    elif is_kind(workload, kind, STATEFUL_SET):
+        first, taken = stateful_pods.first_ordinal(workload), {key_of(pod)[2] for pod in existing}
+        for ordinal in range(first, first + stateful_pods.replicas_of(workload)):
+            pod = stateful_pods.build_pod(workload, spec["template"], ordinal, REVISION)
             if pod["metadata"]["name"] not in taken:
                 yield pod
     elif kind in ("Job", "CronJob"):
         yield from _job_pods(workload, len(existing))
-    else:
+    elif is_replicated(workload, kind):
         for _ in range(spec["replicas"] - len(existing)):
-            yield _replica(cast(_Replicated, workload), existing)
+            yield _replica(workload, existing)
 
 
-def _replica(workload: _Replicated, existing: list[api.Pod]) -> api.Pod:
+def _replica(workload: ReplicatedWorkload, existing: list[api.Pod]) -> api.Pod:
     """Builds a replica. That of a Deployment belongs to a ReplicaSet, by which the scheduler spreads it."""
     pod = pod_from_template(workload["spec"]["template"], workload)
     if workload["kind"] == "Deployment":

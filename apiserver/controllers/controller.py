@@ -339,9 +339,7 @@ async def patch_status(client: Client, resource: ResourceLike | str, obj: AnyObj
         await client.patch_status(resource, metadata["name"], patch, metadata.get("namespace"))
 
 
-async def mark_disrupted(
-    client: Client, pod: api.Pod | Object, reason: str, message: str, now_s: float, **status: str
-) -> None:
+async def mark_disrupted(client: Client, pod: api.Pod, reason: str, message: str, now_s: float, **status: str) -> None:
     """Sets the condition DisruptionTarget, and any other status fields, on a pod that is about to be deleted.
 
     Does nothing if the pod is gone.

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from apiserver.client import Indexer, Informer, find_condition, is_deleting, key_of, split_key
 from apiserver.controllers.controller import ControllerContext
@@ -62,7 +62,7 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
         )
         if is_enabled("DRADeviceTaintRules"):
             # The served version depends on the cluster, so api.DEVICE_TAINT_RULES does not fit.
-            rules = cast("Informer[api.DeviceTaintRule]", context.informers.informer(taint_rule_resource()))
+            rules: Informer[api.DeviceTaintRule] = context.informers.informer(taint_rule_resource())
             rules.add_handler(on_add=self._on_rule_event, on_update=self._rule_updated, on_delete=self._rule_deleted)
             self._rules = rules.store
 

@@ -120,7 +120,7 @@ class CompiledSelector:
         self._max_cost = max_cost
         self.cost = cost
 
-    def matches(self, driver: str, device: api.Device | Object) -> bool:
+    def matches(self, driver: str, device: api.Device) -> bool:
         values = {
             "driver": driver,
             "attributes": _by_domain(driver, device.get("attributes") or {}, _attribute),

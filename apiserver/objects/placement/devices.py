@@ -13,7 +13,6 @@ from typing import Protocol, cast
 
 from apiserver.features import FeatureSet, current_features, is_enabled
 from apiserver.objects import api
-from apiserver.objects.meta import Object
 
 MAX_SELECTOR_COST = 1_000_000
 """The limit for the estimated cost of a selector, and for the cost of each evaluation.
@@ -29,7 +28,7 @@ class DeviceSelector(Protocol):
 
     cost: float
 
-    def matches(self, driver: str, device: api.Device | Object) -> bool:
+    def matches(self, driver: str, device: api.Device) -> bool:
         """Whether the selector matches a device, an entry of `spec.devices` in a ResourceSlice of this driver.
 
         Raises ValueError if the selector cannot be evaluated, for example because an attribute is missing. An
@@ -53,9 +52,9 @@ def _device_selector(expression: str, _features: FeatureSet) -> DeviceSelector:
 
 
 def device_taints(
-    resource_slice: api.ResourceSlice | Object,
-    device: api.Device | Object,
-    rules: Iterable[api.DeviceTaintRule | Object],
+    resource_slice: api.ResourceSlice,
+    device: api.Device,
+    rules: Iterable[api.DeviceTaintRule],
 ) -> list[api.DeviceTaint]:
     """Returns all taints of a device, from its driver and from the DeviceTaintRules in `rules`.
 
@@ -80,7 +79,7 @@ def taint_rule_resource() -> api.Resource[api.DeviceTaintRule]:
     return cast("api.Resource[api.DeviceTaintRule]", f"{taint_rule_version()}/devicetaintrules")
 
 
-def rule_selects(rule: api.DeviceTaintRule | Object, driver: str, pool: str, device_name: str) -> bool:
+def rule_selects(rule: api.DeviceTaintRule, driver: str, pool: str, device_name: str) -> bool:
     """Whether a DeviceTaintRule applies to a device. An empty selector selects all devices, a missing one none."""
     selector = rule["spec"].get("deviceSelector")
     if selector is None:

@@ -22,7 +22,7 @@ def declared_features_status() -> api.NodeStatus:
     return {"declaredFeatures": declared} if declared and is_enabled("NodeDeclaredFeatures") else {}
 
 
-def required_features(spec: api.PodSpec | Object) -> list[str]:
+def required_features(spec: api.PodSpec) -> list[str]:
     """Returns the features that a node needs to run a pod with this spec."""
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
         rules = container.get("restartPolicyRules")

@@ -33,12 +33,12 @@ class PodClaim(NamedTuple):
     """The ResourceClaimTemplate; "" for claims that users create. A claim from a template must pass `is_owned_by_pod`."""
 
 
-def uses_claims(pod: api.Pod | Object) -> bool:
+def uses_claims(pod: api.Pod) -> bool:
     """Whether the pod needs ResourceClaims, or the scheduler has created one for it. Fast, because most pods have none."""
     return "resourceClaims" in pod["spec"] or "extendedResourceClaimStatus" in (pod.get("status") or ())
 
 
-def pod_claims(pod: api.Pod | Object) -> list[PodClaim]:
+def pod_claims(pod: api.Pod) -> list[PodClaim]:
     """Returns the pod's ResourceClaims in the order of its spec, without the one for extended resources."""
     entries = pod["spec"].get("resourceClaims")
     if not entries:
@@ -62,7 +62,7 @@ def extended_resource_claim(pod: api.Pod | Object) -> str:
     return str(status.get("resourceClaimName") or "")
 
 
-def claim_names(pod: api.Pod | Object) -> list[str]:
+def claim_names(pod: api.Pod) -> list[str]:
     """Returns the names of all ResourceClaims of the pod that have been created."""
     names = [*(claim.claim_name for claim in pod_claims(pod)), extended_resource_claim(pod)]
     return [name for name in names if name]
@@ -80,11 +80,11 @@ def is_owned_by_pod(claim: api.ResourceClaim | Object, pod: api.Pod | Object) ->
     return any(reference.get("controller") and reference["uid"] == pod["metadata"]["uid"] for reference in references)
 
 
-def reservation(pod: api.Pod | Object) -> api.ResourceClaimConsumerReference:
+def reservation(pod: api.Pod) -> api.ResourceClaimConsumerReference:
     """Returns the pod's entry for the `status.reservedFor` of a ResourceClaim."""
     return {"resource": "pods", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]}
 
 
-def is_reserved_for(claim: api.ResourceClaim | Object, pod: api.Pod | Object) -> bool:
+def is_reserved_for(claim: api.ResourceClaim, pod: api.Pod) -> bool:
     reserved = (claim.get("status") or {}).get("reservedFor") or ()
     return any(user["uid"] == pod["metadata"]["uid"] for user in reserved)

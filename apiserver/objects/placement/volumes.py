@@ -43,19 +43,19 @@ def pvc_name_of(volume: api.Volume | Object, pod_name: str) -> str:
     return str((volume.get("persistentVolumeClaim") or {}).get("claimName") or "")
 
 
-def claims_of(pod: api.Pod | Object, *, ephemeral: bool = True) -> list[str]:
+def claims_of(pod: api.Pod, *, ephemeral: bool = True) -> list[str]:
     """Returns the keys of a pod's PVCs. With `ephemeral`, those of its ephemeral volumes are included."""
     metadata, volumes = pod["metadata"], (pod.get("spec") or {}).get("volumes") or ()
     names = [pvc_name_of(volume, metadata["name"]) for volume in volumes if ephemeral or "ephemeral" not in volume]
     return [f"{metadata.get('namespace', '')}/{name}" for name in names if name]
 
 
-def is_for_one_node(volume: api.PersistentVolume | Object) -> bool:
+def is_for_one_node(volume: api.PersistentVolume) -> bool:
     """Whether the access modes of a PV allow only one node at a time to attach it."""
     return {"ReadWriteMany", "ReadOnlyMany"}.isdisjoint(volume["spec"].get("accessModes") or ())
 
 
-def describe_multi_attach(volume_name: str, users: Iterable[api.Pod | Object]) -> str:
+def describe_multi_attach(volume_name: str, users: Iterable[api.Pod]) -> str:
     """Returns the message of the Event for a pod whose PV is attached to another node, where `users` mount it."""
     detail = "Volume is already exclusively attached to one node and can't be attached to another"
     if names := ", ".join(pod["metadata"]["name"] for pod in users):
@@ -63,7 +63,7 @@ def describe_multi_attach(volume_name: str, users: Iterable[api.Pod | Object]) -
     return f'Multi-Attach error for volume "{volume_name}" {detail}'
 
 
-def is_bound_claim(claim: api.PersistentVolumeClaim | Object) -> bool:
+def is_bound_claim(claim: api.PersistentVolumeClaim) -> bool:
     return bool(claim["spec"].get("volumeName")) and BIND_COMPLETED in (claim["metadata"].get("annotations") or {})
 
 
@@ -72,44 +72,44 @@ def waits_for_first_consumer(storage_class: api.StorageClass | Object | None) ->
     return storage_class is not None and storage_class.get("volumeBindingMode") == "WaitForFirstConsumer"
 
 
-def is_prebound_to(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
+def is_prebound_to(volume: api.PersistentVolume, claim: api.PersistentVolumeClaim) -> bool:
     """Whether the PV's claimRef names this PVC. Without a UID it matches every PVC of that name."""
     reference, metadata = volume["spec"].get("claimRef") or {}, claim["metadata"]
     names = reference.get("namespace"), reference.get("name")
     return names == (metadata["namespace"], metadata["name"]) and reference.get("uid") in (None, "", metadata["uid"])
 
 
-def is_free_volume(volume: api.PersistentVolume | Object) -> bool:
+def is_free_volume(volume: api.PersistentVolume) -> bool:
     phase = (volume.get("status") or {}).get("phase")
     return (
         phase == "Available" and not volume["spec"].get("claimRef") and not volume["metadata"].get("deletionTimestamp")
     )
 
 
-def size_of_volume(volume: api.PersistentVolume | Object) -> Decimal:
+def size_of_volume(volume: api.PersistentVolume) -> Decimal:
     """Returns the capacity of a PV in bytes."""
     return parse_quantity(find_field(volume, "spec.capacity.storage", "0"))
 
 
-def requested_size(claim: api.PersistentVolumeClaim | Object) -> Decimal:
+def requested_size(claim: api.PersistentVolumeClaim) -> Decimal:
     """Returns the request of a PVC in bytes."""
     return parse_quantity(find_field(claim, "spec.resources.requests.storage", "0"))
 
 
-def has_volume_mode(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
+def has_volume_mode(volume: api.PersistentVolume, claim: api.PersistentVolumeClaim) -> bool:
     return (volume["spec"].get("volumeMode") or "Filesystem") == (claim["spec"].get("volumeMode") or "Filesystem")
 
 
-def has_access_modes(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
+def has_access_modes(volume: api.PersistentVolume, claim: api.PersistentVolumeClaim) -> bool:
     return all(mode in (volume["spec"].get("accessModes") or ()) for mode in claim["spec"].get("accessModes") or ())
 
 
-def _has_attributes_class(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
+def _has_attributes_class(volume: api.PersistentVolume, claim: api.PersistentVolumeClaim) -> bool:
     offered, wanted = (obj["spec"].get("volumeAttributesClassName") or "" for obj in (volume, claim))
     return offered == wanted
 
 
-def find_mismatch(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> str:
+def find_mismatch(volume: api.PersistentVolume, claim: api.PersistentVolumeClaim) -> str:
     """Returns why a PVC cannot bind to the free PV that it names, or "" if it can. Upstream: checkVolumeSatisfyClaim."""
     if volume["metadata"].get("deletionTimestamp"):
         return f'the volume is marked for deletion "{volume["metadata"]["name"]}"'
@@ -124,7 +124,7 @@ def find_mismatch(volume: api.PersistentVolume | Object, claim: api.PersistentVo
     return "" if has_access_modes(volume, claim) else "incompatible accessMode"
 
 
-def volume_matches_claim(volume: api.PersistentVolume | Object, claim: api.PersistentVolumeClaim | Object) -> bool:
+def volume_matches_claim(volume: api.PersistentVolume, claim: api.PersistentVolumeClaim) -> bool:
     """Whether a PV is a candidate for a PVC without a volumeName. Upstream: FindMatchingVolume.
 
     A PV that is pre-bound to the PVC need not match its class, selector or access modes. Any other PV must be
@@ -149,7 +149,7 @@ def smallest_volume(volumes: Iterable[api.PersistentVolume]) -> api.PersistentVo
     return min(volumes, key=lambda volume: (size_of_volume(volume), volume["metadata"]["name"]), default=None)
 
 
-def volume_fits_node(volume: api.PersistentVolume | Object, node_name: str, node_labels: Mapping[str, str]) -> bool:
+def volume_fits_node(volume: api.PersistentVolume, node_name: str, node_labels: Mapping[str, str]) -> bool:
     """Whether the node affinity of the PV allows the node."""
     required = (volume["spec"].get("nodeAffinity") or {}).get("required")
     return selector_matches(required, node_name, dict(node_labels))

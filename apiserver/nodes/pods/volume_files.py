@@ -151,6 +151,8 @@ async def _projected_files(
     downward: DownwardApiSource, source: api.VolumeProjection, mode: int, find: Find, issue: IssueToken
 ) -> Files:
     namespace = downward.pod["metadata"]["namespace"]
+    if not source:  # Validation allows a source without a kind.
+        return {}
     (kind,) = source
     if kind == "serviceAccountToken":
         token = source["serviceAccountToken"]

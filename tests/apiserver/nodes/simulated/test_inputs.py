@@ -395,3 +395,10 @@ def test_skipping_iterations_gives_the_result_of_running_them() -> None:
         skipped = shell.run_command(command, environment, shell.Input())
         complete = shell.run_command(command, environment._replace(started_s=0.0), shell.Input())
         assert skipped.after_s == pytest.approx(complete.after_s)
+
+
+def test_an_empty_source_of_a_projected_volume_adds_no_files(shop: LocalCluster) -> None:
+    volume = {"name": "v", "projected": {"sources": [{}, LABELS]}}
+    container = script("grep -q app= /v/pod/labels && exit 7", volumeMounts=[{"name": "v", "mountPath": "/v"}])
+    create(shop, "Pod", "empty-source", spec={"restartPolicy": "Never", "containers": [container], "volumes": [volume]})
+    assert outcome_of(shop, "empty-source") == 7

@@ -52,9 +52,9 @@ from apiserver.nodes.simulated.node.nodes import RenewLeases, SimulatedNodes, re
 from apiserver.nodes.simulated.pods.attachments import Attachments
 from apiserver.nodes.simulated.pods.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
-from apiserver.nodes.simulated.pods.pod_run import RunContext
 from apiserver.nodes.simulated.pods.pod_runs import PodRuns
 from apiserver.nodes.simulated.pods.pod_sizes import PodSizes
+from apiserver.nodes.simulated.pods.simulated_pod import RunContext
 from apiserver.objects import api
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket

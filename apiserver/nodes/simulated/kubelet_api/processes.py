@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any, Protocol
 
 from apiserver.nodes.runtime import RuntimeFailure
-from apiserver.nodes.simulated.pods.pod_run import KILLED
+from apiserver.nodes.simulated.pods.pod_runtime import KILLED
 from kvcluster.support.process.tasks import Nursery, Tasks, cancel_tasks
 
 MAX_STDIN_BYTES = 16 * 1024 * 1024

@@ -15,7 +15,8 @@ from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
 from apiserver.nodes.simulated.containers.behaviors import Behavior
 from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.node.nodes import SimulatedNode
-from apiserver.nodes.simulated.pods.pod_run import PodRun, RunContext
+from apiserver.nodes.simulated.pods.pod_run import PodRun
+from apiserver.nodes.simulated.pods.simulated_pod import RunContext
 from apiserver.objects import api
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks

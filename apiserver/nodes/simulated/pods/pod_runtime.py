@@ -1,0 +1,361 @@
+"""The sandbox and the containers of a simulated pod: when they start, become ready and exit."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Hashable, Iterator, Mapping
+from math import inf
+
+from apiserver.features import is_enabled
+from apiserver.nodes.pods import IMAGE, RESOURCES, ActionFailure, PodAction
+from apiserver.nodes.reports.assumptions import Outcome
+from apiserver.nodes.reports.termination_messages import build_termination_message
+from apiserver.nodes.runtime import Container, Sandbox
+from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
+from apiserver.nodes.simulated.containers.behaviors import Behavior, explain_unknown_outcome, is_repaired
+from apiserver.nodes.simulated.containers.command_outcomes import COMMAND, NO_INPUTS, START_ERROR, predict_message
+from apiserver.nodes.simulated.faults.rule_effects import Effect
+from apiserver.nodes.simulated.pods.pacing import Pace, Stage, exits_before_ready, plan_stages
+from apiserver.nodes.simulated.pods.pod_hooks import PodHooks
+from apiserver.nodes.simulated.pods.probe_failures import (
+    describe_missing_program,
+    find_certain_failure,
+    find_exec_failure,
+)
+from apiserver.nodes.simulated.pods.simulated_pod import SimulatedPod
+from apiserver.nodes.simulated.pods.step_timers import LONG_S, SHORT_S, Due
+from apiserver.objects import api
+from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
+
+EXIT_VISIBLE_S = 0.1
+"""How long a container's exit is visible at least, before the container is restarted."""
+KILLED = 137
+UNHEALTHY = "Readiness probe failed: HTTP probe failed with statuscode: 503"
+
+
+class PodRuntime:
+    """A fake container runtime for one pod.
+
+    Args:
+        pod: The pod.
+        pace: Is told about each state that clients must see.
+        hooks: The pod's hooks. A container does not exit by itself during its postStart hook.
+        done: Receives (rule, container) when a one-time rule has made a container exit.
+        jitter_s: Returns how long a container takes to stop.
+    """
+
+    __slots__ = (
+        "_containers",
+        "_done",
+        "_exited_by",
+        "_hooks",
+        "_jitter_s",
+        "_pace",
+        "_pod",
+        "_sandboxes",
+        "_stages",
+        "_stops",
+        "_unready",
+    )
+
+    def __init__(
+        self, pod: SimulatedPod, pace: Pace, hooks: PodHooks, done: set[object], jitter_s: Callable[[], float]
+    ) -> None:
+        self._pod = pod
+        self._pace = pace
+        self._hooks = hooks
+        self._done = done
+        self._jitter_s = jitter_s
+        self._unready: set[str] = set()
+        self._sandboxes: list[Sandbox] = []
+        self._containers: dict[str, Container] = {}
+        self._stops: dict[str, tuple[float, int]] = {}  # exit time and exit code of the containers that got SIGTERM
+        self._stages: dict[str, list[Stage]] = {}  # the current and the remaining stages of containers, by ID
+        self._exited_by: dict[str, Hashable] = {}  # the rule that has caused the last exit of each container, or None
+
+    def restore(self, pod: api.Pod, statuses: Mapping[str, api.ContainerStatus]) -> None:
+        """Restores the containers from the status that an earlier run has written."""
+        metadata, status = pod["metadata"], pod["status"]
+        uid, address = metadata["uid"], status.get("podIP") or ""
+        self._sandboxes = [
+            Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, self._pod.machine.started_s)
+        ]
+        for tracker in self._pod.machine.trackers.values():
+            if tracker.current is not None:
+                image, image_id = statuses[tracker.name].get("image", ""), statuses[tracker.name].get("imageID", "")
+                container = tracker.current._replace(sandbox_id=uid, image=image_id, annotations={IMAGE: image})
+                self._containers[container.id] = container
+                if container.state == "running" and not statuses[tracker.name]["ready"]:
+                    self._unready.add(tracker.name)
+
+    def report(self, now_s: float) -> None:
+        """Reports the containers and their probe results to the state machine."""
+        self._pod.machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
+        for name, tracker in self._pod.machine.trackers.items():
+            if tracker.is_running and tracker.current is not None:
+                self._record_running(name)
+                stages = self._stages.get(tracker.current.id, ())
+                is_started = Stage.NOT_STARTED not in stages
+                if stages and self._exits_before_ready(name):
+                    tracker.set_probe_results(is_started=is_started, is_ready=False)
+                    continue
+                is_ready, predictions = self._pod.behaviors[name].is_ready, self._pod.behaviors[name].predictions
+                if is_ready and find_exec_failure(tracker.spec, predictions, "liveness"):
+                    tracker.resume_liveness_probe(now_s)  # It may have succeeded until a Service or a file has changed.
+                if is_ready and any(
+                    find_certain_failure(tracker.spec, predictions, probe.kind) for probe in tracker.probes
+                ):
+                    continue  # The state machine runs the probe and gets the error.
+                tracker.set_probe_results(is_started=is_started, is_ready=is_ready and not stages)
+                if not is_ready and find_certain_failure(tracker.spec, predictions, "readiness") is None:
+                    self._pod.context.on_effect(Effect.IS_UNREADY, self._pod.behaviors[name])
+                if not is_ready and name not in self._unready:
+                    failure = find_exec_failure(tracker.spec, predictions, "readiness")
+                    message = UNHEALTHY if failure is None else f"Readiness probe failed: {failure.message}"
+                    self._pod.record_event("Warning", "Unhealthy", message, name)
+                (self._unready.discard if is_ready else self._unready.add)(name)
+
+    def on_behavior_change(self, name: str, before: Behavior, after: Behavior) -> None:
+        """Updates the postStart hook of a container, and ends its backoff if the cause of its last exit is gone."""
+        if after.predictions != before.predictions:
+            self._hooks.update_post_start(name, self._containers)
+        if is_repaired(before, after, self._exited_by.get(name)):
+            self._pod.machine.trackers[name].retry_start()
+
+    def list_due(self, now_s: float) -> Iterator[Due]:
+        """Yields the times of exits and evictions, and those for `record_abandoned`."""
+        machine = self._pod.machine
+        for container in self._containers.values():
+            if container.state == "running":
+                at_s, exit_code, _ = self._exit_of(container)
+                tracker = machine.trackers[container.name]
+                will_restart = should_restart(tracker.spec, exit_code, tracker.restart_policy)
+                is_service = self._pod.behaviors[container.name].end.after_s >= LONG_S
+                yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or is_service))
+        for at_s, _ in self.list_evictions():
+            yield Due(at_s)
+        for at_s, _ in self._list_abandoned():
+            if at_s > now_s:
+                yield Due(at_s, is_routine=True)
+
+    # ------------------------------------------------------------------------------------------------ the sandbox
+
+    def set_sandbox(self, sandbox: Sandbox) -> None:
+        self._sandboxes = [sandbox]
+
+    @property
+    def address(self) -> str:
+        """The IP address of a pod that has a sandbox."""
+        return self._sandboxes[-1].ip
+
+    def stop_sandbox(self, action: PodAction, now_s: float) -> None:
+        self._sandboxes = [
+            sandbox._replace(is_ready=sandbox.is_ready and sandbox.id != action.id) for sandbox in self._sandboxes
+        ]
+        if self._pod.shows_every_state and self.list_signaled("init", "sidecar") and not self.list_signaled("main"):
+            # In the recording, only such pods have a status between this and the final phase.
+            self._pace.enter_state(now_s, pauses=True)
+
+    # ------------------------------------------------------------------------------------------------ starting
+
+    def start(self, action: PodAction, now_s: float) -> None:
+        """Starts a container. Call `report` afterward."""
+        tracker, uid = self._pod.machine.trackers[action.name], self._pod.machine.pod["metadata"]["uid"]
+        id = f"{uid}/{action.name}/{action.attempt}" if action.attempt else f"{uid}/{action.name}"
+        granted, image = self._pod.machine.size.allocated_resources(tracker), tracker.spec.get("image", "")
+        differs_from_spec = granted != (tracker.spec.get("resources") or {})
+        self._containers[id] = Container(
+            id, uid, action.name, action.attempt, "running", action.detail, now_s, now_s,
+            annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if differs_from_spec else {IMAGE: image},
+        )  # fmt: skip
+        if stages := plan_stages(
+            tracker, self._pod.behaviors[action.name], shows_every_state=self._pod.shows_every_state
+        ):
+            self._stages[id] = stages
+        if "postStart" not in (tracker.spec.get("lifecycle") or {}):
+            self.show_running(action.name, now_s)
+        if self._pod.has_start_events:
+            if is_enabled("ContainerEventsWithoutName"):
+                created, started = "Container created", "Container started"
+            else:
+                created, started = f"Created container: {action.name}", f"Started container {action.name}"
+            self._pod.record_event("Normal", "Created", created, action.name)
+            self._pod.record_event("Normal", "Started", started, action.name)
+
+    def find_probed(self) -> list[Container]:
+        """Returns the containers that can move on to their next stage."""
+        if not self._stages or self._pod.machine.is_terminating:
+            return []
+        containers = [self._containers[id] for id, stages in self._stages.items() if stages]
+        return [container for container in containers if not self._pod.machine.trackers[container.name].post_start]
+
+    def pass_probes(self, containers: list[Container], now_s: float) -> None:
+        """Moves containers on to their next stage."""
+        for container in containers:
+            del self._stages[container.id][0]
+            self.show_running(container.name, now_s)
+        self.report(now_s)
+
+    def show_running(self, name: str, now_s: float) -> None:
+        """Begins a new state of a running container. After a sidecar, the next container would start at once."""
+        is_sidecar = self._pod.machine.trackers[name].role == "sidecar"
+        self._pace.enter_state(
+            now_s + self._pod.context.delays.pod_state_s, pauses=is_sidecar and self._pod.shows_every_state
+        )
+
+    def _is_starting(self, container: Container) -> bool:
+        """Returns whether a running container has a postStart hook or probes to pass before it may exit by itself."""
+        tracker = self._pod.machine.trackers[container.name]
+        if tracker.post_start == "due":
+            return True
+        if tracker.post_start:
+            return any(action.id == container.id for action in self._hooks.list_finite())
+        return bool(self._stages.get(container.id)) and not self._exits_before_ready(container.name)
+
+    def _exits_before_ready(self, name: str) -> bool:
+        tracker = self._pod.machine.trackers[name]
+        return exits_before_ready(tracker, self._pod.behaviors[name], shows_every_state=self._pod.shows_every_state)
+
+    # ------------------------------------------------------------------------------------------------ exiting
+
+    def stop(self, action: PodAction, now_s: float) -> None:
+        """Sends SIGTERM to a container, which decides when and how it will exit."""
+        if self._pod.context.before_sigterm(self._pod.machine.pod, action.name):
+            self._pod.refresh_behaviors()
+        self._pod.context.on_effect(Effect.GETS_SIGTERM, self._pod.behaviors[action.name])
+        end = self._pod.behaviors[action.name].on_term
+        after_s = end.after_s or self._jitter_s()
+        exit_code = end.exit_code if after_s < action.time_s else KILLED
+        after_s = max(after_s, self._pod.context.delays.pod_stop_s)
+        self._stops[action.id] = now_s + min(after_s, action.time_s), exit_code
+
+    def list_signaled(self, *roles: str) -> list[Container]:
+        """Returns the latest runs of the containers with these roles, if they have got SIGTERM."""
+        runs = [tracker.current for tracker in self._pod.machine.of_role(*roles)]
+        return [run for run in runs if run is not None and run.id in self._stops]
+
+    def list_evictions(self) -> Iterator[tuple[float, Behavior]]:
+        """Yields the time of the eviction and the behavior of each running container for which a rule has set one."""
+        machine = self._pod.machine
+        if machine.is_terminating or machine.is_deleted:
+            return
+        for container in self._containers.values():
+            eviction = self._pod.behaviors[container.name].eviction
+            # During its postStart hook, clients do not see a container as running yet.
+            if (
+                eviction is not None
+                and container.state == "running"
+                and not machine.trackers[container.name].post_start
+            ):
+                yield container.started_s + eviction.after_s, self._pod.behaviors[container.name]
+
+    def find_exits(self, now_s: float) -> list[Container]:
+        """Returns the running containers whose exit time has come."""
+        running = [container for container in self._containers.values() if container.state == "running"]
+        return [container for container in running if self._exit_of(container)[0] <= now_s]
+
+    def has_start_error(self, container: Container) -> bool:
+        """Returns whether a container exits because its program could not be started."""
+        return self._exit_of(container)[2] == START_ERROR.reason
+
+    def exit_containers(self, containers: list[Container], status: api.PodStatus, now_s: float) -> None:
+        """Marks running containers as exited. `status` is the pod's latest status."""
+        was_terminating = self._pod.machine.is_terminating
+        for container in containers:
+            at_s, exit_code, reason = self._exit_of(container)
+            self._exited_by[container.name] = None
+            if at_s == self._own_exit_s(container):
+                self._pod.context.on_effect(Effect.EXITS, self._pod.behaviors[container.name])
+                self._exited_by[container.name] = self._pod.behaviors[container.name].set_by.get("end", (None,))[-1]
+            self._stages.pop(container.id, None)
+            if reason == START_ERROR.reason:
+                message = describe_missing_program(self._pod.machine.trackers[container.name].spec["command"])
+            else:
+                message = self._build_termination_message(container, exit_code, status, now_s)
+            assumed = self._pod.behaviors[container.name].assumed
+            has_exited_by_itself = now_s >= container.started_s + self._pod.behaviors[container.name].end.after_s
+            if assumed is not None and has_exited_by_itself:
+                assumption = self._pod.record_assumption(container.name, assumed)
+                if reason == OUTCOME_UNKNOWN:
+                    message = explain_unknown_outcome(assumption)
+                    self._pod.machine.fail(ActionFailure(reason, message), now_s)
+            self._containers[container.id] = container._replace(
+                state="exited", finished_s=now_s, exit_code=exit_code, reason=reason, message=message
+            )
+            self._pod.context.inputs.stop(self._pod.machine.pod, container.name)
+            once_for = self._pod.behaviors[container.name].once_for
+            if once_for is not None and container.id not in self._stops:
+                self._done.add((once_for, container.name))
+        self._pod.refresh_behaviors()
+        self.report(now_s)
+        visible_s = self._pod.context.delays.pod_state_s
+        if any(self._pod.machine.trackers[container.name].may_start for container in containers):
+            visible_s = max(visible_s, EXIT_VISIBLE_S)
+        if visible_s and not was_terminating:
+            self._pace.enter_state(now_s + visible_s, pauses=True)
+
+    def remove(self, container_id: str) -> None:
+        del self._containers[container_id]
+
+    def _exit_of(self, container: Container) -> tuple[float, int, str]:
+        """Returns the exit time, exit code and status reason of a running container."""
+        end = self._pod.behaviors[container.name].end
+        at_s = self._own_exit_s(container)
+        stop_s, exit_code = self._stops.get(container.id, (inf, 0))
+        return (at_s, end.exit_code, end.reason) if at_s <= stop_s else (stop_s, exit_code, "")
+
+    def _own_exit_s(self, container: Container) -> float:
+        """Returns the time at which a running container exits unless it is stopped."""
+        end = self._pod.behaviors[container.name].end
+        at_s = container.started_s + end.after_s
+        if at_s < inf and end.reason != START_ERROR.reason and self._is_starting(container):
+            return inf
+        return at_s
+
+    def _build_termination_message(
+        self, container: Container, exit_code: int, status: api.PodStatus, now_s: float
+    ) -> str:
+        """Returns the message of a container that exits now. The annotation replaces what its command has written."""
+        pod, name = self._pod.machine.pod, container.name
+        spec, prediction = self._pod.machine.trackers[name].spec, self._pod.behaviors[name].predictions.get(COMMAND)
+        written = annotation_of(pod, TERMINATION_MESSAGE)
+        if not written and prediction is not None and prediction.writes_message:
+            inputs = self._pod.context.inputs.find(pod).get(name, NO_INPUTS)
+            started_s = self._pod.context.steady.to_wall_s(container.started_s)
+            written = predict_message(
+                pod, spec, prediction, inputs, started_s, started_s + (now_s - container.started_s)
+            )
+
+        def read_log() -> bytes:
+            # The informer may not have the status yet in which the container runs.
+            return self._pod.context.read_log({**pod, "status": status}, name)
+
+        return build_termination_message(spec, exit_code, "", written.encode("utf-8", "replace"), read_log)
+
+    # ------------------------------------------------------------------------------------------------ assumptions
+
+    def record_abandoned(self, now_s: float) -> None:
+        """Records the guess that a container never exits, once the pod has waited long enough for it."""
+        for at_s, name in self._list_abandoned():
+            if at_s <= now_s:
+                self._pod.record_assumption(name, Outcome.NEVER_EXITS)
+
+    def _list_abandoned(self) -> Iterator[tuple[float, str]]:
+        """Yields the time from which it is only a guess that a container still runs, and its name, if the pod waits for it."""
+        for container in self._containers.values():
+            behavior = self._pod.behaviors[container.name]
+            if behavior.assumed is Outcome.NEVER_EXITS and container.state == "running":
+                yield container.started_s + behavior.abandoned_s, container.name
+
+    def _record_running(self, name: str) -> None:
+        """Records the assumption about a running container, unless that is the exit code which it will soon have.
+
+        Such an exit code is recorded at the exit, because until then a test can still state it with a rule.
+        """
+        behavior = self._pod.behaviors[name]
+        if behavior.assumed is Outcome.NEVER_EXITS and behavior.abandoned_s < SHORT_S:
+            return  # `record_abandoned` records that outcome.
+        decides_pod = behavior.assumed in (Outcome.COMPLETES, Outcome.UNKNOWN)
+        exits_soon = behavior.end.after_s < (LONG_S if decides_pod else SHORT_S)
+        if behavior.assumed is not None and not exits_soon:
+            self._pod.record_assumption(name, Outcome.KEEPS_RUNNING)

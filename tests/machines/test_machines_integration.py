@@ -113,6 +113,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
         apiserver = Path(sys.executable).with_name("apiserver")
         machine.start(directory / "in", apiserver, *line.split(), log="cluster.log")
         machine.until(directory / "cluster.log", "Ctrl-C stops the cluster")
+        join_and_deploy(machine)
         yield machine
     finally:
         for child in reversed(machine.children):
@@ -120,7 +121,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
             child.wait()
 
 
-def test_a_machine_joins_and_runs_pods(machine):
+def join_and_deploy(machine: Machine) -> None:
     line = machine.run("kubeadm", "token", "create", f"--kubeconfig={machine.kubeconfig}", "--print-join-command")
     machine.run(*line.split())
     machine.kubectl("wait", "node/n1", "--for=condition=Ready", "--timeout=30s")
@@ -128,6 +129,9 @@ def test_a_machine_joins_and_runs_pods(machine):
 
     machine.kubectl("apply", "-f=-", given=WEB)
     machine.kubectl("wait", "pod/web", "--for=condition=Ready", f"--timeout={WAIT_S}s")
+
+
+def test_a_machine_joins_and_runs_pods(machine):
     assert machine.kubectl("logs", "web") == "ready\n"
     assert machine.kubectl("exec", "-i", "web", "--", "cat", given="typed") == "typed"
     terminal = f"kubectl --kubeconfig={machine.kubeconfig} exec -it web -- tty"
@@ -155,7 +159,6 @@ def test_a_machine_joins_and_runs_pods(machine):
 
 def test_services_lead_to_its_pods(machine):
     """With Kubernetes' own kube-proxy."""
-    machine.kubectl("wait", "pod/web", "--for=condition=Ready", f"--timeout={WAIT_S}s")
     proxy = ("kube-proxy", f"--kubeconfig={machine.kubeconfig}", "--hostname-override=n1", "--conntrack-max-per-core=0")
     machine.start(machine.directory / "in", *proxy, "--proxy-mode=nftables", log="proxy.log")
     address = machine.kubectl("get", "service", "web", "-o=jsonpath={.spec.clusterIP}")

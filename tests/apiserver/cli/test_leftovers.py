@@ -20,7 +20,11 @@ from tests.helpers.waiting import WAIT_S
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="background clusters need a Unix system")
 
 
-@pytest.mark.parametrize("command", ["up", "run -- true", "nodes --kubeconfig=config", "image run web:1"])
+# `image` belongs to the real nodes. `make test-core` deletes them, and runs no integration tests.
+@pytest.mark.parametrize(
+    "command",
+    ["up", "run -- true", "nodes --kubeconfig=config", pytest.param("image run web:1", marks=pytest.mark.integration)],
+)
 def test_a_command_outlasts_the_stop_of_its_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str):
     deadlines_s = []
 

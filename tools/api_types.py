@@ -100,6 +100,7 @@ def build(schemas: Iterable[Table], resources: Iterable[Table]) -> tuple[str, st
     names = ["Resource", *(constant.name for constant in constants), *sorted(class_names.values())]
     listed = textwrap.fill(" ".join(f'"{name}",' for name in names), width=116)
     module.append(f"\n__all__ = [\n{textwrap.indent(listed, '    ')}\n]")
+    module.append("\ndef __dir__() -> list[str]:\n    return __all__")
     return "\n".join(module) + "\n", "\n".join(stub) + "\n"
 
 

@@ -299,10 +299,11 @@ class SnapshotDecoder:
         first = max(self.compacted_revision, FIRST_CHANGE)
         if batches != self.revision - first + 1:
             raise CorruptSnapshotError(f"corrupt store snapshot: {batches} revisions from {first} to {self.revision}")
-        for _ in range(base):
-            kv = yield from self._read_record(0)
-            self.index.load([kv])
-            yield kv.size_bytes
+        while base:
+            run, size_bytes = yield from self._read_run(base, 0)
+            self.index.load(run)
+            base -= len(run)
+            yield size_bytes
         history = self.history = EventHistory(first)
         while history.last < self.revision:
             if size_bytes := self._read_single_changes():
@@ -322,16 +323,17 @@ class SnapshotDecoder:
         (count,) = _BATCH.unpack(self._source.read(_BATCH.size))
         if not count:
             raise CorruptSnapshotError(f"corrupt store snapshot: revision {revision} is empty")
-        kvs = []
-        for _ in range(count):
-            kv = yield from self._read_record(revision)
-            if kv.mod_revision != revision:
-                raise CorruptSnapshotError(
-                    f"corrupt store snapshot: mod_revision {kv.mod_revision} in revision {revision}"
-                )
-            self._load_changes([kv])
-            kvs.append(kv)
-            yield kv.size_bytes
+        kvs: list[KeyValue] = []
+        while len(kvs) < count:
+            run, size_bytes = yield from self._read_run(count - len(kvs), revision)
+            for kv in run:
+                if kv.mod_revision != revision:
+                    raise CorruptSnapshotError(
+                        f"corrupt store snapshot: mod_revision {kv.mod_revision} in revision {revision}"
+                    )
+            self._load_changes(run)
+            kvs += run
+            yield size_bytes
         self.history.append_records(kvs if len(kvs) > 1 else kvs[0])
 
     def _read_single_changes(self) -> int:
@@ -380,6 +382,38 @@ class SnapshotDecoder:
                 replaced = self.index.find_before(kv)
                 if replaced is not None and replaced.size_bytes >= MIN_BYTES:
                     self._compressor.add(replaced)
+
+    def _read_run(self, limit: int, revision: int) -> Generator[int, None, tuple[list[KeyValue], int]]:
+        """Reads 1 to `limit` records of `revision`, or base records if that is 0. Returns them, and their size in bytes.
+
+        The run ends with this step or the current chunk. Slicing that chunk saves several calls for each record.
+        """
+        data, begin, end = self._source.unread()
+        unpack, header_size = _RECORD.unpack_from, _RECORD.size
+        step_end = begin + min(self._left_bytes, MAX_STEP_BYTES)
+        kvs: list[KeyValue] = []
+        offset = begin
+        for _ in range(min(limit, self._left_records)):
+            key_offset = offset + header_size
+            if key_offset > end or offset >= step_end:
+                break
+            key_length, value_length, create_revision, mod_revision, version, lease = unpack(data, offset)
+            value_offset = key_offset + key_length
+            if value_offset + value_length > end:
+                break
+            offset = value_offset + value_length
+            if mod_revision == revision:  # as in `_read_record`
+                mod_revision = revision
+            if create_revision == mod_revision:
+                create_revision = mod_revision
+            key, value = data[key_offset:value_offset], data[value_offset:offset]
+            kvs.append(KeyValue(key, value, create_revision, mod_revision, version, lease))
+        if not kvs:  # the next record is not completely in this chunk
+            kv = yield from self._read_record(revision)
+            return [kv], kv.size_bytes
+        self._source.skip(offset - begin)
+        self._left_records -= len(kvs) - 1  # `step` counts one more record
+        return kvs, offset - begin
 
     def _read_record(self, revision: int) -> Generator[int, None, KeyValue]:
         """Reads a record of `revision`, or a base record if that is 0."""

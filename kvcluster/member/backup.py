@@ -66,6 +66,7 @@ class Backup:
         """Stops the backup, and allows the store to free compacted data again. Safe to call twice."""
         self._work = iter(())  # the generator refers to this object, and a frozen cycle is never collected
         self._end_capture()
+        self._store.discard_history_walk(self._walk)
 
     def _end_capture(self) -> None:
         if self._is_capturing:

@@ -158,7 +158,9 @@ class Member:
         self.deferred_calls: list[Callable[[], object]] = []
         """Callbacks that the next `background` runs once. Each does one step of its work, and may add itself again."""
         self.on_bug: Callable[[Exception], object] = _raise
-        """Handler for exceptions of `done` callbacks and deferred calls, and for an unreadable leader snapshot."""
+        """Handler for exceptions of `done` callbacks and deferred calls."""
+        self.on_unreadable_snapshot: Callable[[Exception], object] = _raise
+        """Handler for a leader's snapshot that is corrupt, or has the format of another version."""
         self.disk = DiskStatus()
         self.now_tick = 0
         self._timeout_tick = 0
@@ -775,7 +777,7 @@ class Member:
         try:
             received = self._snapshot_receiver.step() if may_read else None
         except CorruptSnapshotError as error:  # this member stays behind until it gets another snapshot
-            self.on_bug(error)
+            self.on_unreadable_snapshot(error)
             received = None
         # The room is checked again, because a snapshot that Raft has accepted cannot be dropped any more.
         if received is not None and self._admit_snapshot(received):
@@ -937,7 +939,9 @@ class Member:
         self.applied_term, self.applied_index = entries[count - 1][:2]
         if self._startup.replay_end:
             self.applier.state.reset_counts()
-            self.store.finish_compaction()  # otherwise data that was compacted long ago would count against the quota
+            # Data that was compacted long ago must not count against the quota. A leader's snapshot may skip the replay.
+            if entries[0].index <= self._startup.replay_end:
+                self.store.finish_compaction()
             if self.applied_index >= self._startup.replay_end:
                 self._startup.replay_end = 0
                 self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago

@@ -266,7 +266,7 @@ class Store:
 
     def finish_compaction(self) -> None:
         """Runs the pending physical compaction to completion, unless a reader delays it."""
-        while self.compact_step():
+        while self.has_garbage and self.compact_step():
             pass
 
     def share_packed(self, key: bytes, revision: int, value: bytes, packed: Packed) -> None:
@@ -334,6 +334,10 @@ class Store:
 
     def end_history_walk(self) -> None:
         self._holds -= 1
+
+    def discard_history_walk(self, walk: HistoryWalk) -> None:
+        """Takes the records of a walk that is no longer read, so that `compact_step` releases them in steps."""
+        self._old_state.add_runs(walk.take_runs())
 
     @classmethod
     def restore(cls, snapshot: bytes) -> Store:

@@ -2,6 +2,7 @@
 
     capture    collects references to the immutable records; meanwhile the store frees nothing
     versions   reads them, any number of times, whatever has happened to the store since
+    take_runs  gives up the references, so that the store can drop them in steps
 
 The versions from before the compacted revision (the *base*) are not stored in revision order. `capture` sorts them in short
 runs, and `versions` merges the runs.
@@ -83,6 +84,13 @@ class HistoryWalk:
             sub_revision = sub_revision + 1 if kv.mod_revision == revision else 0
             revision = kv.mod_revision
             yield sub_revision, kv
+
+    def take_runs(self) -> list[list[KeyValue]]:
+        """Removes and returns the captured records. The walk must not be used afterward."""
+        runs = [*self._base, self._changes]
+        self._base = []
+        self._changes = []
+        return runs
 
     def _read_in_order(self) -> Iterator[KeyValue | None]:
         # Not `heapq.merge`, which would open all runs in one step.

@@ -102,6 +102,7 @@ class SnapshotStream:
             self._send(piece, backup.size_bytes - self._sent_bytes)
         if not has_more:
             self._send(self._digest.digest(), 0)
+            backup.close()
             self._backup = None
             self._call.finish()
         elif pieces and self._call.buffered_bytes > HIGH_WATER_BYTES:

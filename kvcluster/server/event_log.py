@@ -39,6 +39,7 @@ class EventLog:
         self._alarms: set[tuple[int, int]] = set()
         self._snapshot_index = 0
         member.on_membership.append(self._observe_membership)
+        member.on_unreadable_snapshot = self._on_unreadable_snapshot
 
     def on_started(self) -> None:
         """Logs the member's identity and role. Elections are logged only from now on."""
@@ -56,6 +57,9 @@ class EventLog:
 
     def on_snapshot_received(self, snapshot: Snapshot) -> None:
         self._info("received a snapshot at index %d from %s", snapshot.index, self._name_of(self._member.leader))
+
+    def _on_unreadable_snapshot(self, error: Exception) -> None:
+        log.error("%s stays behind, because it cannot read the leader's snapshot: %s", self._member.name, error)
 
     def on_slow_apply(self, entries: int, duration_s: float) -> None:
         log.warning("%s: apply request took too long: %.3f s for %d entries", self._member.name, duration_s, entries)

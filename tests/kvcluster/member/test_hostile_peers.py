@@ -10,9 +10,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from kvcluster import pb
-from kvcluster.errors import CorruptSnapshotError, LostDataError
+from kvcluster.errors import LostDataError
 from kvcluster.member import LeaseRequest, LeaseResponse, decode_peer_message, encode_peer_message, ops
 from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
+from kvcluster.server.event_log import EventLog
 from tests.kvcluster.member.network import Network, Results, put
 
 SMALL = st.integers(0, 12)
@@ -78,11 +79,6 @@ def encoded_message(draw: Any) -> bytes:
     return bytes(data)
 
 
-def raise_unless_corrupt(error: Exception) -> None:
-    if not isinstance(error, CorruptSnapshotError):
-        raise error
-
-
 @settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(leader=st.integers(1, 2), datas=st.lists(st.binary(max_size=80) | encoded_message(), min_size=1, max_size=5))
 def test_no_message_crashes_a_member(leader: int, datas: list[bytes]):
@@ -90,7 +86,7 @@ def test_no_message_crashes_a_member(leader: int, datas: list[bytes]):
     network[leader].campaign()
     network.pump()
     host = network.hosts[1]
-    host.member.on_bug = raise_unless_corrupt
+    host.member.on_unreadable_snapshot = lambda error: None
     for data in datas:
         try:
             host.member.receive(decode_peer_message(data))
@@ -106,16 +102,18 @@ def test_no_message_crashes_a_member(leader: int, datas: list[bytes]):
             encode_peer_message(sent)
 
 
-def test_an_unreadable_snapshot_is_reported_and_dropped(three: Network):
+@pytest.mark.logs_errors("stays behind")
+def test_an_unreadable_snapshot_is_reported_and_dropped(three: Network, caplog: pytest.LogCaptureFixture):
     """Without a report, nobody would know why the member stays behind."""
     leader, follower = three.settle(), three.follower()
-    errors: list[Exception] = []
-    follower.on_bug = errors.append
+    EventLog(follower, last_index=0)
     snapshot = Snapshot(1000, leader.term, ConfState((1, 2, 3)), b"from another version")
     follower.receive(Message(MessageType.SNAP, follower.id, leader.id, leader.term, snapshot=snapshot))
     put(leader, b"a")
     three.tick()
-    assert [type(error) for error in errors] == [CorruptSnapshotError] and follower.store.revision == 2
+    (message,) = caplog.messages
+    assert message.endswith("cannot read the leader's snapshot: not a member snapshot")
+    assert follower.store.revision == 2
 
 
 def test_all_members_skip_an_unreadable_entry(three: Network):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import tracemalloc
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -63,6 +64,23 @@ def test_a_backup_is_no_copy_of_the_store(shape: str):
             backup.chunks.clear()
 
     assert peak_bytes(download) < state.store.size_bytes / 4
+
+
+def test_a_backup_releases_its_records_in_steps():
+    state = build_state(100, 100, 1)
+    state.store.compact(50)
+    state.store.finish_compaction()
+    records = [state.store.get(b"k%d" % number) for number in range(100)]
+    own_references = sum(map(sys.getrefcount, records))
+    backup = Backup(state, 1, 1)
+    while backup.step(10):
+        pass
+    backup.close()
+    del backup
+
+    for held in range(100, -1, -1):
+        assert sum(map(sys.getrefcount, records)) == own_references + held
+        state.store.compact_step(1)
 
 
 def test_a_loaded_store_compresses_its_old_versions():

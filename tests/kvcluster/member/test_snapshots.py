@@ -109,6 +109,36 @@ def test_watchers_miss_nothing_if_a_follower_gets_a_snapshot() -> None:
     assert watcher.seen[-1] == (107, b"after")
 
 
+def test_a_restarted_follower_frees_its_old_keys_in_the_background_after_a_snapshot() -> None:
+    network = Network(3, on_disk=True, catch_up_entries=5, step_records=1)
+    leader = network.settle()
+    host = network.hosts[network.follower().id]
+    for number in range(200):
+        put(leader, b"old%d" % number)
+    network.tick(2)
+    put(leader, b"uncommitted")  # the follower's replay cannot end with this entry
+    for message in network.hosts[leader.id].turn():
+        network[message.to].receive(message)
+    host.is_cut = True
+    for number in range(100):
+        put(leader, b"new%d" % number)
+        network.pump()
+
+    host.restart()
+    network.pump()
+    host.is_cut = False
+    host.background_steps = 1
+    for _ in range(100):
+        network.tick()
+        if host.member.applied_index == leader.applied_index:
+            break
+    put(leader, b"after")
+    network.tick()
+
+    assert host.member.store.hash() == leader.store.hash()
+    assert host.member.store.compact_step(1)
+
+
 def test_background_work_frees_compacted_versions(single: Network) -> None:
     member, host = single[1], single.hosts[1]
     for number in range(3000):

@@ -435,8 +435,10 @@ class Driver:
 
     def _on_synced(self, ready: Ready) -> None:
         self._durable = ready
-        # Not `wake`, which would delay the responses by an iteration of the event loop.
-        self._turn()
+        # Not `wake`, which would delay the responses by an iteration of the event loop. But a turn besides a scheduled
+        # one would schedule its own successor. During long background work, each sync would then add a step to every iteration.
+        if not self._is_scheduled:
+            self._turn()
 
     def _flush(self) -> None:
         # A flush may mark its connection again. That output belongs to the next turn.

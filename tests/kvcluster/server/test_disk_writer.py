@@ -99,6 +99,24 @@ async def test_requests_that_arrive_during_an_fsync_share_the_next_one(disk: Dis
         assert len(syncs) == 2
 
 
+async def test_writes_during_background_work_add_no_steps_to_an_iteration_of_the_event_loop(disk: Disk):
+    """Otherwise the iterations grow during a long backup, until the leader misses its heartbeats."""
+    async with running(disk, fast_s=0.0) as (driver, client):
+        steps = 0
+
+        def step() -> None:
+            nonlocal steps
+            steps += 1
+            driver.member.deferred_calls.append(step)
+
+        step()
+        for _ in range(5):
+            await client.put(b"k", b"v")
+        steps = 0
+        await asyncio.sleep(0)
+        assert steps == 1
+
+
 @pytest.mark.parametrize(("fast_s", "is_in_loop"), [(0.0, False), (1000.0, True)])
 async def test_fsync_runs_in_the_event_loop_only_if_the_disk_is_fast(disk: Disk, fast_s: float, is_in_loop: bool):
     async with running(disk, fast_s=fast_s) as (_, client):

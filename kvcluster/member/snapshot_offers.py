@@ -63,9 +63,6 @@ class SnapshotOffers:
                 offer.index = 0
                 continue
             if not offer.index:
-                # A snapshot could contain compacted records, which the estimate omits.
-                if self._state.store.has_garbage:
-                    continue
                 offer.index = self._log.applied_index  # an older snapshot may be larger
             if self._log.snapshot_index < offer.index:
                 self._log.request_snapshot()

@@ -33,6 +33,7 @@ def is_ours(cls: type) -> bool:
     return cls.__module__.startswith(("apiserver.", "kvcluster."))
 
 
+@pytest.mark.integration  # it imports the load tester, which `make test-core` deletes
 def test_no_public_class_has_more_than_three_of_our_classes_in_its_mro():
     pages = "".join(path.read_text() for path in ROOT.glob("docs/api/*.md"))
     modules = [import_module(name) for name in re.findall(r"^::: (\S+)", pages, re.MULTILINE)]

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from apiserver.client import find_condition
 from apiserver.errors import StatusError
 from apiserver.objects.placement.volumes import BIND_COMPLETED, SELECTED_NODE
@@ -85,6 +87,7 @@ async def test_a_report_that_could_not_be_written_is_written_later(api, client, 
     assert event["eventTime"] and "series" not in event and event["reportingInstance"].startswith("default-scheduler-")
 
 
+@pytest.mark.pure
 async def test_other_tasks_run_while_nodes_are_compared_with_very_many_rules(api, client, run, eventually):
     rules = [{"key": f"k{number}", "operator": "DoesNotExist"} for number in range(5000)]
     needed = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [{"matchExpressions": rules}]}}

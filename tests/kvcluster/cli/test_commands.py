@@ -37,6 +37,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
         "HOME": str(tmp_path),
         "XDG_STATE_HOME": str(tmp_path / "state"),
         "TERM": "dumb",
+        "PYTHONPATH": os.environ.get("PYTHONPATH", ""),  # `make test-fast` selects the compiled packages with it
     }
 
 

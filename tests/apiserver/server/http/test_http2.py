@@ -347,6 +347,7 @@ async def test_a_request_that_takes_too_long_gets_504(http: Http, client: Http2C
 
 @pytest.mark.parametrize("flood", integration_after(1, ["resets", "pings"]))
 async def test_a_flood_closes_its_connection_and_no_other(http: Http, client: Http2Client, flood: str):
+    http.connections._sweeper.cancel()  # on a slow host, the time that passes would make up for the frames
     async with connect_http2(await open_tls(http.server)) as flooding:
         for _ in range(1200):
             if flood == "pings":

@@ -217,6 +217,7 @@ def test_cancelled_candidate_removes_its_key(bench: Bench) -> None:
     assert keys(bench) == [b"e/1000"]
 
 
+@pytest.mark.pure
 def test_candidate_whose_call_fails_keeps_its_key(bench: Bench) -> None:
     leader = won(campaign(bench, b"e", 0x1000))
     waiting = campaign(bench, b"e", 0x2000)

@@ -86,6 +86,7 @@ async def test_a_gateway_request_may_follow_a_probe(server: MemberServer, pipeli
     writer.close()
 
 
+@pytest.mark.pure
 async def test_a_request_waits_for_the_response_to_the_one_before(
     server: MemberServer, monkeypatch: pytest.MonkeyPatch
 ):

@@ -64,6 +64,7 @@ async def test_creating_fails_if_all_generated_names_are_taken(api):
     ],
     ids=["its name and UID are in its labels", "its name determines its allocations"],
 )
+@pytest.mark.pure
 async def test_an_attempt_whose_generated_name_is_taken_leaves_no_trace(api, monkeypatch, collection: str, obj: dict):
     identities, body = api.server.registry.identities, {**obj, "metadata": {"generateName": "a-"}}
     names = iter(["taken", "free", "taken", "taken", "free"])

@@ -54,7 +54,13 @@ def find_classes(annotation: Any, modules: griffe.ModulesCollection) -> Iterator
                 found = modules[name.canonical_path]
             except KeyError:
                 continue
-            if found.is_class:
+            if not found.is_class:
+                continue
+            if found.canonical_path.startswith("apiserver.objects.api._"):
+                # The type of a constant such as api.PODS is an empty subclass (api_types.py). Users write its base class.
+                for base in found.bases:
+                    yield from find_classes(base, modules)
+            else:
                 yield found.canonical_path
 
 

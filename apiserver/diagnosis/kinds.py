@@ -3,8 +3,10 @@
 A diagnosis walks over objects of all kinds. Each comes with the name of its kind, because the items of a list lack that
 field. A rule for one kind begins with a check, after which a type checker knows the object's fields:
 
-    if is_kind(obj, kind, SERVICE):
-        ports = obj["spec"].get("ports")
+    def count_ports(kind: str, obj: KubeObject) -> int:
+        if not is_kind(obj, kind, SERVICE):
+            return 0
+        return len(obj["spec"].get("ports", []))
 
 A custom kind may have the name of a built-in one. Rule that out first, with `is_custom` of known_objects.py.
 """

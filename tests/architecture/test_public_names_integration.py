@@ -66,6 +66,8 @@ def test_each_public_name_is_in_a_guide_an_example_or_a_test():
     words = read_words()
     unused = []
     for module in import_public_modules():
+        if module.__name__ == "apiserver.objects.api":
+            continue  # Kubernetes decides which names it has; tests/apiserver/objects/test_api.py checks them
         for name in module.__all__:
             if name not in words and not is_error_class(getattr(module, name)):
                 unused.append(f"{module.__name__}.{name}")

@@ -8,7 +8,16 @@ from collections.abc import Callable
 from contextvars import copy_context
 from typing import Any
 
+import pytest
+
 from apiserver.client import TimerHandle
+
+
+def skip_loop_time(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
+    """Lets the clock of the running event loop jump forward, as after a long garbage collection or a suspended process."""
+    loop = asyncio.get_running_loop()
+    read_clock = loop.time
+    monkeypatch.setattr(loop, "time", lambda: read_clock() + seconds)
 
 
 class ManualClock:

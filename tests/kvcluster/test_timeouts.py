@@ -12,6 +12,7 @@ from kvcluster import AsyncCluster, ProcessCluster
 from kvcluster.client import parse_endpoints
 from kvcluster.client.channel import open_channel
 from kvcluster.support.timing.timeouts import response_timeout
+from tests.helpers.clocks import skip_loop_time
 from tests.helpers.waiting import WAIT_S
 
 Stall = Callable[[], None]
@@ -22,8 +23,7 @@ STALL_S = 10
 async def stall(monkeypatch: pytest.MonkeyPatch) -> Stall:
     """A function that lets the event loop's clock jump at its next iteration, as if the process had been suspended."""
     loop = asyncio.get_running_loop()
-    read_clock = loop.time
-    return lambda: loop.call_soon(monkeypatch.setattr, loop, "time", lambda: read_clock() + STALL_S)
+    return lambda: loop.call_soon(skip_loop_time, monkeypatch, STALL_S)
 
 
 async def test_a_block_that_waits_times_out():

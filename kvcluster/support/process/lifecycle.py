@@ -211,7 +211,7 @@ async def run_stop_steps(
         waiting: The tasks that await this stop. The error message does not blame them.
 
     Raises:
-        TimeoutError: The deadline has passed. The message names the user's callbacks that are still running.
+        TimeoutError: The deadline has passed. The message or its notes name the user's callbacks that are still running.
     """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + timeout_s
@@ -250,6 +250,9 @@ async def run_stop_steps(
         worker.cancel()
         remaining = deque(later_steps)
 
+    if is_overdue:
+        # The step that was left behind goes on, and may have called a callback since the deadline.
+        note_callbacks(errors[0], name_cancelled_callbacks(waiting))
     if errors:
         for later_error in errors[1:]:
             errors[0].add_note(f"Later in the stop: {later_error!r}")

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
+import re
 import socket
 import threading
+import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -21,15 +23,19 @@ from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.access import thread_of
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, Server, ServerConfig
 from kvcluster.support.process import loop_thread
+from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S
 from tests.apiserver.pytest_plugin.runs import run_pytest
 from tests.helpers.builders import pod
 from tests.helpers.cancellations import PHASES, Phase, cancel_at_every_turn, list_open_files
+from tests.helpers.clocks import skip_loop_time
 from tests.helpers.repetitions import integration_after
 from tests.helpers.waiting import WAIT_S
 
 DEMO = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "demo"}}
 MAX_TURNS = 120
 """More than the turns of a stop. A `Server` also waits for threads, so its number of turns depends on the host."""
+FIRST_TIMED_TURN = 2
+"""The turn of a stop in which it has set its deadline."""
 MAX_RESET_TURNS = 20
 """The turns in which the old control plane stops."""
 DEADLINE_S = 0.5
@@ -258,8 +264,13 @@ async def test_a_cluster_in_the_callers_loop_has_the_deadline_too(gate: Gate):
     assert asyncio.all_tasks() == earlier_tasks
 
 
-@pytest.mark.integration
-async def test_the_deadline_names_a_callback_that_the_stop_itself_has_called():
+async def stop_with_a_slow_plugin(stall_turn: int) -> tuple[str, bool]:
+    """Stops a cluster whose scheduler plugin does not return from `close`, and lets the deadline pass in a chosen turn.
+
+    Returns:
+        The stop's error with its notes, and whether `close` was still running when the stop ended.
+    """
+    is_closing = False
     may_close = asyncio.Event()
 
     class Slow:
@@ -269,16 +280,44 @@ async def test_the_deadline_names_a_callback_that_the_stop_itself_has_called():
             return 0
 
         async def close(self) -> None:
-            await may_close.wait()
+            nonlocal is_closing
+            is_closing = True
+            try:
+                await may_close.wait()
+            finally:
+                is_closing = False
 
     earlier_tasks = asyncio.all_tasks()
-    scheduler = SchedulerConfig(plugins=[Slow])
-    with pytest.raises(TimeoutError, match="the callback .*Slow.close"):
-        async with AsyncLocalCluster(scheduler=scheduler, stop_timeout_s=DEADLINE_S) as cluster:
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        async with AsyncLocalCluster(scheduler=SchedulerConfig(plugins=[Slow])) as cluster:
             await cluster.apply(pod("web"))
             await cluster.wait("pod/web", "PodScheduled", timeout_s=WAIT_S)
-    may_close.set()
-    await asyncio.gather(*asyncio.all_tasks() - earlier_tasks, return_exceptions=True)
+            stopping = asyncio.create_task(cluster.stop())
+            for _ in range(stall_turn):
+                await asyncio.sleep(0)
+            skip_loop_time(monkeypatch, STOP_TIMEOUT_S)
+            with pytest.raises(TimeoutError, match="the cluster did not stop within") as raised:
+                await stopping
+        was_closing = is_closing
+        may_close.set()
+        await asyncio.gather(*asyncio.all_tasks() - earlier_tasks, return_exceptions=True)
+    return "".join(traceback.format_exception_only(raised.value)), was_closing
+
+
+@pytest.mark.integration
+async def test_the_deadline_names_a_callback_that_the_stop_itself_has_called():
+    # If the deadline passes early, the stop calls `close` only afterward, or not at all.
+    late_calls = 0
+    for stall_turn in range(FIRST_TIMED_TURN, MAX_TURNS):
+        message, was_closing = await stop_with_a_slow_plugin(stall_turn)
+        if re.search("within .* s: the callback .*Slow.close", message):
+            break  # `close` began before the deadline, as it does in all later turns
+        if was_closing:
+            assert re.search("Later in the stop: the callback .*Slow.close", message), f"in turn {stall_turn}"
+            late_calls += 1
+    else:
+        pytest.fail("the stop never called `close` before its deadline")
+    assert late_calls > 0
 
 
 async def test_a_reset_has_the_deadline_too_and_restores_the_cluster(gate: Gate):

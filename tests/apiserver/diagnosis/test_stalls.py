@@ -9,18 +9,17 @@ import pytest
 from apiserver.client import resource_name
 from apiserver.diagnosis.loading import LIST_TIMEOUT_S, diagnose
 from apiserver.testing.local_backend import LocalBackend
+from tests.helpers.clocks import skip_loop_time
 
 
 async def test_no_kind_is_reported_as_unlisted(monkeypatch: pytest.MonkeyPatch):
-    loop = asyncio.get_running_loop()
-    read_clock = loop.time
     async with LocalBackend(nodes=0) as cluster:
         client = cluster.client()
         list_all = client.list_all
 
         async def list_after_a_stall(resource, *arguments, **options):
             if resource_name(resource).plural == "customresourcedefinitions":
-                monkeypatch.setattr(loop, "time", lambda: read_clock() + 2 * LIST_TIMEOUT_S)
+                skip_loop_time(monkeypatch, 2 * LIST_TIMEOUT_S)
                 for _ in range(3):  # a response over a socket also takes some turns of the loop
                     await asyncio.sleep(0)
             return await list_all(resource, *arguments, **options)

@@ -211,11 +211,13 @@ async def run_stop_steps(
         waiting: The tasks that await this stop. The error message does not blame them.
 
     Raises:
-        TimeoutError: The deadline has passed. The message or its notes name the user's callbacks that are still running.
+        TimeoutError: The deadline has passed. The message names the user's callbacks that were running then.
+            If there were none, a note names those that have begun since.
     """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + timeout_s
     is_overdue = False
+    is_unexplained = False  # whether the deadline has passed while no callback was to blame
     errors: list[BaseException] = []
     cancellations = 0
     remaining = deque(steps)
@@ -241,6 +243,7 @@ async def run_stop_steps(
             note_callbacks(errors[0], callbacks)
         else:
             is_overdue = True
+            is_unexplained = not callbacks
             fallback = f"its step {getattr(hanging_step, '__qualname__', hanging_step)} is still running"
             if not callbacks and (suspects := name_cancelled_callbacks()):
                 fallback += f", perhaps because it waits for {', '.join(suspects)}, which awaits this stop"
@@ -250,7 +253,7 @@ async def run_stop_steps(
         worker.cancel()
         remaining = deque(later_steps)
 
-    if is_overdue:
+    if is_unexplained:
         # The step that was left behind goes on, and may have called a callback since the deadline.
         note_callbacks(errors[0], name_cancelled_callbacks(waiting))
     if errors:

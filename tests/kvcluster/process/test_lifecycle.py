@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import traceback
 from contextlib import suppress
 
 import pytest
 
 from kvcluster.support.process.lifecycle import Lifecycle
+from kvcluster.support.process.tasks import Tasks
 from tests.helpers.cancellations import PHASES, Phase, cancel_at_every_turn
 from tests.helpers.repetitions import integration_after
 
@@ -85,15 +87,15 @@ async def test_concurrent_callers_share_one_stop():
     assert calls == ["close"]
 
 
+async def stubborn_callback(may_end: asyncio.Event) -> None:
+    while not may_end.is_set():
+        with suppress(asyncio.CancelledError):
+            await may_end.wait()
+
+
 async def test_the_deadline_names_the_callback_and_runs_the_remaining_steps():
     may_end, done = asyncio.Event(), []
-
-    async def stubborn_callback() -> None:
-        while not may_end.is_set():
-            with suppress(asyncio.CancelledError):
-                await may_end.wait()
-
-    running = asyncio.create_task(stubborn_callback())
+    running = asyncio.create_task(stubborn_callback(may_end))
     await asyncio.sleep(0)
     lifecycle = Lifecycle("the server", [running.cancel, lambda: running, lambda: done.append("closed")], 0.01)
     with pytest.raises(TimeoutError, match=r"the server did not stop within 0.01 s: the callback .*stubborn_callback"):
@@ -101,6 +103,24 @@ async def test_the_deadline_names_the_callback_and_runs_the_remaining_steps():
     assert done == ["closed"]
     may_end.set()
     await running
+
+
+async def test_a_callback_of_another_cluster_is_not_blamed_after_the_hanging_one_has_ended():
+    may_end = asyncio.Event()
+
+    async def healthy_callback() -> None:
+        await asyncio.Event().wait()
+
+    other_cluster = Tasks(pytest.fail)
+    other_cluster.keep_running(healthy_callback, "a controller")
+    running = asyncio.create_task(stubborn_callback(may_end))
+    await asyncio.sleep(0)
+    running.cancel()
+    lifecycle = Lifecycle("the server", [lambda: running, may_end.set, lambda: running], 0.01)
+    with pytest.raises(TimeoutError, match="the callback .*stubborn_callback") as raised:
+        await lifecycle.stop()
+    await other_cluster.stop()
+    assert "healthy_callback" not in "".join(traceback.format_exception_only(raised.value))
 
 
 async def test_a_stop_ends_a_start_that_is_in_progress():

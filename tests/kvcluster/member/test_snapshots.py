@@ -13,7 +13,15 @@ from kvcluster.apply import State
 from kvcluster.bolt import BoltWriter
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.lease import Lessor
-from kvcluster.member import LeaseRequest, LeaseResponse, MemberRecord, decode_peer_message, encode_peer_message, ops
+from kvcluster.member import (
+    LeaseRequest,
+    LeaseResponse,
+    Member,
+    MemberRecord,
+    decode_peer_message,
+    encode_peer_message,
+    ops,
+)
 from kvcluster.member.backup import Backup
 from kvcluster.member.restore import convert_backup
 from kvcluster.member.snapshot import encode_state, load_state
@@ -21,7 +29,7 @@ from kvcluster.mvcc import Store
 from kvcluster.raft import Message, MessageType
 from kvcluster.watch import Subscription, WatchHub
 from tests.helpers.repetitions import more_examples
-from tests.kvcluster.member.network import Network, Results, grant, put
+from tests.kvcluster.member.network import Host, Network, Results, grant, put
 
 
 class Watcher:
@@ -109,7 +117,11 @@ def test_watchers_miss_nothing_if_a_follower_gets_a_snapshot() -> None:
     assert watcher.seen[-1] == (107, b"after")
 
 
-def test_a_restarted_follower_frees_its_old_keys_in_the_background_after_a_snapshot() -> None:
+def replace_a_replay_by_a_snapshot() -> tuple[Network, Member, Host]:
+    """Returns a network, its leader, and the host of a restarted follower that has just received a snapshot.
+
+    From the snapshot on, that follower does only one step of background work in each turn.
+    """
     network = Network(3, on_disk=True, catch_up_entries=5, step_records=1)
     leader = network.settle()
     host = network.hosts[network.follower().id]
@@ -132,11 +144,26 @@ def test_a_restarted_follower_frees_its_old_keys_in_the_background_after_a_snaps
         network.tick()
         if host.member.applied_index == leader.applied_index:
             break
+    return network, leader, host
+
+
+def test_a_restarted_follower_frees_its_old_keys_in_the_background_after_a_snapshot() -> None:
+    network, leader, host = replace_a_replay_by_a_snapshot()
     put(leader, b"after")
     network.tick()
 
     assert host.member.store.hash() == leader.store.hash()
     assert host.member.store.compact_step(1)
+
+
+def test_a_restarted_follower_compacts_in_the_background_after_a_snapshot() -> None:
+    network, leader, host = replace_a_replay_by_a_snapshot()
+    revision = leader.store.revision
+    leader.propose(ops.COMPACT, pb.CompactionRequest(revision=revision).SerializeToString(), Results())
+    network.tick()
+
+    assert host.member.store.compacted_revision == revision
+    assert host.member.store.has_garbage
 
 
 def test_background_work_frees_compacted_versions(single: Network) -> None:

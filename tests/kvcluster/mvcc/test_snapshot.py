@@ -60,6 +60,13 @@ def test_loading_replaces_the_store_or_changes_nothing():
     assert other.hash() == store.hash()
 
 
+def test_finishing_a_compaction_leaves_the_replaced_content_to_later_steps():
+    store = _store()
+    store.load(Store().snapshot())
+    store.finish_compaction()
+    assert store.compact_step(1), "all old keys were freed at once"
+
+
 @pytest.mark.parametrize("position", [0, 3, 4, 8, 12, 20, 28, 60, 200, -1])
 def test_a_flipped_bit_is_detected(position: int):
     corrupt = bytearray(_store().snapshot())

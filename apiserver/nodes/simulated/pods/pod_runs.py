@@ -59,6 +59,7 @@ class PodRuns:
         self._runs: dict[str, PodRun] = {}
         self._done: dict[str, set[object]] = {}  # the one-time rules that were applied, by pod
         self._closing = Tasks(on_failure)
+        self._finishing: set[PodRun] = set()  # the runs of deleted pods that still wait for a response
 
     def update(self, pod: api.Pod, node: SimulatedNode, old: api.Pod | None = None) -> None:
         """Handles a change of the pod or the rules. `old` is the previous version of the pod."""
@@ -125,7 +126,10 @@ class PodRuns:
             return
         run.stop()
         if run.is_sending:
-            self._closing.start(run.close(is_gone=is_gone), "last requests of a pod")
+            closing = self._closing.start(run.close(is_gone=is_gone), "last requests of a pod")
+            if is_gone:
+                self._finishing.add(run)
+                closing.add_done_callback(lambda _: self._finishing.discard(run))
 
     def remove(self, pod: api.Pod) -> None:
         """Drops all state of a deleted pod."""
@@ -133,8 +137,11 @@ class PodRuns:
         self.stop(pod, is_gone=True)
 
     async def close(self) -> None:
+        """Stops all simulations. It cancels their requests, because the API server may never respond."""
         for pod in [*(pod for pod, _ in self._new.values()), *(run.state_machine.pod for run in self._runs.values())]:
             self.stop(pod)
+        for run in self._finishing:
+            self._closing.start(run.close(is_gone=False), "last requests of a pod")
         await self._closing.wait()
 
     def _jitter_s(self) -> float:

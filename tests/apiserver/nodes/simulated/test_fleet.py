@@ -175,6 +175,33 @@ async def test_a_deleted_pod_is_terminated_before_it_is_removed(fleet, client, a
     ]
 
 
+@pytest.mark.parametrize("method", ["PATCH", "DELETE"])
+async def test_a_stop_does_not_wait_for_the_response_to_a_request_for_a_deleted_pod(
+    fleet, client, api, eventually, settle, method: str
+):
+    await fleet(1)
+    await create_pod(client, "p")
+    await eventually(lambda: phase(api, "p") == "Running")
+    await client.delete("pods", "p", "default")
+    has_arrived, may_go_on = asyncio.Event(), asyncio.Event()
+
+    async def go_silent() -> None:
+        has_arrived.set()
+        await may_go_on.wait()
+
+    api.overtake(f"{method} /api/v1/namespaces/default/pods/p", go_silent)
+    await eventually(has_arrived.is_set)
+    await client.delete("pods", "p", "default", grace_period_s=0)
+    await settle()
+
+    stopping = asyncio.create_task(fleet.end())
+    try:
+        await eventually(stopping.done, step_s=0)
+    finally:
+        may_go_on.set()
+        await stopping
+
+
 async def test_a_pod_with_a_completion_time_succeeds(fleet, client, api, clock, eventually, settle):
     await fleet(1)
     annotations = {"nodes.kvcluster/complete-after-seconds": "30"}

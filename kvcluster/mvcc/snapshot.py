@@ -440,8 +440,9 @@ def reject_retired_format(start: bytes) -> None:
     if len(start) >= _HEADER.size and _HEADER.unpack_from(start)[:2] == (_MAGIC, _VERSION_WITH_SLABS):
         raise CorruptSnapshotError(
             "the snapshot was written by a development version that kept keys in slabs, which this version cannot read. "
-            "To migrate, run the cluster with that version, and save it with `kvcluster snapshot save FILE`. Then use this "
-            "version's `kvcluster up --from-snapshot FILE --data-dir NEW_DIR`, or `kvcluster snapshot restore` for each member"
+            "To migrate, run the cluster with that version, save it with `kvcluster snapshot save FILE`, and stop it. Then use "
+            "this version's `kvcluster up --from-snapshot FILE --data-dir NEW_DIR`, or `kvcluster snapshot restore` "
+            "for each member"
         )
 
 

@@ -2,6 +2,7 @@
 
 from kvcluster.member.restore import describe_backup as describe_backup
 from kvcluster.rpc import SERVER_VERSION as SERVER_VERSION
+from kvcluster.server.data_dir import check_data_format as check_data_format
 from kvcluster.server.data_dir import find_peer_url as find_peer_url
 from kvcluster.server.driver import Driver as Driver
 from kvcluster.server.listener import ClientListener as ClientListener

@@ -36,6 +36,15 @@ def find_peer_url(directory: Path) -> str:
         return ""
 
 
+def check_data_format(directory: Path) -> None:
+    """Raises ConfigError if the data of the member in the directory needs a migration. It changes no file."""
+    for path in directory.glob("*-*.snapshot"):
+        try:
+            check_snapshot_format(peek_snapshot(path))
+        except CorruptSnapshotError as error:
+            raise ConfigError(f"--data-dir: {path}: {error}") from None
+
+
 class DataDir:
     """A member's data directory, which is locked against other processes until `close`."""
 
@@ -64,11 +73,7 @@ class DataDir:
                 "or name the directory of one member in it"
             )
         # Checked first, because opening the directory and recovering the log change files.
-        for path in directory.glob("*-*.snapshot"):
-            try:
-                check_snapshot_format(peek_snapshot(path))
-            except CorruptSnapshotError as error:
-                raise ConfigError(f"--data-dir: {path}: {error}") from None
+        check_data_format(directory)
         self._files = DirFiles(directory, is_synced=not config.unsafe_no_fsync)
         if warning := find_data_dir_warning(directory):
             log.warning("%s", warning)

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from kvcluster.cluster.processes.state import ClusterError, try_lock_dir, unlock_dir
 from kvcluster.config import MEMBER_FILE
+from kvcluster.errors import ConfigError
 from kvcluster.support.process.own_dir import find_data_dir_warning, make_data_dir, read_own_file
 from kvcluster.support.process.private_dir import open_private_file
 from kvcluster.support.shell import format_command
@@ -108,6 +109,20 @@ def find_members(data_dir: Path) -> dict[str, str]:
         )
     names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
     return {name: url for name in names if (url := find_peer_url(member_data_dir(data_dir, name)))}
+
+
+def check_data_formats(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
+    """Raises ClusterError if the data of any member needs a migration.
+
+    Each member checks its own directory too. But by then members.json is rewritten, and the other members may be serving.
+    """
+    from kvcluster.server import check_data_format  # noqa: PLC0415 - --help needs no server
+
+    for spec in specs:
+        try:
+            check_data_format(member_data_dir(data_dir, spec.name))
+        except ConfigError as cause:
+            raise ClusterError(str(cause)) from cause
 
 
 def member_data_dir(data_dir: Path, name: str) -> Path:

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from kvcluster.cluster.processes.data_dir import (
     MemberSpec,
+    check_data_formats,
     cluster_data_dir,
     find_members,
     has_data,
@@ -130,7 +131,8 @@ class MemberPlanner:
     def load(self) -> list[MemberSpec]:
         """Returns the members in the data directory, or none for a new cluster.
 
-        Raises ClusterError for a corrupt file, or if the members contradict the layout or the flags.
+        Raises ClusterError for a corrupt file, for data that needs a migration, or if the members contradict the layout or
+        the flags.
         """
         if self.data_dir is None:
             return []
@@ -138,6 +140,7 @@ class MemberPlanner:
         if not specs and (stored_members := find_members(self.data_dir)):
             rows = zip(stored_members.items(), self.new(len(stored_members)), strict=True)
             specs = [spec._replace(name=name, peer_url=url) for (name, url), spec in rows]
+        check_data_formats(self.data_dir, specs)
         if specs and (conflict := self._find_conflict(specs)):
             raise ClusterError(
                 f"the cluster in {self.data_dir} {conflict}, or restore a snapshot as a new cluster with --from-snapshot"

@@ -92,7 +92,7 @@ def mark_as_having_slabs(data_dir: Path) -> Path:
 
 
 def read_files(directory: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in directory.iterdir()}
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
 async def test_data_directory_with_slabs_is_rejected_and_unchanged(start: StartServer, tmp_path: Path):

@@ -106,10 +106,12 @@ def build_summary(measured: Sequence[tuple[Case, Result]]) -> str:
             samples = result.figures.get(row.figure, {})
             if PEER not in samples:
                 continue
+            # The table's median is inverted, not each ratio: with an even number of pairs, the two could disagree on who wins.
+            ratio = statistics.median(_list_ratios(samples[NOW], samples[PEER]))
             if row.unit == THROUGHPUT:
-                advantage = statistics.median(_list_ratios(samples[NOW], samples[PEER]))
+                advantage = ratio
             else:
-                advantage = statistics.median(_list_ratios(samples[PEER], samples[NOW]))
+                advantage = 1 / ratio if ratio else math.inf
             line = _format_line([row.title, result.versions[PEER], f"{advantage:.2f} ×"])
             if row.is_common:
                 common.append(line)

@@ -81,6 +81,16 @@ def test_the_summary_has_the_common_rows_and_all_rows_that_we_lose(checkout: Pat
     assert summary == [("common", "4.00"), ("lost", "0.25")]
 
 
+def test_the_summary_agrees_with_the_table_if_two_pairs_disagree(checkout: Path):
+    case = build_case("demo-one", {"now": [1, 4], "peer": [2, 2]}, [Row("a", "a start", "s")])
+
+    main(["all"], [case], checkout)
+
+    page = (checkout / "benchmarks/README.md").read_text()
+    assert "**1.25** (0.50, 2.00)" in page
+    assert "| a start | etcd 3.6.6 | 0.80 × |" in page
+
+
 def test_a_case_that_fails_keeps_its_old_result_and_the_next_case_still_runs(checkout: Path):
     main(["all"], [build_case("demo-one", {"now": [7], "peer": [1]})], checkout)
     failing = build_case("demo-one", {"now": [8], "peer": []})

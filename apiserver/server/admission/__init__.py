@@ -1,15 +1,23 @@
 """Admission control: plugins that mutate or deny objects before they are stored.
 
 `PLUGINS` are in kube-apiserver's order. The server adds the plugins that need more than the object: webhooks, policies,
-and the plugins of `certificates`, `devices`, `node_credentials`, `owner_references` and `roles`, which need its
-authorizer. It also adds IGNORED_OBJECTS if kvcluster runs the nodes. `select_plugins` then turns plugins on and off by name.
+and the plugins of `certificates`, `devices`, `node_credentials`, `owner_references`, `policy_parameters` and `roles`,
+which need its authorizer. It also adds IGNORED_OBJECTS if kvcluster runs the nodes. `select_plugins` then turns
+plugins on and off by name.
 
 Upstream: plugin/pkg/admission.
 """
 
 from typing import TYPE_CHECKING
 
-from apiserver.server.admission import certificates, devices, node_credentials, owner_references, roles
+from apiserver.server.admission import (
+    certificates,
+    devices,
+    node_credentials,
+    owner_references,
+    policy_parameters,
+    roles,
+)
 from apiserver.server.admission.api_server import API_SERVER_ADDRESSES
 from apiserver.server.admission.chain import (
     CONNECT,

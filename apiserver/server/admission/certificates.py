@@ -79,7 +79,7 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
                 PluginStep(_set_requester, (CREATE,), (REQUESTS,)),
                 PluginStep(_set_condition_times, (UPDATE,), (APPROVAL, STATUS)),
             ),
-            validate=(PluginStep(check_pod_status, (UPDATE,), (POD_STATUS,)),),
+            authorize=(PluginStep(check_pod_status, (UPDATE,), (POD_STATUS,)),),
         ),
         Plugin("CertificateApproval", validate=(PluginStep(check_approval, (UPDATE,), (APPROVAL,)),)),
         Plugin("CertificateSigning", validate=(PluginStep(check_status, (UPDATE,), (STATUS,)),)),

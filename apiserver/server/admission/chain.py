@@ -2,6 +2,7 @@
 
     mutate      changes the object, in plugin order; reinvoked once if a webhook or policy has changed it
     prepare     does what upstream's strategies and storage do with the user, after the last mutation
+    authorize   makes the access checks that are the end of validation upstream, before any validating plugin
     validate    checks the object after it has passed validation
     account     returns other objects that change with this one, such as quotas; all are stored in one transaction
 
@@ -88,6 +89,13 @@ class Attributes:
     is_patched: bool = False
     _namespace_object: Object | None = field(default=None, init=False)
 
+    @property
+    def request_namespace(self) -> str:
+        """The namespace that webhooks, policies and the authorizer get. For them, a Namespace is in itself."""
+        if self.requested.full_name == "namespaces" and not self.is_unnamed:
+            return self.name
+        return self.namespace
+
     async def find_namespace(self) -> Object | None:
         """Returns the object's namespace, or None if it does not exist. The lookup is cached for all plugins."""
         if self._namespace_object is None:
@@ -172,6 +180,7 @@ class Plugin(NamedTuple):
     validate: tuple[PluginStep, ...] = ()
     account: tuple[PluginStep, ...] = ()
     prepare: tuple[PluginStep, ...] = ()
+    authorize: tuple[PluginStep, ...] = ()
 
 
 class Steps(NamedTuple):
@@ -179,9 +188,10 @@ class Steps(NamedTuple):
     validate: tuple[Step, ...]
     account: tuple[Step, ...]
     prepare: tuple[Step, ...]
+    authorize: tuple[Step, ...]
 
 
-NO_STEPS = Steps((), (), (), ())
+NO_STEPS = Steps((), (), (), (), ())
 
 
 class Chain(dict[tuple[str, Resource, str], Steps]):

@@ -78,9 +78,13 @@ async def _check_token(decide: Decide, attributes: Attributes, node: str) -> Non
         raise reject(attributes, "node may only request 0 or 1 audiences")
     if await _needs_audience(attributes, pod, audience):
         return
-    if not (await _decide_grant(decide, attributes, AUDIENCE_VERB, audience, attributes.name)).allowed:
+    decision = await _decide_grant(decide, attributes, AUDIENCE_VERB, audience, attributes.name)
+    if not decision.allowed:
         user = attributes.options.user.name
         message = f'audience "{audience}" not found in pod spec volume'
+        if decision.error:
+            failure = f"error authorizing {user} to request tokens for this audience: {decision.error}"
+            raise reject(attributes, f"{message}, {failure}")
         raise reject(attributes, f"{message}, {user} is not authorized to request tokens for this audience")
 
 

@@ -49,8 +49,8 @@ async def _find_deletion_denial(attributes: Attributes, decide: Decide) -> Statu
     """Returns Forbidden, or None if the user may delete the object."""
     resource = attributes.requested
     request = AuthorizationRequest(
-        attributes.options.user, "delete", resource.group, resource.plural, attributes.namespace, attributes.name,
-        attributes.subresource, resource.version,
+        attributes.options.user, "delete", resource.group, resource.plural, attributes.request_namespace,
+        attributes.name, attributes.subresource, resource.version,
     )  # fmt: skip
     decision = await decide(request)
     if not decision.allowed:
@@ -71,7 +71,7 @@ async def _find_blocking_denial(attributes: Attributes, owner: Object, decide: D
             f"cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion {api_version} "
             f'Kind {kind}: no matches for kind "{kind}" in version "{api_version}"',
         )
-    namespace = attributes.namespace if resource.namespaced else ""
+    namespace = attributes.request_namespace if resource.namespaced else ""
     request = AuthorizationRequest(
         user,
         "update",

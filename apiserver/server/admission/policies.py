@@ -244,7 +244,7 @@ async def build_activation(
             group=resource.group,
             resource=resource.plural,
             subresource=attributes.subresource,
-            namespace=attributes.namespace,
+            namespace=attributes.request_namespace,
             name=attributes.name,
         ),
     }

@@ -28,7 +28,6 @@ def build_request(attributes: Attributes, version: Resource, uid: str = "") -> O
     `version` is the version of the objects in the review.
     """
     requested, subresource = attributes.requested, attributes.subresource
-    is_namespace = requested.plural == "namespaces" and not requested.group
     request: Object = {
         "uid": uid,
         "kind": request_kind(version, subresource),
@@ -38,7 +37,7 @@ def build_request(attributes: Attributes, version: Resource, uid: str = "") -> O
         "requestResource": _resource(requested),
         "requestSubResource": subresource,
         "name": attributes.name,
-        "namespace": attributes.name if is_namespace and not attributes.is_unnamed else attributes.namespace,
+        "namespace": attributes.request_namespace,
         "operation": attributes.operation,
         "userInfo": attributes.options.user.to_info(),
         "dryRun": attributes.options.dry_run,

@@ -15,9 +15,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from apiserver.errors import not_found
+from apiserver.errors import StatusError, bad_request, not_found
+from apiserver.objects.meta import go_quote
 from apiserver.server import auth  # loads the modules for RBAC on first use
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, changes_only_owners, reject
+from apiserver.server.admission.options import UPDATE_VERBS
 from apiserver.server.auth import (
     SUPERUSER_RULES,
     AuthorizationRequest,
@@ -46,8 +48,8 @@ def build_plugin(
             return
         obj, old = attributes.obj, attributes.old or {}
         rules, aggregation = obj.get("rules") or [], obj.get("aggregationRule")
-        name = "" if attributes.operation == CREATE else attributes.name
-        if (await decide_verb(attributes, "escalate", attributes.resource.plural, name)).allowed:
+        name = attributes.name if attributes.options.verb in UPDATE_VERBS else ""  # the name in the URL
+        if (await decide_verb(attributes, "escalate", GROUP, attributes.resource.plural, name)).allowed:
             return
         if changes_only_owners(attributes):
             return
@@ -64,9 +66,13 @@ def build_plugin(
             return
         reference = attributes.obj.get("roleRef") or {}
         kind, name = reference.get("kind", ""), reference.get("name", "")
+        if kind not in ("Role", "ClusterRole"):
+            raise StatusError(500, "", f"unsupported role reference kind: {go_quote(kind)}")
         plural = "clusterroles" if kind == "ClusterRole" else "roles"
-        if (await decide_verb(attributes, "bind", plural, name)).allowed:
+        if (await decide_verb(attributes, "bind", reference.get("apiGroup", ""), plural, name)).allowed:
             return
+        if kind == "Role" and not attributes.namespace:
+            raise bad_request("Namespace parameter required.")
         rules = await find_rules(kind, attributes.namespace, name)
         if rules is None:
             raise not_found(GROUP, attributes.resource.plural, name)  # as upstream, with the name of the role
@@ -76,9 +82,9 @@ def build_plugin(
         if message:
             raise reject(attributes, message)
 
-    async def decide_verb(attributes: Attributes, verb: str, plural: str, name: str) -> Decision:
+    async def decide_verb(attributes: Attributes, verb: str, group: str, plural: str, name: str) -> Decision:
         return await decide(
-            AuthorizationRequest(attributes.options.user, verb, GROUP, plural, attributes.namespace, name, version="*")
+            AuthorizationRequest(attributes.options.user, verb, group, plural, attributes.namespace, name, version="*")
         )
 
     return Plugin(

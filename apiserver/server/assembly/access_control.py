@@ -16,7 +16,7 @@ from pathlib import Path
 from apiserver.config import AUTHORIZATION_CONFLICT, CERT_DIR_WAY_OUT, AccessConfig
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object, merge_patch
-from apiserver.server.admission import Plugin, certificates, devices, node_credentials, roles
+from apiserver.server.admission import Plugin, certificates, devices, node_credentials, policy_parameters, roles
 from apiserver.server.assembly.identity import (
     ADMIN_GROUPS,
     ADMIN_NAME,
@@ -254,6 +254,7 @@ class AccessControl:
             node_credentials.build_plugin(decide),
             *certificates.build_plugins(decide),
             devices.build_plugin(decide),
+            policy_parameters.build_plugin(decide),
         )
         if self._chain.roles is None:
             return plugins

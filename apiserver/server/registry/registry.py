@@ -2,7 +2,7 @@
 
     create   defaults → managedFields → mutating admission → UID and name → prepare → finish
     update   read → change → defaults → managedFields → mutating admission → resourceVersion → prepare → finish
-    finish   reserve → validate → validating admission → store
+    finish   reserve → validate → authorize → validating admission → store
     delete   read → preconditions → decide (deletion.py) → admission → mark as being deleted → admission → remove
 
 A create starts again at the name if a generated name exists. An update or delete starts again on a conflict, and
@@ -336,6 +336,8 @@ class Registry(Persistence):
             try:
                 async with self._reserve(attributes) as reservation:
                     await validate_object(attributes, find_causes)
+                    for authorize in steps.authorize:
+                        await authorize(attributes)
                     if before is None and (denial := await _find_create_denial(attributes)):
                         raise denial
                     reviewed = attributes if projection is None else _project(attributes, projection)

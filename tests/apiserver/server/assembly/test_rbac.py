@@ -63,6 +63,24 @@ async def test_a_new_cluster_has_the_roles_of_kubernetes(server):
     assert {f"system:controller:{name}" for name in since_1_37} <= names
 
 
+async def test_the_author_of_a_policy_must_be_allowed_to_read_its_parameters(server):
+    admission = "admissionregistration.k8s.io"
+    await create(server, "clusterroles", role("a", rule(["*"], admission, ["*"]), rule(["get"], "", ["configmaps"])))
+    await create(server, "clusterrolebindings", binding("a", "ClusterRole", "a", "ada"))
+    path = f"/apis/{admission}/v1/validatingadmission"
+    match = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
+    spec = {"matchConstraints": {"resourceRules": [match]}, "validations": [{"expression": "true"}]}
+    reference = {"name": "a", "parameterNotFoundAction": "Deny"}
+    for kind, code in (("ConfigMap", 201), ("Secret", 422), ("Unknown", 422)):
+        metadata = {"name": kind.lower()}
+        policy = {"metadata": metadata, "spec": spec | {"paramKind": {"apiVersion": "v1", "kind": kind}}}
+        assert (await call(server, ADA, "POST", f"{path}policies?dryRun=All", policy))[0] == code
+        assert (await call(server, ADMIN_USER, "POST", f"{path}policies", policy))[0] == 201
+        bound = {"policyName": kind.lower(), "paramRef": reference, "validationActions": ["Deny"]}
+        status, _ = await call(server, ADA, "POST", f"{path}policybindings", {"metadata": metadata, "spec": bound})
+        assert status == code
+
+
 async def test_errors_name_the_missing_permission(server):
     status, obj = await call(server, ADA, "GET", PODS)
     assert (status, obj["reason"], obj["details"]) == (403, "Forbidden", {"kind": "pods"})
@@ -138,7 +156,7 @@ async def test_an_invalid_binding_does_not_show_the_rules_of_a_namespaced_role(s
     await create(server, "namespaces/default/roles", role("hidden", rule(["get"], "", ["secrets"])))
     invalid = binding("x", "Role", "default/hidden", "ada")
     status, obj = await call(server, ADA, "POST", f"{GROUP}/clusterrolebindings", invalid)
-    assert (status, obj["message"]) == (404, 'clusterrolebindings.rbac.authorization.k8s.io "default/hidden" not found')
+    assert (status, obj["message"]) == (400, "Namespace parameter required.")
 
 
 async def test_a_label_that_adds_rules_to_other_roles_needs_these_rules(server):

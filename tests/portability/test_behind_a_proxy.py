@@ -65,6 +65,18 @@ def test_the_cluster_of_a_fixture_is_reachable(request: pytest.FixtureRequest, f
     check_reachable(request.getfixturevalue(fixture).url)
 
 
+@pytest.mark.parametrize("fixture", ["kube", "etcd"])
+def test_without_a_proxy_a_fixture_leaves_no_proxy_alone(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, fixture: str
+):
+    for name in list(os.environ):
+        if name.lower().endswith("_proxy"):
+            monkeypatch.delenv(name)
+    request.getfixturevalue(fixture)
+    assert "no_proxy" not in os.environ
+    assert "NO_PROXY" not in os.environ
+
+
 def test_the_cluster_is_reachable_inside_env():
     with LocalCluster(nodes=0) as kube:
         with kube.env():

@@ -64,7 +64,7 @@ from kvcluster.support.process.callers import DirectCaller
 from kvcluster.support.process.daemon import GRACE_S, POLL_S, is_running, terminate_processes
 from kvcluster.support.process.lifecycle import Lifecycle, finish
 from kvcluster.support.process.private_dir import write_private_file
-from kvcluster.support.process.proxies import build_no_proxy, has_proxy
+from kvcluster.support.process.proxies import build_no_proxy
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing import unpatched
 
@@ -636,9 +636,7 @@ class ProcessCluster(ClusterMethods[str]):
             name: A single member to connect to. By default, all members.
         """
         variables = etcdctl_environment(self.members if name == "" else [self.member(name)])
-        if has_proxy(os.environ):
-            variables |= build_no_proxy(os.environ, self.client_urls)
-        return variables
+        return variables | build_no_proxy(os.environ, self.client_urls)
 
     async def lose_leader(self) -> str:
         """Forces a failover: isolates the leader until the other members have elected a new one.

@@ -7,14 +7,13 @@ Do not use this module for a real cluster, which may be reachable only through t
 from __future__ import annotations
 
 import os
-import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
 
-def has_proxy(environment: Mapping[str, str]) -> bool:
+def _has_proxy(environment: Mapping[str, str]) -> bool:
     """Returns whether a variable names a proxy."""
     names = ("http_proxy", "https_proxy", "all_proxy", "grpc_proxy")
     return any(environment.get(name) or environment.get(name.upper()) for name in names)
@@ -25,8 +24,10 @@ def build_no_proxy(environment: Mapping[str, str], urls: Sequence[str]) -> dict[
     hosts = [host for url in urls if (host := urlsplit(url).hostname)]
     if not hosts:
         return {}
-    if sys.platform in ("darwin", "win32") and not has_proxy(environment):
-        return {}  # with `no_proxy` alone, Python would ignore the proxy of the system's settings for all hosts
+    if not _has_proxy(environment):
+        # Our `no_proxy` would hide a NO_PROXY that a test sets later, and bypass a test's own proxy. On macOS and Windows,
+        # it would also make Python ignore the proxy of the system's settings.
+        return {}
 
     # Clients disagree on which spelling wins, so a new spelling must not hide the entries of the other one.
     lower, upper = environment.get("no_proxy", ""), environment.get("NO_PROXY", "")

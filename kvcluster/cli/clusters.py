@@ -580,10 +580,17 @@ async def partition(cluster: ProcessCluster, groups: tuple[str, ...]) -> Done:
     """Partition the network between groups of members, until `heal`.
 
     Unlisted members form one more group, so `partition m0` isolates m0, and `partition leader` the leader.
+    Groups may overlap: `partition m0,m1 m1,m2` cuts only the link between m0 and m2.
     """
     names = iter(await cluster.resolve(*",".join(groups).split(",")))
     sides = [[next(names) for _ in group.split(",")] for group in groups]
     await cluster.faults.partition(*sides)
+    listed = [name for side in sides for name in side]
+    if len(set(listed)) < len(listed):  # "between m0,m1 and m1,m2" would not say which links are cut
+        links = cluster.faults.links
+        assert links is not None
+        cuts = ", and between ".join(f"{a} and {b}" for a, b in links.find_cuts())
+        return f"cut the link between {cuts}", {"partition": sides}
     between = [",".join(side) for side in sides] + (["the others"] if len(sides) == 1 else [])
     return f"cut the links between {' and '.join(between)}", {"partition": sides}
 

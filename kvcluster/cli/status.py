@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections import defaultdict, deque
+from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -90,10 +90,9 @@ def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
 
 
 def _describe_faults(links: Links) -> list[str]:
-    sides: dict[int, list[str]] = defaultdict(list)
-    for name, side in links.groups.items():
-        sides[side].append(name)
-    lines = [f"partition: {' | '.join(', '.join(side) for side in sides.values())}"] if len(sides) > 1 else []
+    lines = []
+    if links.find_cuts():
+        lines.append("partition: " + " | ".join(", ".join(group) for group in links.groups))
     lines += [f"messages from and to {name} arrive {s * 1000:g} ms later" for name, s in links.delays_s.items() if s]
     return lines + [
         f"{fraction:.0%} of the messages from and to {name} are lost"

@@ -20,7 +20,7 @@ from typing import Generic, Protocol, TypeVar
 
 from kvcluster.client import Alarm, UnaryCalls, prefix_end
 from kvcluster.cluster.roles import MemberRef
-from kvcluster.links import Links, find_partition_sides
+from kvcluster.links import Links, complete_groups
 from kvcluster.support.configuration.argument_types import checked
 
 Id = TypeVar("Id", bound=int | str, covariant=True)
@@ -66,15 +66,13 @@ class ClusterFaults(ABC, Generic[Id]):
         old_leader = await self._cluster.wait_leader()
         (name,) = await self._resolve(old_leader)
         async with self._edit_links() as links:
-            earlier_sides = links.groups
-            sides = dict.fromkeys(self._names(), 0) | earlier_sides
-            sides[name] = max(sides.values()) + 1
-            links.groups = sides
+            earlier_groups = links.groups
+            links.isolate(name, self._names())
         try:
             return await self._cluster.wait_leader(other_than=old_leader)
         finally:
             async with self._edit_links() as links:
-                links.groups = earlier_sides
+                links.groups = earlier_groups
 
     # -- the links between members ------------------------------------------------------------------------------------
 
@@ -86,10 +84,10 @@ class ClusterFaults(ABC, Generic[Id]):
             for group in groups
         ]
         names = iter(await self._resolve(*(member for group in split for member in group)))
-        sides = find_partition_sides(self._names(), [[next(names) for _ in group] for group in split])
+        sides = complete_groups(self._names(), [[next(names) for _ in group] for group in split])
         async with self._edit_links() as links:
             self._check_has_peers("partition")
-            if len(set(sides.values())) < 2:
+            if not Links(groups=sides).find_cuts():
                 raise ValueError("all members are on one side, so no link would be cut; name the groups to separate")
             links.groups = sides
 

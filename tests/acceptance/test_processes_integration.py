@@ -282,6 +282,8 @@ def test_up_starts_the_recorded_store_with_its_data_and_its_flags(user: User):
     user.succeed(f"rm -r ~/data/m0; kvcluster up --timeout {WAIT_S} && kvcluster delay m1 1ms")
     with connect_to_store() as client:
         assert client.get(b"a").kv.value == b"1"
+    assert "cut the link between m0 and m2\n" in user.succeed("kvcluster partition m0,m1 m1,m2")
+    assert "partition: m0, m1 | m1, m2" in user.run("kvcluster status").stdout
 
     crash(user)
     assert "in memory only" in user.succeed(f"kvcluster down && kvcluster up --members 1 --port 0 --timeout {WAIT_S}")

@@ -312,10 +312,12 @@ class Cluster:
 
         Args:
             *groups: The groups, as in partition([0], [1, 2]) or partition("m0", "m1,m2"). Unlisted members form one
-                more group.
+                more group. Groups may overlap, and members reach each other if they share a group:
+                partition("m0,m1", "m1,m2") cuts only the link between m0 and m2. To repeat a member, give its name
+                or number, because each "leader" or "follower" stands for another member.
 
         Raises:
-            ValueError: A member is in two groups, or no link would be cut, as in a cluster with one member.
+            ValueError: A member is unknown, or no link would be cut, as in a cluster with one member.
         """
         self._caller.call(self.aio.partition, *groups)
 

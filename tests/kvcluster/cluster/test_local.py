@@ -241,8 +241,8 @@ async def test_invalid_arguments_are_rejected():
         with pytest.raises(ValueError, match="not running"):
             await cluster.listen()
     three = AsyncCluster(members=3)
-    with pytest.raises(ValueError, match="member m1 is in two groups"):
-        await three.faults.partition([0, 1], [1, 2])
+    with pytest.raises(ValueError, match="no link would be cut"):
+        await three.faults.partition([0, 1], [1, 2], [0, 2])
     with pytest.raises(ValueError, match="must be from 0 to 1, not 10"):
         await three.faults.drop(0, 10)
     with pytest.raises(ValueError, match="must not be negative: -2 s"):

@@ -180,8 +180,8 @@ def test_an_isolated_member_has_old_data_until_heal():
             assert client.get(b"a", serializable=True).kv is None
             etcd.heal()
             assert client.get(b"a").kv.value == b"1"
-        with pytest.raises(ValueError, match="m1 is in two groups"):
-            etcd.partition("m0,m1", "m1")
+        with pytest.raises(ValueError, match="no link would be cut"):
+            etcd.partition("m0,m1,m2", "m1")
 
 
 def test_lossy_and_slow_links_and_moving_the_leader():

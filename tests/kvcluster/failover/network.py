@@ -33,21 +33,21 @@ class Network:
     def __init__(self) -> None:
         self._servers: list[asyncio.Server] = []
         self._links: dict[_Link, asyncio.Task[None]] = {}
-        self._isolated: tuple[int, int] | None = None
-        """The pid and the listen port of the member that is cut off."""
+        self._ends: tuple[tuple[int, int], ...] = ()
+        """The pid and the listen port of each member that a link must touch to be cut."""
 
     async def forward(self, port: int, target_port: int) -> None:
         """Listens on a port, and forwards its connections to a member's listen port."""
         self._servers.append(await asyncio.start_server(partial(self._accept, target_port), "127.0.0.1", port))
 
-    def isolate(self, pid: int, listen_port: int) -> None:
-        """Stops all data from and to a member, and closes nothing."""
-        self._isolated = (pid, listen_port)
+    def cut(self, *ends: tuple[int, int]) -> None:
+        """Stops all data of one member, or between two, and closes nothing. Each is a pid and a listen port."""
+        self._ends = ends
         for link in self._select_cut(list(self._links)):
             link.passes.clear()
 
     def heal(self) -> None:
-        self._isolated = None
+        self._ends = ()
         for link in self._links:
             link.passes.set()
 
@@ -60,12 +60,13 @@ class Network:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _select_cut(self, links: list[_Link]) -> list[_Link]:
-        """Returns the links that lead to the isolated member, or whose socket belongs to its process."""
-        if self._isolated is None:
+        """Returns the links that touch all ends: they lead to that member, or their socket belongs to its process."""
+        if not self._ends:
             return []
-        pid, listen_port = self._isolated
-        own_ports = {connection.laddr.port for connection in psutil.Process(pid).net_connections("tcp4")}
-        return [link for link in links if link.target_port == listen_port or link.source_port in own_ports]
+        for pid, listen_port in self._ends:
+            own_ports = {connection.laddr.port for connection in psutil.Process(pid).net_connections("tcp4")}
+            links = [link for link in links if link.target_port == listen_port or link.source_port in own_ports]
+        return links
 
     def _accept(self, target_port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         link = _Link(writer.get_extra_info("peername")[1], target_port)

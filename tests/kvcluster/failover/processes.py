@@ -150,9 +150,15 @@ class Cluster:
                 case Fault.FREEZE:
                     pause_and_wait(member.process.pid)
                 case Fault.PARTITION:
-                    self._network.isolate(member.process.pid, member.peer_port)
+                    self._network.cut((member.process.pid, member.peer_port))
                 case Fault.STOP:
                     member.process.terminate()
+
+    @contextlib.asynccontextmanager
+    async def cutting_link(self, a: Role, b: Role) -> AsyncIterator[None]:
+        self._network.cut(*((self.members[role].process.pid, self.members[role].peer_port) for role in (a, b)))
+        yield
+        self._network.heal()
 
     async def heal(self, scenario: Scenario) -> None:
         for role in scenario.victims:

@@ -137,6 +137,13 @@ class Cluster:
                     # Like a signal, it returns before the member has stopped.
                     self._stops.append(asyncio.create_task(self.etcd.stop_member(member)))
 
+    @contextlib.asynccontextmanager
+    async def cutting_link(self, a: Role, b: Role) -> AsyncIterator[None]:
+        (third,) = (number for role, number in self.numbers.items() if role not in (a, b))
+        await self.etcd.partition([self.numbers[a], third], [third, self.numbers[b]])
+        yield
+        await self.etcd.heal()
+
     async def heal(self, scenario: Scenario) -> None:
         await asyncio.gather(*self._stops)
         for role in scenario.victims:

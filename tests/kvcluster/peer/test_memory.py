@@ -36,7 +36,7 @@ async def test_a_cut_link_loses_all_messages_even_those_in_flight():
     received: dict[int, list[Any]] = {1: [], 2: []}
     transports = {id: network.register(id, received[id].append, f"m{id}") for id in received}
     transports[1].send([heartbeat(1, 2)])
-    network.links.groups = {"m1": 0, "m2": 1}
+    network.links.groups = [["m1"], ["m2"]]
     transports[2].send([heartbeat(2, 1)])
     await settle()
     assert received == {1: [], 2: []}

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kvcluster.links import Links, find_partition_sides
+from kvcluster.links import Links, complete_groups
 from kvcluster.peer.protocol import KEEPALIVE
 from kvcluster.peer.proxy import Proxy
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES, PeerSecret
@@ -84,7 +84,7 @@ async def net(tmp_path: Path) -> AsyncIterator[Net]:
 
 
 async def test_a_partition_loses_only_messages_between_its_sides(net: Net):
-    net.links.groups = find_partition_sides(net.links.routes, [["m1"]])
+    net.links.groups = complete_groups(net.links.routes, [["m1"]])
     await net.apply()
     net.send(1, 2, 1)
     net.send(3, 2, 2)
@@ -96,7 +96,7 @@ async def test_a_partition_loses_only_messages_between_its_sides(net: Net):
 
 
 async def test_a_forwarded_write_arrives_after_the_partition(net: Net):
-    net.links.groups = find_partition_sides(net.links.routes, [["m1"]])
+    net.links.groups = complete_groups(net.links.routes, [["m1"]])
     await net.apply()
     net.transports[1].send([Message(MessageType.PROP, 2, 1, entries=[Entry(0, 0, EntryType.NORMAL, b"write")])])
     net.send(3, 2, 2)
@@ -108,7 +108,7 @@ async def test_a_forwarded_write_arrives_after_the_partition(net: Net):
 
 
 async def test_a_forwarded_write_outlasts_its_connection(net: Net):
-    net.links.groups = find_partition_sides(net.links.routes, [["m1"]])
+    net.links.groups = complete_groups(net.links.routes, [["m1"]])
     await net.apply()
     net.transports[1].send([Message(MessageType.PROP, 2, 1, entries=[Entry(0, 0, EntryType.NORMAL, b"write")])])
     for step in range(4):  # each gives the proxy some turns of the event loop
@@ -150,7 +150,7 @@ async def test_only_a_partition_loses_keepalives(tmp_path: Path, is_cut: bool):
     proxy = Proxy(tmp_path)
     proxy._names = NAMES
     proxy._links.losses["m1"] = 1.0
-    proxy._links.groups = {"m1": 0, "m2": int(is_cut)}
+    proxy._links.groups = [["m1"], ["m2"]] if is_cut else [["m1", "m2"]]
     reader, writer = asyncio.StreamReader(), mock.Mock()
     reader.feed_data(bytes(NONCE_BYTES + PROOF_BYTES) + KEEPALIVE)
     forwarding = asyncio.create_task(proxy._forward_messages(1, "m2", reader, writer))
@@ -159,13 +159,22 @@ async def test_only_a_partition_loses_keepalives(tmp_path: Path, is_cut: bool):
     assert (mock.call(KEEPALIVE) in writer.write.call_args_list) == (not is_cut)
 
 
-def test_partitions_accept_only_known_members_in_one_group():
+def test_partitions_accept_only_known_members():
     links = Links({"m0": ("", ""), "m1": ("", ""), "m2": ("", "")})
     with pytest.raises(ValueError, match="there is no member m7; there are: m0, m1, m2"):
-        find_partition_sides(links.routes, [["m7"]])
-    with pytest.raises(ValueError, match="member m1 is in two groups"):
-        find_partition_sides(links.routes, [["m0", "m1"], ["m1"]])
-    links.groups = find_partition_sides(links.routes, [["m1"]])
+        complete_groups(links.routes, [["m7"]])
+    links.groups = complete_groups(links.routes, [["m1"]])
     assert links.is_cut("m0", "m1") and not links.is_cut("m0", "m2")
     links.remove("m1")
     assert not links.is_cut("m0", "m1")
+
+
+@pytest.mark.parametrize(
+    ("groups", "cuts"),
+    [("a", "ab ac ad"), ("a b", "ab ac ad bc bd"), ("abd bcd", "ac"), ("ab bc", "ac ad bd cd"), ("abcd b", "")],
+)
+def test_members_reach_each_other_if_they_share_a_group(groups: str, cuts: str):
+    links = Links(groups=complete_groups("abcd", groups.split()))
+    assert [a + b for a, b in links.find_cuts()] == cuts.split()
+    links.isolate("b", "abcde")  # e was added after the partition
+    assert {a + b for a, b in links.find_cuts()} == {*cuts.split(), "ab", "bc", "bd", "be"}

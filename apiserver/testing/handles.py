@@ -10,6 +10,7 @@ from apiserver.server.fault_injection.matching import Match
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.handles import AsyncLogHandle, LogHandle
 from kvcluster.support.process.callers import in_cluster_loop
+from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S
 
 
 class AsyncRequests(AsyncLogHandle[LoggedRequest]):
@@ -35,7 +36,7 @@ class AsyncRequests(AsyncLogHandle[LoggedRequest]):
 
     @in_cluster_loop
     async def wait(
-        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+        self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
         """Waits until enough requests match. Requests from before the call count too. See `Requests.wait`."""
         return await self._find_log().wait(count, timeout_s, since=since, **match)
@@ -102,7 +103,7 @@ class Requests(LogHandle[LoggedRequest]):
 
     @checked
     def wait(
-        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+        self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
         """Waits until enough requests match. Requests from before the call count too.
 

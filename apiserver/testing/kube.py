@@ -21,13 +21,14 @@ from typing import Any, Self, overload
 from apiserver.client import Client, Manifests, Object, PatchType
 from apiserver.testing.env_blocks import EnvBlock
 from apiserver.testing.kube_async import AsyncKubeCluster
-from apiserver.testing.objects import WAIT_S, MaybeNone, Patch
+from apiserver.testing.objects import MaybeNone, Patch
 from apiserver.testing.states import Until
 from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.process.callers import BlockingCaller
 from kvcluster.support.reprs import format_repr
+from kvcluster.support.timing.wait_limits import WAIT_S
 
 
 class KubeCluster(ABC):
@@ -437,7 +438,8 @@ class KubeCluster(ABC):
             reference: The object as kubectl names it, such as "deployment/blog".
             namespace: The object's namespace.
             wait: Whether to wait. Pass False to inspect an object that a finalizer keeps.
-            timeout_s: How long to wait, in seconds of real time.
+            timeout_s: How long to wait, in seconds of real time. The default of 30 s grows to at most 90 s while the
+                virtual clock waits for clients (`reaction_time_s`).
             label_selector: Deletes all objects that match, such as "app=web". `reference` is then a resource.
 
         Raises:
@@ -555,7 +557,8 @@ class KubeCluster(ABC):
             count: The minimum number of objects that must match `label_selector`. Set it if a controller may still be
                 creating them.
             namespace: The object's namespace.
-            timeout_s: How long to wait, in seconds of real time.
+            timeout_s: How long to wait, in seconds of real time. The default of 30 s grows to at most 90 s while the
+                virtual clock waits for clients (`reaction_time_s`).
 
         Returns:
             The object in that state; {} if it was deleted. With `label_selector`, a list of the objects, by name.

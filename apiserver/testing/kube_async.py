@@ -13,13 +13,14 @@ from typing import Any, Self, overload
 from apiserver.client import Client, Manifests, Object, PatchType
 from apiserver.testing.backend import Backend
 from apiserver.testing.env_blocks import AsyncAccountBlock, ClientEnvironment, EnvBlock
-from apiserver.testing.objects import WAIT_S, MaybeNone, Patch
+from apiserver.testing.objects import MaybeNone, Patch
 from apiserver.testing.states import Until
 from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.process.callers import AsyncCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.reprs import format_repr
+from kvcluster.support.timing.wait_limits import WAIT_S
 
 
 class AsyncKubeCluster(ABC):

@@ -22,13 +22,13 @@ from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local_async import AsyncLocalCluster
 from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.node_handles import Node, Pods
-from apiserver.testing.objects import WAIT_S
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.arguments import with_arguments_of
 from kvcluster.support.faults.handles import Fault
 from kvcluster.support.process.callers import BlockingCaller, ThreadCaller
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S, Time, build_clock
+from kvcluster.support.timing.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
     from apiserver.diagnosis.history import History
@@ -590,7 +590,8 @@ class LocalCluster(KubeCluster):
         as `sleep 3600`, does not count as work.
 
         Args:
-            timeout_s: How long to wait, in seconds of real time.
+            timeout_s: How long to wait, in seconds of real time. The default of 30 s grows to at most 90 s while the
+                virtual clock waits for clients (`reaction_time_s`).
 
         Raises:
             TimeoutError: There is still work. The message says when it is due.

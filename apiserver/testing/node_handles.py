@@ -14,6 +14,7 @@ from apiserver.nodes.simulated import Devices
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.handles import AsyncRuleHandle, RuleHandle
 from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop
+from kvcluster.support.timing.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
     from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
@@ -793,7 +794,7 @@ class AsyncNode:
         self._node.get().recover()
 
     @in_cluster_loop
-    async def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
+    async def drain(self, *, force: bool = False, timeout_s: float = WAIT_S) -> None:
         """Cordons the node, evicts its pods, and returns when they are gone. See `Node.drain`."""
         await self._node.get().drain(force=force, timeout_s=timeout_s)
 
@@ -888,7 +889,7 @@ class Node:
         self._caller.call(self._node.recover)
 
     @checked
-    def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
+    def drain(self, *, force: bool = False, timeout_s: float = WAIT_S) -> None:
         """Cordons the node, evicts its pods, and returns when they are gone.
 
         Like `kubectl drain --ignore-daemonsets --delete-emptydir-data`, it leaves DaemonSet pods alone and respects

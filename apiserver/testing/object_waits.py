@@ -20,6 +20,7 @@ from apiserver.testing.states import Until, format_wait_target, is_in_state, nam
 from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.wait_limits import WaitLimit
 
 MAX_NAMESPACES = 3
 """The number of other namespaces that a message names. More would not help to notice a forgotten `namespace=`."""
@@ -48,10 +49,10 @@ class ObjectWait:
     until: Until
     timeout_s: float
     hint: str
-    _deadline_s: float = field(init=False)
+    _limit: WaitLimit = field(init=False)
 
     def __post_init__(self) -> None:
-        self._deadline_s = asyncio.get_running_loop().time() + self.timeout_s
+        self._limit = WaitLimit(self.timeout_s)
 
     async def for_name(self, name: str, first: Object | None = None) -> Object:
         """Waits for one object. `first` is its present state, if the caller has just received it."""
@@ -101,7 +102,7 @@ class ObjectWait:
             if pending := find_pending():
                 name = pending["metadata"]["name"]
                 raise self._timeout_error(f"{self.resource_name}/{name}", await self._explain(resource, name, pending))
-            message = f"{len(last)} {resource.name.plural} match {selector!r} after {self.timeout_s:g} s"
+            message = f"{len(last)} {resource.name.plural} match {selector!r} after {self._limit.describe()}"
             elsewhere = await self._find_elsewhere(resource, label_selector=selector)
             others = f"; some are not in the namespace {self.namespace}, but in {elsewhere}" if elsewhere else ""
             raise TimeoutError(f"{message}: expected at least {count}{others}{self.hint}")
@@ -127,7 +128,7 @@ class ObjectWait:
                 if not is_unserved(error):
                     raise
                 self.resources.forget()
-            if asyncio.get_running_loop().time() >= self._deadline_s:
+            if self._limit.is_expired:
                 reason = f'the server has no resource "{self.resource_name}"; is its CRD installed?'
                 raise self._timeout_error(subject, reason)
             await unpatched.sleep(POLL_S)
@@ -140,7 +141,7 @@ class ObjectWait:
     ) -> bool:
         """Returns whether `is_done` has become true before the deadline."""
         with suppress(TimeoutError):
-            async with asyncio.timeout_at(self._deadline_s):
+            async with self._limit.enforce():
                 await wait_for(self.client, resource.name, is_done, self._scope_of(resource), **selector)
             return True
         return False
@@ -175,7 +176,7 @@ class ObjectWait:
 
     def _timeout_error(self, subject: str, reason: str) -> TimeoutError:
         failure = "does not exist" if self.until == "exists" else f"is not {format_wait_target(self.until)}"
-        return TimeoutError(sanitize(f"{subject} {failure} after {self.timeout_s:g} s: {reason}{self.hint}"))
+        return TimeoutError(sanitize(f"{subject} {failure} after {self._limit.describe()}: {reason}{self.hint}"))
 
     async def _explain(self, resource: ServedResource, name: str, obj: Object | None) -> str:
         """Returns why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""

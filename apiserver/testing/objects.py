@@ -35,9 +35,8 @@ from apiserver.testing.states import Until, check_wait_target
 from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
 from kvcluster.support.gaps import LogGaps, check_since
 from kvcluster.support.timing.clock import Clock
+from kvcluster.support.timing.wait_limits import WAIT_S
 
-WAIT_S = 30.0
-"""The default timeout of waits, which is that of `kubectl wait`. Then they raise TimeoutError."""
 Patch = Object | list[Object]
 MaybeNone = Any
 """In `Object | MaybeNone`, type checkers accept both `is None` and a subscript without that test. Typeshed does the same."""

@@ -26,6 +26,7 @@ from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_REQUESTS, Que
 from kvcluster.support.gaps import check_since
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.clock import Clock
+from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S
 
 SETTING = "ApiServerConfig(max_logged_requests=…), which is --max-logged-requests of `apiserver up`"
 
@@ -338,7 +339,7 @@ class RequestLog:
         return self.buffer.tail(count, self._build_query(since, match))
 
     async def wait(
-        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+        self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
         """Waits until enough requests match. Requests from before the call count too. See `Requests.wait`."""
         return await self.buffer.wait(count, timeout_s, self._build_query(since, match), lambda: self.tail(5))

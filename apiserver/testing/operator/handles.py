@@ -5,13 +5,13 @@ from __future__ import annotations
 import warnings
 from typing import Self
 
-from apiserver.testing.objects import WAIT_S
 from apiserver.testing.operator.runner import OperatorRunner
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.lifecycle import finish
 from kvcluster.support.process.user_code import find_user_level
+from kvcluster.support.timing.wait_limits import WAIT_S
 
 
 class AsyncOperator:

@@ -14,7 +14,6 @@ from contextlib import AsyncExitStack, closing
 from typing import TYPE_CHECKING
 
 from apiserver.errors import ORDINARY_ERRORS
-from apiserver.testing.objects import WAIT_S
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.durations import BACKOFF_S, MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
 from apiserver.testing.operator.idleness import (
@@ -34,6 +33,7 @@ from kvcluster.support.process.lifecycle import finish
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend

@@ -10,6 +10,7 @@ from kvcluster.cluster.in_process.request_matching import Match
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.handles import AsyncLogHandle, LogHandle
 from kvcluster.support.process.callers import in_cluster_loop
+from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S
 
 
 class AsyncRequests(AsyncLogHandle[LoggedRequest]):
@@ -35,7 +36,7 @@ class AsyncRequests(AsyncLogHandle[LoggedRequest]):
 
     @in_cluster_loop
     async def wait(
-        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+        self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
         """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
 
@@ -105,7 +106,7 @@ class Requests(LogHandle[LoggedRequest]):
 
     @checked
     def wait(
-        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+        self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
         """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
 

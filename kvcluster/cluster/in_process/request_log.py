@@ -36,6 +36,7 @@ from kvcluster.support.faults.request_log import (
 from kvcluster.support.gaps import check_since
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.clock import Clock
+from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S
 from kvcluster.wire import ServiceCall, codes
 
 COLUMNS = ("MEMBER", "CLIENT", "METHOD", "KEYS", "STATUS", "FAULT")
@@ -257,7 +258,7 @@ class RequestLog:
         return self.use().tail(count, self._build_query(since, match))
 
     async def wait(
-        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+        self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
         """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
 

@@ -14,6 +14,7 @@ from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.rules import FaultRule
 from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.reprs import format_repr
+from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S
 
 Entry = TypeVar("Entry", covariant=True)
 
@@ -151,7 +152,7 @@ class AsyncFault(AsyncRuleHandle):
         return self._first.current.hits
 
     @in_cluster_loop
-    async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
+    async def wait(self, hits: int = 1, timeout_s: float = REQUEST_WAIT_S) -> None:
         """Waits until the rule has been applied, for example until a request hangs. See `Fault.wait`."""
         await self._first.current.wait(hits, timeout_s)
 
@@ -177,7 +178,7 @@ class Fault(RuleHandle):
         return self._rule.hits
 
     @checked
-    def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
+    def wait(self, hits: int = 1, timeout_s: float = REQUEST_WAIT_S) -> None:
         """Waits until the rule has been applied, for example until a request hangs.
 
         Args:

@@ -14,6 +14,7 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from kvcluster.support.gaps import Gap, build_gap_error
 from kvcluster.support.terminal import align
+from kvcluster.support.timing.wait_limits import WaitLimit
 
 MAX_REQUESTS = 10_000
 """The default for the number of requests to keep before the oldest is dropped.
@@ -230,8 +231,9 @@ class RequestBuffer(Generic[Entry]):
 
         Raises TimeoutError, or IncompleteRecordError instead if the missing requests could have been dropped.
         """
+        limit = WaitLimit(timeout_s)
         try:
-            async with asyncio.timeout(timeout_s):
+            async with limit.enforce():
                 while len(matching := query.select((*self.of_clients, *self._own))) < count:
                     self._waiters.append(asyncio.get_running_loop().create_future())
                     await self._waiters[-1]
@@ -240,7 +242,7 @@ class RequestBuffer(Generic[Entry]):
             if len(matching) + gap.size >= count:
                 self._check(gap, description)
             raise TimeoutError(
-                f"{len(matching)} of {count} requests arrived within {timeout_s:g} s ({description}). "
+                f"{len(matching)} of {count} requests arrived within {limit.describe()} ({description}). "
                 f"The latest requests of all clients:\n{describe_latest()}"
             ) from None
         return matching

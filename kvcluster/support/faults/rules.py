@@ -24,6 +24,7 @@ from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.request_log import LogEntry, Matcher, RequestBuffer
 from kvcluster.support.timing.timers import TimerClock
 from kvcluster.support.timing.virtual_clock import SkipMeter
+from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S, WaitLimit
 
 MAX_NEAREST = 3
 """The number of different requests that the error of an unused fault shows. More would hide the nearest."""
@@ -206,15 +207,16 @@ class FaultRule(Generic[Selection]):
         self._was_expected = False
         self._rules.ledger.settle(self)
 
-    async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
+    async def wait(self, hits: int = 1, timeout_s: float = REQUEST_WAIT_S) -> None:
         """Waits until the rule has been applied, for example until a request hangs. See `Fault.wait`."""
+        limit = WaitLimit(timeout_s)
         try:
-            async with asyncio.timeout(timeout_s):
+            async with limit.enforce():
                 while self.applied < hits:
                     await self._was_applied.wait()
         except TimeoutError:
             reason = "" if self.applied else f": {self.explain()}"
-            raise TimeoutError(f"{self} did not reach {hits} hits within {timeout_s:g} s{reason}") from None
+            raise TimeoutError(f"{self} did not reach {hits} hits within {limit.describe()}{reason}") from None
 
     def end(self) -> None:
         """Ends the fault, and releases the requests or events that it holds. This method is idempotent.

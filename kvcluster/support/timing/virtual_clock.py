@@ -44,6 +44,7 @@ from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock
 from kvcluster.support.timing.reactions import Reactions
 from kvcluster.support.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.wait_limits import DefaultTimeout, WaitLimit, reaction_waits_of
 
 TimeMode = Literal["real", "manual", "auto"]
 TIME_MODES = ("real", "manual", "auto")
@@ -59,7 +60,7 @@ A slower client sees the clock jump; a higher value slows down every long skip.
 """
 MAX_QUIET_CHECKS = 100
 """After this many periods of QUIET_S, a second in all, "auto" skips anyway, so that a client that polls cannot stop it."""
-SETTLE_TIMEOUT_S = 30.0
+SETTLE_TIMEOUT_S = DefaultTimeout(30)
 """The default timeout of `settle`, which is that of `kubectl wait`. Then it raises TimeoutError."""
 MAX_BUSY_S = 2.0
 """The CPU time for which `wait_at_rest` waits, so that a busy host does not shorten it. It suffices to start hundreds of pods."""
@@ -455,11 +456,14 @@ class VirtualClock(_Timers):
         """
         settled: asyncio.Future[None] = self.loop.create_future()
         self._settling.append(settled)
+        limit = WaitLimit(timeout_s)
         try:
-            async with asyncio.timeout(timeout_s):
+            async with limit.enforce():
                 await settled
         except TimeoutError:
-            raise TimeoutError(f"the cluster did not settle after {timeout_s:g} s: {self._describe_work()}") from None
+            raise TimeoutError(
+                f"the cluster did not settle after {limit.describe()}: {self._describe_work()}"
+            ) from None
         finally:
             if settled in self._settling:
                 self._settling.remove(settled)
@@ -562,6 +566,7 @@ class VirtualClock(_Timers):
         if self._reaction_check is not None:
             return False
         self._reaction_check = self.loop.call_later(wait_s, self._end_reaction_check)
+        reaction_waits_of(self.loop).add(wait_s, self.loop.time())
         return True
 
     def _end_reaction_check(self) -> None:

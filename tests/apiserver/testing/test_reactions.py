@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 import math
 import socket
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 from urllib.request import urlopen
 
@@ -149,3 +151,20 @@ def test_constant_traffic_does_not_stop_auto(monkeypatch: pytest.MonkeyPatch):
 def test_an_invalid_reaction_time_is_rejected(seconds: float):
     with pytest.raises(ValueError, match="reaction_time_s must be"):
         LocalCluster(reaction_time_s=seconds)
+
+
+@pytest.mark.parametrize("method", ["wait", "settle", "requests.wait"])
+def test_waiting_for_a_passive_client_extends_only_a_default_timeout(has_waited: threading.Event, method: str):
+    with LocalCluster(time="auto", reaction_time_s=FOREVER_S) as kube, watching(kube, PODS):
+        kube.apply(SLEEPER)
+        assert has_waited.wait(WAIT_S)
+        wait = {
+            "wait": partial(kube.wait, "pod/sleeper", "Succeeded"),
+            "settle": kube.settle,
+            "requests.wait": partial(kube.requests.wait, resource="secrets", verb="delete"),
+        }[method]
+        default_type = type(inspect.signature(wait).parameters["timeout_s"].default)
+        with pytest.raises(TimeoutError, match=r" 0\.3 s .*reaction_time_s"):
+            wait(timeout_s=default_type(0.1))
+        with pytest.raises(TimeoutError, match=r" 0\.01 s .*reaction_time_s"):
+            wait(timeout_s=0.01)

@@ -6,12 +6,11 @@ because a test cannot advance its clock while it waits here. Upstream: k8s.io/ku
 
 from __future__ import annotations
 
-import asyncio
-
 from apiserver.client import Client, controller_of, is_finished, is_mirror, key_of
 from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
 from apiserver.objects import api
 from kvcluster.support.process.tasks import run_all
+from kvcluster.support.timing.wait_limits import WaitLimit
 
 RETRY_S = 5
 """The interval at which `kubectl drain` retries an eviction that a PDB denies."""
@@ -36,12 +35,13 @@ async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> 
         names = ", ".join(unmanaged)
         raise ValueError(f"no controller would replace these pods; use force=True to delete them: {names}")
     remaining = {key_of(pod): "it is terminating" for pod in pods}
+    limit = WaitLimit(timeout_s)
     try:
-        async with asyncio.timeout(timeout_s):
+        async with limit.enforce():
             await run_all(*(_evict(client, pod, remaining) for pod in pods), expected=ORDINARY_ERRORS)
     except TimeoutError:
         reasons = "; ".join(f"{pod}: {reason}" for pod, reason in remaining.items())
-        raise TimeoutError(f"{node} is not drained after {timeout_s:g} s: {reasons}") from None
+        raise TimeoutError(f"{node} is not drained after {limit.describe()}: {reasons}") from None
 
 
 def _is_ignored(pod: api.Pod) -> bool:

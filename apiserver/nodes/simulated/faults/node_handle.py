@@ -23,6 +23,7 @@ from apiserver.nodes.simulated.faults.draining import cordon, drain
 from apiserver.nodes.simulated.node.evictions import CONDITIONS, check_resource
 from apiserver.nodes.simulated.node.nodes import SimulatedNode, SimulatedNodes
 from apiserver.objects import api
+from kvcluster.support.timing.wait_limits import WAIT_S
 
 DETECTION_S = 60.0
 """The time within which the control plane detects a node failure (node-monitor-grace-period is 50 s)."""
@@ -106,7 +107,7 @@ class NodeHandle:
         key = self._node.devices.find(name, driver)
         return DeviceHandle(self._node, key, self._nodes, self._on_health_change, self._check)
 
-    async def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
+    async def drain(self, *, force: bool = False, timeout_s: float = WAIT_S) -> None:
         """Cordons the node, evicts its pods, and returns when they are gone. See `Node.drain`."""
         self._check()
         await drain(self._client, self.name, force=force, timeout_s=timeout_s)

@@ -1,0 +1,112 @@
+"""The timeouts of a test's waits, such as `kube.wait`, beside a virtual clock that waits for clients (reactions.py).
+
+A client that only watches never reacts, but the clock cannot know that, and waits after each change. That waiting says nothing
+about the awaited state, so it does not use up a default timeout. A timeout that the caller has chosen is plain real time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from weakref import WeakKeyDictionary
+
+MAX_TIMEOUT_FACTOR = 3
+"""A default timeout grows to at most this multiple, so that a test fails in time even if the changes never end."""
+
+
+class DefaultTimeout(float):
+    """The default value of an argument `timeout_s`. Its type tells it from the same number that a caller has passed."""
+
+
+WAIT_S = DefaultTimeout(30)
+"""The default timeout of a wait for objects, which is that of `kubectl wait`."""
+REQUEST_WAIT_S = DefaultTimeout(10)
+"""The default timeout of a wait for a client's request. It is shorter, because no pod has to start first."""
+
+
+class ReactionWaits:
+    """The real time for which the clock of one event loop waits for clients.
+
+    Attributes:
+        total_s: The sum of all waits, including the whole of one that is still running.
+    """
+
+    def __init__(self) -> None:
+        self.total_s = 0.0
+        self._last_end_s = 0.0
+
+    def add(self, wait_s: float, now_s: float) -> None:
+        """Records a wait that begins now. The previous wait must have ended."""
+        self.total_s += wait_s
+        self._last_end_s = now_s + wait_s
+
+    def elapsed_s(self, now_s: float) -> float:
+        """Returns the part of `total_s` that has already passed."""
+        return self.total_s - max(self._last_end_s - now_s, 0.0)
+
+
+_waits_by_loop: WeakKeyDictionary[asyncio.AbstractEventLoop, ReactionWaits] = WeakKeyDictionary()
+
+
+def reaction_waits_of(loop: asyncio.AbstractEventLoop) -> ReactionWaits:
+    """Returns the waits of a loop. They stay empty in a loop without a virtual clock."""
+    return _waits_by_loop.setdefault(loop, ReactionWaits())
+
+
+class WaitLimit:
+    """The timeout of one wait in the running loop. It begins when it is created."""
+
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._loop = asyncio.get_running_loop()
+        self._began_s = self._loop.time()
+        self._waits = reaction_waits_of(self._loop)
+        self._waited_before_s = self._waits.elapsed_s(self._began_s)
+
+    @property
+    def _allowed_s(self) -> float:
+        if not isinstance(self._timeout_s, DefaultTimeout):
+            return self._timeout_s
+        extension_s = self._waits.total_s - self._waited_before_s
+        return min(self._timeout_s + extension_s, MAX_TIMEOUT_FACTOR * self._timeout_s)
+
+    @property
+    def is_expired(self) -> bool:
+        return self._loop.time() >= self._began_s + self._allowed_s
+
+    @asynccontextmanager
+    async def enforce(self) -> AsyncIterator[None]:
+        """Cancels the block when the time is up, and raises TimeoutError, as `asyncio.timeout` does."""
+        if not isinstance(self._timeout_s, DefaultTimeout):
+            async with asyncio.timeout_at(self._began_s + self._timeout_s):
+                yield
+            return
+
+        def check(checked_s: float) -> None:
+            nonlocal timer
+            if self._allowed_s > checked_s:
+                timer = self._loop.call_at(self._began_s + self._allowed_s, check, self._allowed_s)
+            else:
+                timeout.reschedule(self._loop.time())
+
+        async with asyncio.timeout(None) as timeout:
+            timer = self._loop.call_at(self._began_s + self._timeout_s, check, self._timeout_s)
+            try:
+                yield
+            finally:
+                timer.cancel()
+
+    def describe(self) -> str:
+        """Returns the duration for the message of a timeout, such as "30 s", and says if most of it went to clients."""
+        allowed_s = self._allowed_s
+        if allowed_s != self._timeout_s:
+            allowed_s = round(allowed_s, 1)
+        now_s = self._loop.time()
+        waited_s = self._waits.elapsed_s(now_s) - self._waited_before_s
+        if waited_s <= (now_s - self._began_s) / 2:
+            return f"{allowed_s:g} s"
+        return (
+            f"{allowed_s:g} s (for most of that time, the clock waited for clients to react to their watches; "
+            "if they only watch, set reaction_time_s=0)"
+        )

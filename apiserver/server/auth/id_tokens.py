@@ -1,6 +1,6 @@
 """The rules for the ID tokens of an OpenID Connect (OIDC) issuer: their claims, their signature and their user.
 
-PyJWT only reads keys and verifies signatures, because its rules for claims differ. Kubernetes requires `exp`, allows a
+PyJWT only verifies signatures, because its rules for claims differ. Kubernetes requires `exp`, allows a
 leeway only for `nbf`, and accepts an `iat` in the future and a `jti` of any type.
 
 Upstream: apiserver/plugin/pkg/authenticator/token/oidc and coreos/go-oidc.
@@ -20,9 +20,9 @@ from apiserver.server.auth.credentials import CREDENTIAL_ID
 from apiserver.server.auth.service_account_tokens import SIGNATURE_ONLY, Claims, InvalidTokenError, format_list
 from apiserver.server.auth.user import User, with_authenticated
 
-_RSA_ALGORITHMS = ("PS256", "PS384", "PS512", "RS256", "RS384", "RS512")
-_CURVE_ALGORITHMS = {"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}
-ALGORITHMS = (*_CURVE_ALGORITHMS.values(), *_RSA_ALGORITHMS)
+RSA_ALGORITHMS = ("PS256", "PS384", "PS512", "RS256", "RS384", "RS512")
+CURVE_ALGORITHMS = {"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}
+ALGORITHMS = (*CURVE_ALGORITHMS.values(), *RSA_ALGORITHMS)
 """The signing algorithms that Kubernetes supports."""
 
 NOT_BEFORE_LEEWAY_S = 60
@@ -111,25 +111,6 @@ def check_token(issuer: Issuer, token: str, claims: Claims, now_s: float) -> str
 
 def verification_error(reason: str) -> InvalidTokenError:
     return InvalidTokenError(f"oidc: verify token: {reason}")
-
-
-def parse_keys(key_set: Mapping[str, Any]) -> list[IssuerKey]:
-    """Returns the RSA and EC keys of a JSON Web Key Set. As upstream, `alg` and `use` are ignored. Raises ValueError."""
-    keys = []
-    try:
-        for entry in key_set.get("keys") or ():
-            algorithms: tuple[str, ...]
-            if entry["kty"] == "RSA":
-                algorithms = _RSA_ALGORITHMS
-            elif entry["kty"] == "EC":
-                algorithms = (_CURVE_ALGORITHMS[entry["crv"]],)
-            else:
-                continue
-            public = {field: entry[field] for field in ("kty", "n", "e", "crv", "x", "y") if field in entry}
-            keys.append(IssuerKey(entry.get("kid") or "", algorithms, jwt.PyJWK(public, algorithms[0]).key))
-    except (jwt.PyJWTError, KeyError, TypeError, ValueError) as error:
-        raise ValueError(f"failed to decode keys: {error!r}") from None
-    return keys
 
 
 def is_signed_by(token: str, key_id: str, keys: Iterable[IssuerKey]) -> bool:

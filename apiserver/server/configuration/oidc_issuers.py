@@ -23,8 +23,8 @@ from urllib.parse import urljoin, urlsplit
 
 import aiohttp
 
-from apiserver.objects.meta import Object, parse_json
-from apiserver.server.auth import InvalidTokenError, User, id_tokens
+from apiserver.objects.meta import Object
+from apiserver.server.auth import InvalidTokenError, User, id_tokens, issuer_documents
 from apiserver.server.upstreams import Upstream, open_session, tls_context
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import TimerClock
@@ -112,12 +112,13 @@ class _IssuerClient:
         issuer = self._issuer
         while True:
             try:
-                document, _ = await self._fetch(issuer.discovery_url)
-                if document.get("issuer") != issuer.url:
-                    raise FetchError(f"the document names another issuer: {document.get('issuer')!r:.200}")
-                self._keys_url = str(document.get("jwks_uri") or "")
+                body, _ = await self._fetch(issuer.discovery_url)
+                document = issuer_documents.parse_discovery(body)
+                if document.issuer != issuer.url:
+                    raise FetchError(f"the document names another issuer: {document.issuer!r:.200}")
+                self._keys_url = document.keys_url
                 return
-            except FetchError as error:
+            except (FetchError, ValueError) as error:
                 log.warning("discovery of the OIDC issuer %s failed, so its tokens are rejected: %s", issuer.url, error)
             finally:
                 self._has_tried_discovery.set()
@@ -152,14 +153,14 @@ class _IssuerClient:
         """Replaces the keys. Returns the reason of a failure, or ""."""
         try:
             key_set, headers = await self._fetch(url)
-            self._keys = id_tokens.parse_keys(key_set)
+            self._keys = issuer_documents.parse_keys(key_set)
         except (FetchError, ValueError) as error:
             return f"oidc: get keys failed: {error}"
         self._fresh_until_s = self._clock.monotonic_s() + _lifetime_s(headers, self._clock.now_s()) - EXPIRY_MARGIN_S
         return ""
 
-    async def _fetch(self, url: str) -> tuple[Object, Mapping[str, str]]:
-        """Returns the JSON object at a URL, and the headers of the response. Raises FetchError."""
+    async def _fetch(self, url: str) -> tuple[bytes, Mapping[str, str]]:
+        """Returns the body at a URL, and the headers of the response. Raises FetchError."""
         try:
             async with asyncio.timeout(FETCH_TIMEOUT_S):
                 for _ in range(MAX_REDIRECTS):  # a session reaches only one server, so aiohttp cannot follow them
@@ -179,7 +180,7 @@ class _IssuerClient:
         raise FetchError(f'Get "{url}": {reason}')
 
 
-async def _read_document(response: aiohttp.ClientResponse) -> Object:
+async def _read_document(response: aiohttp.ClientResponse) -> bytes:
     if response.status != 200:
         raise FetchError(f"{response.status} {response.reason}")
     body = bytearray()
@@ -187,10 +188,7 @@ async def _read_document(response: aiohttp.ClientResponse) -> Object:
         body += chunk
         if len(body) > MAX_DOCUMENT_BYTES:
             raise FetchError(f"the response is longer than {MAX_DOCUMENT_BYTES} bytes")
-    document = parse_json(bytes(body), FetchError)
-    if not isinstance(document, dict):
-        raise FetchError("the response is not a JSON object")
-    return document
+    return bytes(body)
 
 
 def _lifetime_s(headers: Mapping[str, str], now_s: float) -> float:

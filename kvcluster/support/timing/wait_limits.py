@@ -83,6 +83,8 @@ class WaitLimit:
                 yield
             return
 
+        timer: asyncio.TimerHandle
+
         def check(checked_s: float) -> None:
             nonlocal timer
             if self._allowed_s > checked_s:

@@ -11,8 +11,6 @@ from kvcluster.client.concurrency import NoLeader as NoLeader
 from kvcluster.client.concurrency import NotLeader as NotLeader
 from kvcluster.client.concurrency import Session as Session
 from kvcluster.client.concurrency import SessionExpired as SessionExpired
-from kvcluster.client.concurrency import Stm as Stm
-from kvcluster.client.concurrency import run_stm as run_stm
 from kvcluster.client.endpoints import TlsConfig as TlsConfig
 from kvcluster.client.errors import ClientClosedError as ClientClosedError
 from kvcluster.client.errors import RpcError as RpcError
@@ -44,6 +42,8 @@ from kvcluster.client.keepalive import keep_alive as keep_alive
 from kvcluster.client.namespace import Namespaced as Namespaced
 from kvcluster.client.remote import RemoteClient as RemoteClient
 from kvcluster.client.remote import connect as connect
+from kvcluster.client.stm import Stm as Stm
+from kvcluster.client.stm import run_stm as run_stm
 from kvcluster.cluster import AsyncCluster as AsyncCluster
 from kvcluster.cluster import Cluster as Cluster
 from kvcluster.cluster import ClusterError as ClusterError

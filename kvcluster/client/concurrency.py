@@ -1,4 +1,4 @@
-"""Distributed locks, leader election and software transactional memory (STM), compatible with etcd's.
+"""Distributed locks and leader election, compatible with etcd's.
 
     async with Session(client) as session:
         async with Lock(session, b"jobs"):          # excludes `etcdctl lock jobs`, and the reverse
@@ -28,24 +28,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from types import TracebackType
-from typing import TypeVar
 
-from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutOp, RangeResult, TxnResult, prefix_end
+from kvcluster.client.interface import Client, Compare, KeyValue, PutOp, RangeResult, TxnResult, prefix_end
 from kvcluster.client.keepalive import KeepAlive, keep_alive
 from kvcluster.client.leader import confirm_leader
 from kvcluster.errors import CompactedError, KvClusterError, LeaseNotFoundError, PermissionDeniedError
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 DEFAULT_TTL_S = 60
 """defaultSessionTTL of etcd's clientv3/concurrency. The locks of a crashed client are released after it."""
@@ -525,68 +521,3 @@ class Election:
                 pass  # the watch has moved to another member after a compaction: read again
             finally:
                 await watcher.close()
-
-
-class Stm:
-    """The reads and writes of one transaction of `run_stm`. Nothing is written before the commit.
-
-    Example:
-
-        async def increment(stm: Stm) -> None:
-            count = int(await stm.get(b"count") or 0)
-            stm.put(b"count", b"%d" % (count + 1))
-
-        await run_stm(client, increment)
-    """
-
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        self._reads: dict[bytes, KeyValue | None] = {}
-        self._writes: dict[bytes, bytes | None] = {}
-
-    async def get(self, key: bytes) -> bytes | None:
-        """Returns the key's buffered write, or else the value first read. Returns None if the key does not exist."""
-        if key in self._writes:
-            return self._writes[key]
-        if key not in self._reads:
-            self._reads[key] = (await self._client.get(key)).kv
-        kv = self._reads[key]
-        return None if kv is None else kv.value
-
-    def put(self, key: bytes, value: bytes) -> None:
-        """Buffers a write of the key until the commit."""
-        self._writes[key] = value
-
-    def delete(self, key: bytes) -> None:
-        """Buffers a deletion of the key until the commit."""
-        self._writes[key] = None
-
-    async def _commit(self) -> bool:
-        """Commits the buffered writes. Returns False on a conflict: a key that was read has changed."""
-        compares = [Compare(key, "mod", "==", 0 if kv is None else kv.mod_revision) for key, kv in self._reads.items()]
-        ops = [DeleteOp(key) if value is None else PutOp(key, value) for key, value in self._writes.items()]
-        return (await self._client.txn(compares, ops)).succeeded
-
-
-async def run_stm(client: Client, transaction: Callable[[Stm], Awaitable[T]]) -> T:
-    """Runs a function as a serializable transaction, and retries it on conflict.
-
-    Every key that the function read is compared at commit. The function may run several times, so it should have no
-    side effects except through its argument.
-
-    Args:
-        client: An etcd client.
-        transaction: The function. It reads and writes through the Stm that it receives.
-
-    Returns:
-        The result of the run that was committed.
-
-    Raises:
-        TypeError: `transaction` has other parameters.
-    """
-    check_callback("transaction", transaction, ["stm"], is_awaited=True)
-    while True:
-        stm = Stm(client)
-        result = await transaction(stm)
-        if await stm._commit():
-            return result

@@ -12,9 +12,10 @@ import pytest
 from kvcluster import AsyncCluster
 from kvcluster.client import Compare, PutOp, RangeOp, RemoteClient, connect, prefix_end
 from kvcluster.client.admin import READWRITE, Permission
-from kvcluster.client.concurrency import Election, Lock, NoLeader, NotLeader, Session, Stm, run_stm
+from kvcluster.client.concurrency import Election, Lock, NoLeader, NotLeader, Session
 from kvcluster.client.interface import TxnOp
 from kvcluster.client.namespace import Namespaced
+from kvcluster.client.stm import Stm, run_stm
 from kvcluster.client.sync import SyncClient
 from kvcluster.client.sync import connect as connect_sync
 from kvcluster.errors import (

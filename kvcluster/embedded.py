@@ -50,8 +50,11 @@ from kvcluster.client.interface import (
     RangeResult,
     WatchBatch,
     Watcher,
+    resolve_deleted_range,
+    resolve_range,
 )
 from kvcluster.client.leader import needs_leader
+from kvcluster.client.opening import opening
 from kvcluster.client.queue import WatchQueue
 from kvcluster.errors import (
     CompactedError,
@@ -324,7 +327,15 @@ class EmbeddedClient(UnaryCalls):
             kv = store.get(key)
         return GetResult(None if kv is None else _to_key_value(kv), store.revision)
 
-    async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
+    async def range(
+        self,
+        key: bytes | None = None,
+        range_end: bytes = b"",
+        *,
+        prefix: bytes | None = None,
+        **options: Unpack[RangeOptions],
+    ) -> RangeResult:
+        key, range_end = resolve_range(key, range_end, prefix)
         request = codec.build_range(key, range_end, options)
         check_range(request)
         member = await self._wait_readable(request.serializable)
@@ -382,7 +393,10 @@ class EmbeddedClient(UnaryCalls):
             return _new_tuple(PutResult, (applied.revision, None))
         return codec.decode_put(pb.PutResponse.FromString(applied.body), applied.revision)
 
-    async def delete(self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False) -> DeleteResult:
+    async def delete(
+        self, key: bytes | None = None, range_end: bytes = b"", *, prefix: bytes | None = None, prev_kv: bool = False
+    ) -> DeleteResult:
+        key, range_end = resolve_deleted_range(key, range_end, prefix)
         request = pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
         if not request.key:
             raise EmptyKeyError
@@ -475,16 +489,19 @@ class EmbeddedClient(UnaryCalls):
 
     # -- watches ----------------------------------------------------------------------------------------------------
 
+    @opening
     @checked
     async def watch(
         self,
-        key: bytes,
+        key: bytes | None = None,
         range_end: bytes = b"",
         *,
+        prefix: bytes | None = None,
         start_revision: int = 0,
         prev_kv: bool = False,
         progress_notify: bool = False,
     ) -> Watcher:
+        key, range_end = resolve_range(key, range_end, prefix)
         # The message rejects a revision beyond 64 bits, as in the remote client.
         request = pb.WatchCreateRequest(key=key or b"\x00", range_end=range_end, start_revision=start_revision)
         watcher = EmbeddedWatcher(self._unregister, request.key, request.range_end, request.start_revision, prev_kv)

@@ -2,14 +2,14 @@
 
     from kvcluster.client import connect
 
-    async with await connect("http://127.0.0.1:2379") as client:
+    async with connect("http://127.0.0.1:2379") as client:
         await client.put(b"k", b"v")
-        async for batch in await client.watch(b"k", start_revision=1):
-            print(batch.events)
-            break
+        async with client.watch(b"k", start_revision=1) as watcher:
+            print((await anext(watcher)).events)
 
-calls             all RPCs as methods        concurrency   locks, elections, software transactional memory
+calls             all RPCs as methods        concurrency   locks and elections
 namespace         keys under a prefix        sync          blocking client for code without an event loop
+stm               software transactional memory
 
 Read interface.py first: the embedded client (kvcluster.embedded) shares its protocol and types. Modules are imported
 lazily, because the embedded client needs only the interface. This package exports what the API server and the load tester

@@ -30,6 +30,8 @@ from kvcluster.client.interface import (
     RangeResult,
     Status,
     TxnResult,
+    resolve_deleted_range,
+    resolve_range,
 )
 from kvcluster.errors import LeaseNotFoundError
 from kvcluster.support.configuration.argument_types import check_choice, checked
@@ -72,7 +74,15 @@ class UnaryCalls(Client):
         result = await self.range(key, revision=revision, serializable=serializable)
         return GetResult(result.kvs[0] if result.kvs else None, result.revision)
 
-    async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
+    async def range(
+        self,
+        key: bytes | None = None,
+        range_end: bytes = b"",
+        *,
+        prefix: bytes | None = None,
+        **options: Unpack[RangeOptions],
+    ) -> RangeResult:
+        key, range_end = resolve_range(key, range_end, prefix)
         response = await self._read("KV/Range", pb.RangeResponse, codec.build_range(key, range_end, options))
         return codec.decode_range(response, response.header.revision)
 
@@ -82,7 +92,10 @@ class UnaryCalls(Client):
         response = pb.PutResponse.FromString(await self._send("KV/Put", request))
         return codec.decode_put(response, response.header.revision)
 
-    async def delete(self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False) -> DeleteResult:
+    async def delete(
+        self, key: bytes | None = None, range_end: bytes = b"", *, prefix: bytes | None = None, prev_kv: bool = False
+    ) -> DeleteResult:
+        key, range_end = resolve_deleted_range(key, range_end, prefix)
         request = pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
         response = pb.DeleteRangeResponse.FromString(await self._send("KV/DeleteRange", request))
         return codec.decode_delete(response, response.header.revision)

@@ -13,6 +13,8 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, Protocol, Self, TypedDict, Unpack
 
+from kvcluster.client.opening import Opening
+
 
 class KeyValue(NamedTuple):
     """One version of a key (etcd's mvccpb.KeyValue).
@@ -74,7 +76,7 @@ class RangeOptions(TypedDict, total=False):
 
 
 class GetResult(NamedTuple):
-    """The result of `get`.
+    """The result of `get`. It is false if the key does not exist; an empty value is true.
 
     Attributes:
         kv: The key-value pair, or None if the key does not exist.
@@ -84,9 +86,12 @@ class GetResult(NamedTuple):
     kv: KeyValue | None
     revision: int
 
+    def __bool__(self) -> bool:
+        return self.kv is not None
+
 
 class RangeResult(NamedTuple):
-    """The result of `range`.
+    """The result of `range`. It is false if `count` is 0.
 
     Attributes:
         kvs: The key-value pairs, in key order unless sorted otherwise.
@@ -99,6 +104,9 @@ class RangeResult(NamedTuple):
     count: int  # type: ignore[assignment]  # hides tuple.count, which is of no use here
     more: bool
     revision: int
+
+    def __bool__(self) -> bool:
+        return self.count > 0
 
 
 class PutResult(NamedTuple):
@@ -114,7 +122,7 @@ class PutResult(NamedTuple):
 
 
 class DeleteResult(NamedTuple):
-    """The result of `delete`.
+    """The result of `delete`. It is false if no key was deleted.
 
     Attributes:
         deleted: The number of deleted keys.
@@ -126,9 +134,12 @@ class DeleteResult(NamedTuple):
     revision: int
     prev_kvs: list[KeyValue]
 
+    def __bool__(self) -> bool:
+        return self.deleted > 0
+
 
 class PutIfResult(NamedTuple):
-    """The result of `put_if` and `delete_if`.
+    """The result of `put_if` and `delete_if`. It is false if there was a conflict.
 
     Attributes:
         succeeded: False if the key had a different mod_revision.
@@ -139,6 +150,9 @@ class PutIfResult(NamedTuple):
     succeeded: bool
     revision: int
     kv: KeyValue | None = None
+
+    def __bool__(self) -> bool:
+        return self.succeeded
 
 
 class Compare(NamedTuple):
@@ -228,7 +242,7 @@ Op = PutOp | DeleteOp | RangeOp | TxnOp
 
 
 class TxnResult(NamedTuple):
-    """The result of `txn`.
+    """The result of `txn`. It is false if a condition did not hold.
 
     Attributes:
         succeeded: Whether all conditions held.
@@ -239,6 +253,9 @@ class TxnResult(NamedTuple):
     succeeded: bool
     revision: int
     results: list[PutResult | DeleteResult | RangeResult | TxnResult]
+
+    def __bool__(self) -> bool:
+        return self.succeeded
 
 
 class WatchBatch(NamedTuple):
@@ -318,7 +335,7 @@ class Watcher(Protocol):
 
     Example:
 
-        async with await client.watch(b"state") as watcher:
+        async with client.watch(b"state") as watcher:
             await client.put(b"state", b"ready")
             async for batch in watcher:
                 print(batch.events)
@@ -357,7 +374,7 @@ class Client(Protocol):
 
     Example:
 
-        async with await kvcluster.connect("http://127.0.0.1:2379") as client:
+        async with kvcluster.connect("http://127.0.0.1:2379") as client:
             await client.put(b"greeting", b"hello")
             response = await client.get(b"greeting")
             assert response.kv.value == b"hello"
@@ -377,12 +394,20 @@ class Client(Protocol):
             The key-value pair, if it exists, and the store's revision.
         """
 
-    async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
+    async def range(
+        self,
+        key: bytes | None = None,
+        range_end: bytes = b"",
+        *,
+        prefix: bytes | None = None,
+        **options: Unpack[RangeOptions],
+    ) -> RangeResult:
         """Reads a range of keys.
 
         Args:
             key: The start of the range.
-            range_end: The exclusive end of the range. See `prefix_end`.
+            range_end: The exclusive end of the range. Empty for a single key.
+            prefix: Read all keys that begin with it, instead of `key` and `range_end`. b"" selects all keys.
             **options: The revision, limit, sort order and filters. See RangeOptions.
 
         Returns:
@@ -405,16 +430,22 @@ class Client(Protocol):
             LeaseNotFoundError: The lease expired or was revoked.
         """
 
-    async def delete(self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False) -> DeleteResult:
+    async def delete(
+        self, key: bytes | None = None, range_end: bytes = b"", *, prefix: bytes | None = None, prev_kv: bool = False
+    ) -> DeleteResult:
         """Deletes a key or a range of keys.
 
         Args:
             key: The key, or the start of the range.
             range_end: The exclusive end of the range. Empty for a single key.
+            prefix: Delete all keys that begin with it, instead of `key` and `range_end`.
             prev_kv: Also return the deleted pairs.
 
         Returns:
             The number of deleted keys, and the revision.
+
+        Raises:
+            ValueError: The prefix is empty, which would delete all keys.
         """
 
     async def txn(
@@ -469,26 +500,29 @@ class Client(Protocol):
 
     # -- Watch --------------------------------------------------------------------------------------------------------
 
-    async def watch(
+    def watch(
         self,
-        key: bytes,
+        key: bytes | None = None,
         range_end: bytes = b"",
         *,
+        prefix: bytes | None = None,
         start_revision: int = 0,
         prev_kv: bool = False,
         progress_notify: bool = False,
-    ) -> Watcher:
+    ) -> Opening[Watcher]:
         """Opens a watch. It returns once the server has confirmed it, so no later change is missed.
 
         Args:
             key: The key, or the start of the range.
             range_end: The exclusive end of the range. Empty for a single key.
+            prefix: Watch all keys that begin with it, instead of `key` and `range_end`. b"" selects all keys.
             start_revision: The first revision to report. 0 means the next one.
             prev_kv: Include the previous version in each event.
             progress_notify: Also deliver periodic progress notifications.
 
         Returns:
-            The watcher. Close it, or use it with `async with`.
+            The watcher. `async with client.watch(…)` closes it at the end of the block. After `await client.watch(…)`,
+            close it yourself.
         """
 
     # -- Lease: keys that are attached to a lease are deleted when it expires or is revoked ---------------------------
@@ -560,3 +594,23 @@ def prefix_end(prefix: bytes) -> bytes:
         if prefix[index] < 0xFF:
             return prefix[:index] + bytes([prefix[index] + 1])
     return b"\x00"
+
+
+def resolve_range(key: bytes | None, range_end: bytes, prefix: bytes | None) -> tuple[bytes, bytes]:
+    """Returns the `key` and `range_end` of a call that has either those or a prefix. Raises TypeError otherwise."""
+    if prefix is None:
+        if key is None:
+            raise TypeError("either key or prefix is required")
+        return key, range_end
+    if not isinstance(prefix, bytes):
+        raise TypeError(f'prefix must be bytes, as in prefix=b"jobs/", not {type(prefix).__name__}')
+    if key is not None or range_end:
+        raise TypeError("prefix cannot be combined with key or range_end")
+    return prefix or b"\x00", prefix_end(prefix)
+
+
+def resolve_deleted_range(key: bytes | None, range_end: bytes, prefix: bytes | None) -> tuple[bytes, bytes]:
+    """Like `resolve_range`, but raises ValueError for an empty prefix, which is usually a variable that was not set."""
+    if prefix == b"":
+        raise ValueError(r'an empty prefix would delete all keys; if you mean that, use delete(b"\0", b"\0")')
+    return resolve_range(key, range_end, prefix)

@@ -35,8 +35,11 @@ from kvcluster.client.interface import (
     WatchBatch,
     Watcher,
     prefix_end,
+    resolve_deleted_range,
+    resolve_range,
 )
 from kvcluster.client.keepalive import wait_stopped
+from kvcluster.client.opening import opening
 from kvcluster.errors import EmptyKeyError
 
 _END_OF_KEYS = b"\x00"
@@ -112,8 +115,16 @@ class Namespaced:
         response = await self._client.get(self._add_prefix(key, b"")[0], revision=revision, serializable=serializable)
         return response._replace(kv=self._strip_optional(response.kv))
 
-    async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
+    async def range(
+        self,
+        key: bytes | None = None,
+        range_end: bytes = b"",
+        *,
+        prefix: bytes | None = None,
+        **options: Unpack[RangeOptions],
+    ) -> RangeResult:
         """Reads a range of keys within the namespace, like `Client.range`."""
+        key, range_end = resolve_range(key, range_end, prefix)
         result: RangeResult = self._strip_result(await self._client.range(*self._add_prefix(key, range_end), **options))
         return result
 
@@ -124,8 +135,11 @@ class Namespaced:
         )
         return result
 
-    async def delete(self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False) -> DeleteResult:
+    async def delete(
+        self, key: bytes | None = None, range_end: bytes = b"", *, prefix: bytes | None = None, prev_kv: bool = False
+    ) -> DeleteResult:
         """Deletes a key or a range of keys within the namespace, like `Client.delete`."""
+        key, range_end = resolve_deleted_range(key, range_end, prefix)
         result: DeleteResult = self._strip_result(
             await self._client.delete(*self._add_prefix(key, range_end), prev_kv=prev_kv)
         )
@@ -152,16 +166,19 @@ class Namespaced:
 
     # ---- watches and leases ----
 
+    @opening
     async def watch(
         self,
-        key: bytes,
+        key: bytes | None = None,
         range_end: bytes = b"",
         *,
+        prefix: bytes | None = None,
         start_revision: int = 0,
         prev_kv: bool = False,
         progress_notify: bool = False,
     ) -> Watcher:
         """Opens a watch within the namespace, like `Client.watch`. Events have keys without the prefix."""
+        key, range_end = resolve_range(key, range_end, prefix)
         watcher = await self._client.watch(
             *self._add_prefix(key, range_end),
             start_revision=start_revision,

@@ -1,6 +1,6 @@
 """The gRPC client for any etcd v3 server, with failover and retries.
 
-    async with await connect("http://127.0.0.1:2379,http://127.0.0.1:22379") as client:
+    async with connect("http://127.0.0.1:2379,http://127.0.0.1:22379") as client:
         await client.put(b"k", b"v")
 
 All calls go to the current endpoint. If that endpoint fails, the client fails over to the next. Reads are then retried.
@@ -24,8 +24,9 @@ from kvcluster.client.calls import UnaryCalls
 from kvcluster.client.channel import Channel
 from kvcluster.client.endpoints import TlsConfig
 from kvcluster.client.errors import TOKEN_ERRORS
-from kvcluster.client.interface import Watcher
+from kvcluster.client.interface import Watcher, resolve_range
 from kvcluster.client.leader import needs_leader
+from kvcluster.client.opening import opening
 from kvcluster.client.pool import ChannelPool, build_pool
 from kvcluster.client.retry import call_hedged, call_with_retry
 from kvcluster.client.watch import WatchSession
@@ -42,6 +43,7 @@ DEFAULT_TIMEOUT_S = 7.0
 """The timeout of one call, including retries. It equals etcd's request timeout: 5 s + 2 election timeouts."""
 
 
+@opening
 @checked
 async def connect(
     endpoints: str | Sequence[str],
@@ -68,7 +70,7 @@ async def connect(
         tls: The certificate files for https endpoints. With them, "host:port" means https.
 
     Returns:
-        The client. Close it, or use it as a context manager.
+        The client. `async with connect(…)` closes it at the end of the block. After `await connect(…)`, close it yourself.
 
     Raises:
         ConfigError: An endpoint or a file is invalid.
@@ -93,7 +95,7 @@ class RemoteClient(UnaryCalls):
 
     Example:
 
-        async with await connect("http://127.0.0.1:2379") as client:
+        async with connect("http://127.0.0.1:2379") as client:
             await client.put(b"greeting", b"hello")
             response = await client.get(b"greeting")
             assert response.kv.value == b"hello"
@@ -169,16 +171,19 @@ class RemoteClient(UnaryCalls):
         async for chunk in receive_snapshot(await self._find_channel()):
             yield chunk
 
+    @opening
     @checked
     async def watch(
         self,
-        key: bytes,
+        key: bytes | None = None,
         range_end: bytes = b"",
         *,
+        prefix: bytes | None = None,
         start_revision: int = 0,
         prev_kv: bool = False,
         progress_notify: bool = False,
     ) -> Watcher:
+        key, range_end = resolve_range(key, range_end, prefix)
         return await self._watches.open(key, range_end, start_revision, prev_kv, progress_notify, self.timeout_s)
 
 

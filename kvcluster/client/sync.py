@@ -14,11 +14,15 @@ The client is thread-safe. It raises the same errors as RemoteClient.
 
 from __future__ import annotations
 
+import asyncio
 import inspect
+from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
+from contextlib import suppress
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
+from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import WatchBatch, Watcher
 from kvcluster.client.remote import RemoteClient
 from kvcluster.client.remote import connect as connect_async
@@ -62,6 +66,10 @@ class SyncWatcher:
     def __init__(self, thread: LoopThread, watcher: Watcher) -> None:
         self._thread = thread
         self._inner = watcher
+        self._received: deque[WatchBatch] = deque()
+        """The next batch. It waits here, and not in the result of a call, because Ctrl-C discards that result."""
+        self._receiving = asyncio.Lock()
+        """Keeps a call from overlapping with an interrupted one that is still ending."""
 
     def __enter__(self) -> Self:
         return self
@@ -79,20 +87,38 @@ class SyncWatcher:
         return batch
 
     def next(self, timeout_s: float | None = None) -> WatchBatch | None:
-        """Returns the next batch, or None after `close`. Raises TimeoutError or CompactedError."""
+        """Returns the next batch, or None after the watcher or its client was closed.
 
-        async def receive() -> WatchBatch | None:
-            try:
-                batch: WatchBatch = await self._inner.__anext__()
-                return batch
-            except StopAsyncIteration:
-                return None
+        Args:
+            timeout_s: How long to wait, in seconds. With 0, it returns only a batch that has already arrived.
 
-        batch: WatchBatch | None = self._thread.run_within(timeout_s, receive)
-        return batch
+        Raises:
+            TimeoutError: No batch arrived in time. The watch stays open, and loses no event.
+            CompactedError: The next revision has been compacted.
+        """
+        with suppress(ClientClosedError):
+            while self._thread.run(self._receive, timeout_s):
+                with suppress(IndexError):  # another thread took the batch
+                    return self._received.popleft()
+        return None
+
+    async def _receive(self, timeout_s: float | None) -> bool:
+        """Waits until `_received` has a batch. Returns False if the watch is closed."""
+        async with asyncio.timeout(timeout_s), self._receiving:
+            if not self._received:
+                try:
+                    self._received.append(await self._inner.__anext__())
+                except StopAsyncIteration:
+                    return False
+        return True
+
+    def close(self) -> None:
+        """Cancels the watch. It does nothing if the watcher or its client is already closed."""
+        with suppress(ClientClosedError):
+            self._thread.run(self._inner.close)
+        self._received.clear()
 
     request_progress = blocking(RemoteWatcher.request_progress)
-    close = blocking(RemoteWatcher.close)
 
 
 class SyncClient:
@@ -123,9 +149,10 @@ class SyncClient:
     @checked
     def watch(
         self,
-        key: bytes,
+        key: bytes | None = None,
         range_end: bytes = b"",
         *,
+        prefix: bytes | None = None,
         start_revision: int = 0,
         prev_kv: bool = False,
         progress_notify: bool = False,
@@ -135,6 +162,7 @@ class SyncClient:
         Args:
             key: The key, or the start of the range.
             range_end: The exclusive end of the range. Empty for a single key.
+            prefix: Watch all keys that begin with it, instead of `key` and `range_end`. b"" selects all keys.
             start_revision: The first revision to report. 0 means the next one.
             prev_kv: Include the previous version in each event.
             progress_notify: Also deliver periodic progress notifications.
@@ -143,7 +171,7 @@ class SyncClient:
             The watcher. Close it, or use it in a `with` statement.
         """
         options = {"start_revision": start_revision, "prev_kv": prev_kv, "progress_notify": progress_notify}
-        return SyncWatcher(self._thread, self._thread.run(self._inner.watch, key, range_end, **options))
+        return SyncWatcher(self._thread, self._thread.run(self._inner.watch, key, range_end, prefix=prefix, **options))
 
     get = blocking(RemoteClient.get)
     range = blocking(RemoteClient.range)
@@ -197,7 +225,7 @@ class SyncClient:
 def _blocking_form(function: Callable[P, Coroutine[Any, Any, RemoteClient]]) -> Callable[P, SyncClient]:
     @wraps(function)
     def connect(*arguments: P.args, **options: P.kwargs) -> SyncClient:
-        thread = LoopThread("kvcluster client")
+        thread = LoopThread("kvcluster client", build_stopped_error=lambda _: ClientClosedError())
         try:
             return SyncClient(thread, thread.run(function, *arguments, **options))
         except BaseException:

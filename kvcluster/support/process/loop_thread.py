@@ -55,6 +55,7 @@ class LoopThread:
         stop_timeout_s: The deadline of `stop`, in seconds. A call raises TimeoutError if a callback blocks the loop that long.
         on_blocked: Called in the stopping thread if the loop is blocked at that deadline or has died, to release what it can.
         before_call: Awaited in the loop before each call.
+        build_stopped_error: Builds the error of a call during or after the stop, from a message.
 
     Attributes:
         unstarted_calls: The calls whose results are still to be entered or awaited, of all objects that use this thread.
@@ -68,6 +69,7 @@ class LoopThread:
         stop_timeout_s: float = STOP_TIMEOUT_S,
         on_blocked: Callable[[], object] = lambda: None,
         before_call: Callable[[], Awaitable[object]] | None = None,
+        build_stopped_error: Callable[[str], Exception] = RuntimeError,
     ) -> None:
         self.name = name
         self.stop_timeout_s = stop_timeout_s
@@ -77,6 +79,7 @@ class LoopThread:
         self._loop_factory = loop_factory
         self._on_blocked = on_blocked
         self._before_call = before_call
+        self._build_stopped_error = build_stopped_error
         self._executor = DaemonExecutor(name)
         self._thread: threading.Thread | None = None
         self._pid = 0
@@ -115,7 +118,7 @@ class LoopThread:
         elif self._fatal_error is not None:
             raise self._build_death_error()
         elif not self.is_running:
-            raise RuntimeError(f"{self.name} was stopped; start another one")
+            raise self._build_stopped_error(f"{self.name} was stopped; start another one")
         return self.loop
 
     def _run_loop(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -214,18 +217,6 @@ class LoopThread:
             while not _is_done_within(future, PROBE_S):
                 self._check_not_blocked()
             return future.result()
-        except BaseException:
-            future.cancel()
-            raise
-
-    def run_within(
-        self, limit_s: float | None, function: Callable[..., Any], /, *arguments: Any, **options: Any
-    ) -> Any:
-        """Calls a function like `run`, but cancels it and raises TimeoutError after `limit_s` seconds."""
-        self._check_other_thread()
-        future = self.submit(function, *arguments, **options)
-        try:
-            return future.result(limit_s)
         except BaseException:
             future.cancel()
             raise
@@ -332,7 +323,7 @@ class LoopThread:
         except BaseException as failure:
             error = failure
 
-        self.interrupt(RuntimeError(f"{self.name} was stopped during this call"))
+        self.interrupt(self._build_stopped_error(f"{self.name} was stopped during this call"))
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
         for task in tasks.difference(self._calls):
             task.cancel()

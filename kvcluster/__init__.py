@@ -65,6 +65,7 @@ __all__ = [
     "Namespaced",
     "NoLeader",
     "NotLeader",
+    "Opening",
     "Permission",
     "ProcessCluster",
     "PutIfResult",

@@ -40,6 +40,7 @@ from kvcluster.client.keepalive import KeepAlive as KeepAlive
 from kvcluster.client.keepalive import LeaseLost as LeaseLost
 from kvcluster.client.keepalive import keep_alive as keep_alive
 from kvcluster.client.namespace import Namespaced as Namespaced
+from kvcluster.client.opening import Opening as Opening
 from kvcluster.client.remote import RemoteClient as RemoteClient
 from kvcluster.client.remote import connect as connect
 from kvcluster.client.stm import Stm as Stm

@@ -19,6 +19,12 @@ class Opening(Coroutine[Any, Any, Resource]):
     """A call that opens a client or a watch. With `async with`, the end of the block closes it; with `await`, you do.
 
     It is a coroutine, so `asyncio.create_task` accepts it too.
+
+    Example:
+
+        async with client.watch(prefix=b"jobs/") as watcher:
+            await client.put(b"jobs/1", b"new")
+            batch = await anext(watcher)
     """
 
     def __init__(self, call: Coroutine[Any, Any, Resource]) -> None:
@@ -35,12 +41,15 @@ class Opening(Coroutine[Any, Any, Resource]):
         return self._call.__await__()
 
     def send(self, value: Any) -> Any:
+        """Resumes the call, as for any coroutine."""
         return self._call.send(value)
 
     def throw(self, *error: Any) -> Any:
+        """Raises an error in the call, as for any coroutine."""
         return self._call.throw(*error)
 
     def close(self) -> None:
+        """Discards the call, as for any coroutine."""
         self._call.close()
 
 

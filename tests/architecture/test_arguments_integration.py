@@ -161,7 +161,7 @@ VALID = {
     "config": scheduler.SchedulerConfig(), "type": "READ",
 }  # fmt: skip
 """Values for the required parameters, by name."""
-ALSO_NEEDED = {"fence": {"user": "alice"}, "explore": {"scenario": print}}
+ALSO_NEEDED = {"fence": {"user": "alice"}, "explore": {"scenario": print}, "range": {"key": b"a"}}
 """Optional parameters without which a method fails for another reason."""
 
 USES: dict[type, Callable[[Any], Any]] = {

@@ -11,10 +11,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
 
+from google.protobuf.message import DecodeError
+
+from kvcluster import pb
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.tokens import AuthenticatedConnection, Done, MetadataConnection, Token
 from kvcluster.client import Channel, Endpoint, open_channel, parse_endpoints
 from kvcluster.errors import AuthFailedError, ConnectionLostError, KvClusterError
+from kvcluster.support.encoding.varints import read_varint
 from kvcluster.support.security.tls import build_grpc_client_context
 from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, Pipeline, WireLimits
 
@@ -22,6 +26,7 @@ RANGE = "/etcdserverpb.KV/Range"
 STATUS = "/etcdserverpb.Maintenance/Status"
 CONNECT_TIMEOUT_S = 5.0
 """It allows for two retransmitted SYNs (after 1 and 3 s), when many connections open at once. Then the attempt fails."""
+_REVISION_TAG = b"\x18"
 
 
 class LoadError(KvClusterError):
@@ -41,17 +46,29 @@ class BenchChannel:
         channel: The underlying channel, for its callbacks. Calls made directly on it have no token.
         connection: Sends unary calls.
         endpoint_index: The place of its endpoint in the plan.
+        opened_s: When it was opened, on the clock of the event loop.
         tls_context: The context for further connections of the run, or None if no endpoint has TLS.
     """
 
     def __init__(
         self, channel: Channel, token: Token | None, endpoint_index: int, tls_context: ssl.SSLContext | None
     ) -> None:
+        self.opened_s = asyncio.get_running_loop().time()
         self.tls_context = tls_context
         self.endpoint_index = endpoint_index
         self.channel = channel
         self._token = token
         self.connection = self.authenticate(channel.connection)
+
+    @property
+    def ends_gracefully(self) -> bool:
+        """Whether the connection accepts no more calls, without an error. A proxy may only want to replace it."""
+        connection = self.channel.connection
+        return connection.is_draining and not connection.has_goaway_error
+
+    def has_refused(self, outcome: Outcome) -> bool:
+        """Returns whether a call was above the last ID of a GOAWAY. It then had no effect (RFC 9113, section 8.7)."""
+        return not outcome.was_sent and self.channel.connection.is_draining
 
     def authenticate(self, transport: MetadataConnection) -> UnaryConnection:
         """Returns a connection that sends calls with the token over `transport`, which belongs to this channel."""
@@ -94,7 +111,7 @@ class BenchChannel:
         token = self._token
         if token is None:
             return
-        outcome = await self._wait(lambda done: token.renew(self.channel.connection, done), timeout_s)
+        outcome = await self.wait_for(lambda done: token.renew(self.channel.connection, done), timeout_s)
         if outcome.details == AuthFailedError.message:
             raise LoadError(f"{self.channel.endpoint}: authentication failed: the user name or the password is wrong")
         if not outcome.ok:
@@ -102,9 +119,10 @@ class BenchChannel:
 
     async def call(self, path: str, request: bytes, timeout_s: float) -> Outcome:
         """Sends one request and returns its outcome. Raises LoadError if no response arrives in time."""
-        return await self._wait(lambda done: self.connection.call_unary(path, request, done), timeout_s)
+        return await self.wait_for(lambda done: self.connection.call_unary(path, request, done), timeout_s)
 
-    async def _wait(self, start: Callable[[Done], object], timeout_s: float) -> Outcome:
+    async def wait_for(self, start: Callable[[Done], object], timeout_s: float) -> Outcome:
+        """Returns the outcome of the call that `start` begins. Raises LoadError if no response arrives in time."""
         completed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
 
         def done(outcome: Outcome) -> None:
@@ -120,6 +138,29 @@ class BenchChannel:
 
     def close(self) -> None:
         self.channel.close()
+
+
+class RevisionReader:
+    """Reads the revisions of etcd's responses.
+
+    A member's responses are equal up to their revision. Reading only that costs half as much as protobuf.
+    """
+
+    def __init__(self) -> None:
+        self._before_revision = b""
+
+    def read(self, response: bytes) -> int:
+        """Returns the revision in the header of a response, or 0 if it has none."""
+        try:
+            if self._before_revision and response.startswith(self._before_revision):
+                return read_varint(response, len(self._before_revision))[0]
+            header = pb.CompactionResponse.FromString(response).header  # it has only the field that all responses have
+        except (DecodeError, IndexError, OverflowError):
+            return 0
+        ids = pb.ResponseHeader(cluster_id=header.cluster_id, member_id=header.member_id).SerializeToString()
+        if header.revision:
+            self._before_revision = response[:2] + ids + _REVISION_TAG
+        return int(header.revision)
 
 
 def build_tls_context(plan: Plan) -> ssl.SSLContext | None:

@@ -11,14 +11,15 @@ No two writes of a run have the same stamp, so a stamp identifies a write.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
+from kvcluster.bench.durability import Durability
 from kvcluster.bench.engine.deliveries import Batch, Deliveries, Watcher
 from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, Event
 from kvcluster.bench.engine.lists import Listed
 from kvcluster.bench.model import Model, Readers, Watchers, Writers
-from kvcluster.bench.outage_rule import Outage, find_check_interval_s
+from kvcluster.bench.outage_rule import SILENT_CHECKS, MemberFailed, Outage, find_check_interval_s
 from kvcluster.bench.plan import Plan
 from kvcluster.support.process.tasks import Tasks
 
@@ -66,6 +67,7 @@ class DriverContext:
         interrupt: Ends the run early, for this reason.
         count: Adds 1 to the counter with this name, such as "relists". The result has the sum of all workers.
         member_failed: Reports a lost connection, which the driver replaces (outage_rule.py): (endpoint's index, reason).
+        durability: What the store has acknowledged to this process.
     """
 
     plan: Plan
@@ -74,7 +76,8 @@ class DriverContext:
     fail: Callable[[str], object]
     interrupt: Callable[[str], object]
     count: Callable[[str], object]
-    member_failed: Callable[[int, str], object]
+    member_failed: MemberFailed
+    durability: Durability = field(default_factory=Durability)
 
 
 class WatchGroup(Protocol):

@@ -299,6 +299,7 @@ class WatchResult(Record):
     """The deliveries of a watch test.
 
     Attributes:
+        watchers_by_endpoint: How many watchers had their last watch on each server. They do not return after a failover.
         sent: The writes that were due.
         puts: The writes that the server acknowledged.
         partial_outage: A kind, a namespace or an entry of `writers` whose writes have all failed from some point on.
@@ -327,6 +328,7 @@ class WatchResult(Record):
 
     watchers: int = 0
     streams: int = 0
+    watchers_by_endpoint: dict[str, int] = field(default_factory=dict)
     sent: int = 0
     puts: int = 0
     puts_per_s: float = 0.0

@@ -1,6 +1,6 @@
 """The named metrics of a result, as used in reports, in comparisons and in --fail-if.
 
-throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
+throughput  mb_per_s  errors  incidents  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
 watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  puts_per_s
             wrong  undelivered  wrong_lists  foreign_events  compacted  compacted_events  terminated  relists
             sync_p50_ms  sync_ms  write_p50_ms  write_p99_ms, and the same for read, watch_open, healthy and slow
@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from kvcluster.bench.claims import BenchStatement
 from kvcluster.bench.doubts import collect_doubts
 from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WATCH_OPENS, WRITES, WatchResult
+from kvcluster.bench.plan import CLIENT_WORKLOAD
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 from kvcluster.support.claims import Claim
@@ -38,7 +39,8 @@ _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
 _CLIENT_FAULT_COUNTS = {"unanswered", "orphans", "lossy_incidents", "open_watches_max", "open_watches_growth"}
 FAULT_COUNTS = frozenset(
-    {"errors", "lost", "duplicates", "out_of_order", "wrong", "undelivered", "wrong_lists"} | _CLIENT_FAULT_COUNTS
+    {"errors", "incidents", "lost", "duplicates", "out_of_order", "wrong", "undelivered", "wrong_lists"}
+    | _CLIENT_FAULT_COUNTS
 )
 """The counts that a slow host does not raise for a correct server or client. Doubts about a run apply to all others."""
 SERIES_METRICS = {
@@ -105,6 +107,7 @@ METRICS: dict[str, Metric] = {
     "throughput": Metric("throughput", "/s", "more"),
     "mb_per_s": Metric("bytes moved", "MB/s", "more"),
     "errors": Metric("errors", "", "less"),
+    "incidents": Metric("failures of members", "", "less"),
     **{f"{name}_ms": Metric(f"latency {name}", "ms", "less") for name in LATENCIES},
     "write_p50_ms": Metric("latency of writes, p50", "ms", "less"),
     "write_p99_ms": Metric("latency of writes, p99", "ms", "less"),
@@ -147,6 +150,8 @@ METRICS: dict[str, Metric] = {
 def metrics_of(result: Result) -> dict[str, float]:
     """Returns the metrics of a result, in the order of METRICS."""
     metrics: dict[str, Any] = {"throughput": result.throughput, "mb_per_s": result.mb_per_s, "errors": result.errors}
+    if result.workload != CLIENT_WORKLOAD:  # its server is a fake cluster, whose only incidents are planned
+        metrics["incidents"] = len(result.incidents)
     for name in LATENCIES:
         metrics[f"{name}_ms"] = result.latency_ms[name]
     for name, series in result.series.items():

@@ -28,7 +28,7 @@ from kvcluster.bench.measurements import (
     WatchResult,
     find_tightest_quota,
 )
-from kvcluster.bench.outage_rule import SAME_FAILURE_S
+from kvcluster.bench.outage_rule import Move
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recording, merge, merge_histograms, merge_series
 from kvcluster.bench.records import Record, RecordError, to_json
@@ -195,7 +195,7 @@ class WorkerResult:
     waited_share: float = 0.0
     longest_delay_s: float = 0.0
     interrupted: str | None = None
-    moves: Sequence[tuple[float, int, str]] = ()
+    moves: Sequence[Move] = ()
     extra: Any = None
     cpu_quotas: Sequence[CpuQuota] = ()
     clock_offset: ClockOffset = SAME_CLOCK
@@ -266,7 +266,7 @@ def build_result(
         server_metrics=list(server_metrics),
         watch=watch,
         incidents=incidents,
-        notes=[f"Incident at {incident.s:.2f} s: {incident.name}." for incident in incidents],
+        notes=_describe_incidents(incidents, watch),
         interrupted=interrupted,
         has_lost_worker=has_lost_worker,
         histogram=merge_histograms(recordings).encode(),
@@ -285,14 +285,22 @@ def _list_incidents(workers: Sequence[WorkerResult]) -> list[ScenarioStep]:
     """Returns one incident for all connections that have left an endpoint at about the same time."""
     moves = []
     for worker in workers:
-        moves += [(time_s - worker.begun_s, endpoint, reason) for time_s, endpoint, reason in worker.moves]
+        moves += [move._replace(time_s=move.time_s - worker.begun_s) for move in worker.moves]
     incidents = []
     failed_s: dict[int, float] = {}
-    for time_s, endpoint, reason in sorted(moves):
-        if endpoint not in failed_s or time_s - failed_s[endpoint] > SAME_FAILURE_S:
-            failed_s[endpoint] = time_s
-            incidents.append(ScenarioStep(name=reason, s=round(time_s, 3)))
+    for move in sorted(moves):
+        if move.endpoint not in failed_s or not move.belongs_to(failed_s[move.endpoint]):
+            failed_s[move.endpoint] = move.time_s
+            incidents.append(ScenarioStep(name=move.reason, s=round(move.time_s, 3)))
     return incidents
+
+
+def _describe_incidents(incidents: Sequence[ScenarioStep], watch: WatchResult | None) -> list[str]:
+    notes = [f"Incident at {incident.s:.2f} s: {incident.name}." for incident in incidents]
+    if incidents and watch is not None and watch.watchers_by_endpoint:
+        shares = [f"{count:,} on {endpoint}" for endpoint, count in watch.watchers_by_endpoint.items()]
+        notes.append(f"Watchers at the end: {', '.join(shares)}.")
+    return notes
 
 
 def _find_clock_doubts(workers: Sequence[WorkerResult], uncertainty_ns: int) -> list[str]:

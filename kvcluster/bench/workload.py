@@ -10,6 +10,8 @@ from collections.abc import Callable
 from typing import Any
 
 from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset
+from kvcluster.bench.durability import Durability
+from kvcluster.bench.outage_rule import Move
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 
@@ -54,17 +56,17 @@ class WorkerContext:
         self.inbox: asyncio.Queue[Any] = asyncio.Queue()
         self.stop = asyncio.Event()
         self.interrupted: str | None = None
-        self.moves: list[tuple[float, int, str]] = []
-        """The time, the index of the endpoint and the reason, for each connection that was left."""
+        self.durability = Durability()
+        self.moves: list[Move] = []
         self.begin_measurement: Callable[[], object] = recorder.begin
         """Discards what was measured so far. A workload calls it at the end of its warm-up."""
         self.now = clock_of(plan, clock_offset)
         self.now_ns = _nanosecond_clock_of(plan, clock_offset)
 
-    def member_failed(self, endpoint: int, reason: str) -> None:
+    def member_failed(self, endpoint: int, reason: str, drained_age_s: float = 0.0) -> None:
         """Records that a connection to the endpoint with this index is being replaced."""
         if len(self.moves) < MAX_MOVES:
-            self.moves.append((self.now(), endpoint, reason))
+            self.moves.append(Move(self.now(), endpoint, reason, drained_age_s))
 
     def interrupt(self, reason: str) -> None:
         """Stops the run early; the result contains what was measured until now."""

@@ -138,6 +138,8 @@ class ClientConnection(Http2Handler):
         self.limits = limits
         self.is_draining = False
         """Whether the server accepts no more calls, or all stream ids are used."""
+        self.has_goaway_error = False
+        """Whether a GOAWAY had an error code. Otherwise a connection that is draining ends gracefully."""
         self.pipeline: Any = None
         """The pipeline.Pipeline that has taken over the input, if any. Its calls are not in `http2.streams`."""
         self._next_id = 1
@@ -369,6 +371,8 @@ class ClientConnection(Http2Handler):
     def on_goaway(self, last_stream_id: int, code: int, details: str) -> None:
         """Fails the calls above `last_stream_id`, which the server has not processed. Earlier calls can finish."""
         self.is_draining = True
+        if code != frames.NO_ERROR:
+            self.has_goaway_error = True
         for stream in [stream for id, stream in self.http2.streams.items() if id > last_stream_id]:
             self.http2.forget(stream)
             stream._finish(Outcome(codes.UNAVAILABLE, f"the server is going away: {details}", was_sent=False))

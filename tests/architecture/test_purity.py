@@ -56,6 +56,7 @@ DECIDING = [
     "apiserver/load/driver/contents.py",
     "kvcluster/bench/claims.py",
     "kvcluster/bench/doubts.py",
+    "kvcluster/bench/durability.py",
     "kvcluster/bench/engine/checker.py",
     "kvcluster/bench/engine/history.py",
     "kvcluster/bench/engine/lists.py",

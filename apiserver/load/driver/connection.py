@@ -48,12 +48,14 @@ class Response:
         pieces: The body so far, unless it goes to a receiver.
         begun: Resolves when the headers have arrived, or the connection was lost.
         ended: Resolves to "" when the body is complete, or to the reason why it never will be.
+        server_url: For a watch, the server that has accepted it.
     """
 
-    __slots__ = ("status", "headers", "pieces", "begun", "ended")
+    __slots__ = ("status", "headers", "pieces", "begun", "ended", "server_url")
 
     def __init__(self) -> None:
         loop = asyncio.get_running_loop()
+        self.server_url = ""
         self.status = 0
         self.headers: dict[bytes, bytes] = {}
         self.pieces: list[bytes] = []

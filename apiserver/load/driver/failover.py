@@ -18,10 +18,8 @@ from weakref import WeakSet
 from apiserver.load.driver.connection import Connection
 from apiserver.load.driver.http2 import Http2Connection
 from kvcluster.bench import LoadError
-from kvcluster.bench.driver import DriverContext, Outage, find_check_interval_s, make_tasks
+from kvcluster.bench.driver import SILENT_CHECKS, DriverContext, Outage, find_check_interval_s, make_tasks
 
-SILENT_CHECKS = 3
-"""The first check without data sends a probe, and the server has two more intervals for its response."""
 PING_PATH = "/version"
 """Unlike /livez, it does not wait for etcd, whose stall is no reason to prefer another API server."""
 

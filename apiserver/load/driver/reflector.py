@@ -282,6 +282,7 @@ class Reflector:
             self._collection.path, query, self._on_body, accept=shared.encoding.media_type, server=self._server
         )
         self._connection = connection
+        watcher.endpoint = response.server_url
         if not with_initial_events:
             self._confirm()
         try:

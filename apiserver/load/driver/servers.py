@@ -238,6 +238,7 @@ class Servers:
                     if call.on_body is not None:
                         await response.begun
                         if response.status == HTTPStatus.OK:
+                            response.server_url = endpoint.url
                             return connection, response
                     reason = await response.ended
                     if not reason:

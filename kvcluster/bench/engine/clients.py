@@ -101,6 +101,7 @@ class Writer(ABC):
         for ticket, revision in zip(tickets, revisions, strict=True):
             logged[ticket] = revision
         self.highest_revision = max(self.highest_revision, *revisions)
+        self._context.durability.acknowledge(self.highest_revision)
         now_ns = self._context.now_ns()
         if not self.marks or now_ns - self.marks[-1][0] >= MARK_INTERVAL_NS:
             self.marks.append((now_ns, self.highest_revision))

@@ -93,6 +93,7 @@ class Watcher:
         since: The watcher must receive the events after this revision. 0 until that is known.
         revision: The revision up to which the server claims to have sent all events. The watcher resumes after it.
         is_confirmed: Whether the server has confirmed the current watch.
+        endpoint: The server of its last watch, or "" before the first one.
         gaps: The revision after which the watcher has continued, for each announced gap.
     """
 
@@ -102,6 +103,7 @@ class Watcher:
         "since",
         "revision",
         "is_confirmed",
+        "endpoint",
         "gaps",
         "_touched",
         "_record",
@@ -115,6 +117,7 @@ class Watcher:
         self.since = 0
         self.revision = 0
         self.is_confirmed = False
+        self.endpoint = ""
         self.gaps: tuple[int, ...] = ()
         self._touched = deliveries.touched
         self._record = array("q")

@@ -186,6 +186,7 @@ class Group:
             name=self._settings.name,
             watchers=len(self._watchers),
             streams=len(self._watchers) // self._settings.per_stream,
+            endpoints=Counter(watcher.endpoint for watcher in self._watchers if watcher.endpoint),
             is_slow=self._is_slow,
             is_checked=self.history is not None,
             unchecked=unchecked,

@@ -50,6 +50,7 @@ class Conductor:
         self._peers = peers
         self._writer = writer
         self._begun_s: float | None = None
+        self._has_member_failed = False
         self._reported_s: dict[int, float] = {}
         """When the last failure of each endpoint was recorded."""
         peers.handlers[MEMBER_FAILED] = self._on_member_failed
@@ -80,13 +81,15 @@ class Conductor:
             self._context.interrupt(str(error))
 
     async def check_recovery(self) -> None:
-        """Interrupts the run if its writes have ended in an outage that outlasts the timeout. Call it after the last write."""
+        """Interrupts the run if its last outage outlasts the timeout, or has lost writes. Call it after the last write."""
         writer = self._writer
-        if writer is None or self._context.stop.is_set():
+        if writer is None:
+            is_unconfirmed = self._has_member_failed
+        else:
+            is_unconfirmed = writer.on_success is not None or self._context.recorder.series(WRITES).final_errors > 0
+        if not is_unconfirmed or self._context.stop.is_set():
             return
-        if writer.on_success is None and not self._context.recorder.series(WRITES).final_errors:
-            return
-        acknowledged = writer.highest_revision
+        acknowledged = self._context.durability.floor
         try:
             revision = await self._driver.revision()
         except LoadError as error:
@@ -95,10 +98,8 @@ class Conductor:
             self._check_revision(revision, acknowledged)
 
     def _check_revision(self, revision: int, acknowledged: int) -> None:
-        if revision < acknowledged:
-            self._context.interrupt(
-                f"the store lost writes: it acknowledged revision {acknowledged}, and came back with revision {revision}"
-            )
+        if loss := self._context.durability.check(revision, acknowledged):
+            self._context.interrupt(loss)
 
     async def _wait_for(self, incident: Incident, total: int) -> None:
         plan = self._context.plan
@@ -113,6 +114,7 @@ class Conductor:
 
     def _on_member_failed(self, data: list[Any]) -> None:
         endpoint, now_s = data[0], self._context.now()
+        self._has_member_failed = True
         is_new = now_s - self._reported_s.get(endpoint, -math.inf) > SAME_FAILURE_S
         is_measured = is_new and self._begun_s is not None
         if is_measured:
@@ -123,7 +125,7 @@ class Conductor:
 
     def _await_recovery(self, writer: Writer, *, has_catch_up: bool) -> None:
         failed_s, first_new_ticket = self._context.now(), len(writer.log.keys)
-        acknowledged = writer.highest_revision
+        acknowledged = self._context.durability.floor
 
         def on_success(ticket: int) -> None:
             if ticket < first_new_ticket:

@@ -29,6 +29,7 @@ class GroupReport:
     """What the watchers of one worker have received. `Deliveries` describes the measurements.
 
     Attributes:
+        endpoints: The number of watchers by the server of their last watch.
         unchecked: Why a check that has run is incomplete, or "".
         is_complete: Whether the watchers had the time to receive all events. If not, an undelivered one is no violation.
         unaffected: The latencies, if the watchers are neither slow nor part of an incident.
@@ -37,6 +38,7 @@ class GroupReport:
     name: str
     watchers: int
     streams: int
+    endpoints: Counter[str] = field(default_factory=Counter)
     is_slow: bool = False
     is_checked: bool = True
     unchecked: str = ""
@@ -94,7 +96,9 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
     tally = Tally()
     syncs_ms: Counter[float] = Counter()
     expiries_ms: Counter[float] = Counter()
+    endpoints: Counter[str] = Counter()
     for group in groups:
+        endpoints.update(group.endpoints)
         tally.add(group.tally)
         expiries_ms.update(group.expiries_ms)
         syncs_ms.update(sync_us / 1e3 for sync_us in group.syncs_us)
@@ -109,6 +113,7 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
     return WatchResult(
         watchers=sum(group.watchers for group in groups),
         streams=sum(group.streams for group in groups),
+        watchers_by_endpoint=dict(sorted(endpoints.items())),
         sent=sum(worker.sent for worker in workers),
         puts=puts,
         partial_outage=next((worker.partial_outage for worker in workers if worker.partial_outage), None),

@@ -92,6 +92,7 @@ class ModelWorkload(BenchWorkload):
                 interrupt=context.interrupt,
                 count=lambda name: self._counters.update((name,)),
                 member_failed=self._on_member_failed,
+                durability=context.durability,
             )
         )
         if not model.watchers:
@@ -120,8 +121,8 @@ class ModelWorkload(BenchWorkload):
         if writer_index == 0:
             self._conductor = Conductor(context, model, self._driver, self._peers, self._writer)
 
-    def _on_member_failed(self, endpoint: int, reason: str) -> None:
-        self._context.member_failed(endpoint, reason)
+    def _on_member_failed(self, endpoint: int, reason: str, drained_age_s: float = 0.0) -> None:
+        self._context.member_failed(endpoint, reason, drained_age_s)
         self._peers.send(MEMBER_FAILED, [endpoint, reason])
 
     async def prepare(self) -> None:
@@ -135,6 +136,7 @@ class ModelWorkload(BenchWorkload):
         revision_before, message = messages[0]
         self._revision = revision_before
         preload = self._add_writes(message)
+        self._context.durability.acknowledge(self._revision)
         if self._group is not None:
             await self._group.prepare(revision_before, max(preload.stamps, default=0))
         for reader in self._readers:

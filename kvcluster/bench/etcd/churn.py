@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 from google.protobuf.message import DecodeError
 
 from kvcluster import pb
+from kvcluster.bench.connections import BenchChannel, UnaryConnection
 from kvcluster.bench.etcd.stream import WATCH
 from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.bench.tokens import Done
@@ -16,12 +16,12 @@ from kvcluster.wire import ClientConnection, Outcome, codes
 
 def open_and_cancel_watch(channel: ReconnectingChannel, key: bytes, done: Done) -> None:
     """Watches a key as soon as there is a connection. Calls `done` when the watch is confirmed, or has failed."""
-    if not channel.is_ready():
-        channel.defer(partial(open_and_cancel_watch, channel, key, done))
-        return
     request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key))
-    connection = channel.current.authenticate(_ShortWatches(channel.current.channel.connection))
-    connection.call_unary(WATCH, request.SerializeToString(), done)
+    channel.call_unary(WATCH, request.SerializeToString(), done, _adapt)
+
+
+def _adapt(channel: BenchChannel) -> UnaryConnection:
+    return channel.authenticate(_ShortWatches(channel.channel.connection))
 
 
 class _ShortWatches:
@@ -44,7 +44,7 @@ class _ShortWatches:
         try:
             stream = self._connection.open_stream(path, on_message, on_end, metadata)
         except ConnectionError as error:
-            done(Outcome(codes.UNAVAILABLE, str(error)))
+            done(Outcome(codes.UNAVAILABLE, str(error), was_sent=False))
         else:
             stream.send(payload)
 

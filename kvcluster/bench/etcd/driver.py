@@ -8,6 +8,7 @@ from functools import partial
 
 from kvcluster import pb
 from kvcluster.bench.connections import RANGE, STATUS, BenchChannel, LoadError, open_channels
+from kvcluster.bench.dialing import connect_to_any
 from kvcluster.bench.driver import (
     Deliveries,
     DriverContext,
@@ -28,7 +29,7 @@ from kvcluster.bench.etcd.writing import LeasePutter, Putter, TransactionWriter
 from kvcluster.bench.model import Readers, Watchers, Writers
 from kvcluster.bench.ownership import check_compaction, check_overwrites
 from kvcluster.bench.permissions import check_permissions
-from kvcluster.bench.reconnecting import ReconnectingChannel, connect_to_any
+from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.client import prefix_end
 from kvcluster.wire import Outcome, codes
 
@@ -186,7 +187,7 @@ class EtcdDriver:
         reason = f"reading a key failed at {channel.channel.endpoint}: {outcome.details} (code {outcome.code})"
         if outcome.code != codes.UNAVAILABLE:
             raise LoadError(reason)
-        with contextlib.closing(await connect_to_any(self._plan, reason)) as channel:
+        with contextlib.closing(await connect_to_any(self._context, reason)) as channel:
             return pb.RangeResponse.FromString(await self._call(channel, RANGE, request, "reading a key"))
 
     @contextlib.asynccontextmanager
@@ -195,7 +196,7 @@ class EtcdDriver:
         try:
             (channel,) = await open_channels(self._plan, 1)
         except LoadError as error:
-            channel = await connect_to_any(self._plan, str(error))
+            channel = await connect_to_any(self._context, str(error))
         with contextlib.closing(channel):
             yield channel
 

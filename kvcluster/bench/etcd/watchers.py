@@ -8,11 +8,12 @@ from dataclasses import replace
 from functools import partial
 
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.dialing import connect_to_any
 from kvcluster.bench.driver import Deliveries, DriverContext, Watcher, make_tasks
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.stream import StreamContext, WatchStream
 from kvcluster.bench.model import Watchers
-from kvcluster.bench.reconnecting import ReconnectingChannel, connect_to_any
+from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.support.process.tasks import run_all
 from kvcluster.wire import CLIENT_LIMITS, Outcome, Pipeline, codes
 
@@ -114,21 +115,28 @@ class EtcdWatchers:
         except LoadError as error:
             if self._is_preparing:
                 raise
-            channel = await connect_to_any(self._context.plan, str(error), limits=limits)
+            channel = await connect_to_any(self._context, str(error), limits=limits)
         self.channels[number] = ReconnectingChannel(
-            self._context, channel, partial(self._open_streams, number), partial(self._close_streams, number)
+            self._context,
+            channel,
+            partial(self._open_streams, number),
+            lambda previous: self._close_streams(number),
+            returns=False,  # moving a healthy watch would add to the latency of its events
         )
 
     def _open_streams(self, number: int, channel: BenchChannel) -> None:
         Pipeline(channel.channel.connection)
         channel.channel.after_read = self._shared.deliveries.end_turn
         streams = self._streams[number] = []
+        endpoint = str(channel.channel.endpoint)
         for watchers in self._layout[number]:
             try:
                 streams.append(WatchStream(self._shared, channel, watchers, partial(self._on_end, number)))
             except ConnectionError as error:
                 raise LoadError(f"{channel.channel.endpoint}: {error}") from error
             streams[-1].throttle(self._read_rate)
+            for watcher in watchers:
+                watcher.endpoint = endpoint
 
     def _close_streams(self, number: int) -> None:
         for stream in self._streams.pop(number, ()):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -11,19 +10,18 @@ from functools import partial
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.connections import RANGE, BenchChannel, LoadError, open_channels
+from kvcluster.bench.connections import RANGE, BenchChannel, RevisionReader, open_channels
 from kvcluster.bench.driver import CREATE, DriverContext, Failure, Grant, PutsDone, WriteDone, make_tasks
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.model import Writers
+from kvcluster.bench.observer import observe_member
 from kvcluster.bench.ownership import NOT_OURS, is_marked
-from kvcluster.bench.reconnecting import ReconnectingChannel, connect_to_any
+from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.bench.workloads import unary
-from kvcluster.support.encoding.varints import read_varint
 from kvcluster.wire import Outcome
 
 GRANT = "/etcdserverpb.Lease/LeaseGrant"
 CONFLICT = "the key was changed by another client"
-_REVISION_TAG = b"\x18"
 
 
 class _Connections:
@@ -45,7 +43,14 @@ class _Connections:
             # A connection to every member shows the failure of a leader that has none of our other connections.
             self._observed = await open_channels(plan, len(plan.endpoints))
             for channel in self._observed:
-                self._observe(channel)
+                observing = observe_member(
+                    self._context,
+                    channel.endpoint_index,
+                    channel.tls_context,
+                    first=channel,
+                    on_failed=self._wait_for_leader,
+                )
+                self._tasks.start(observing, "observer of a member")
 
     async def close(self) -> None:
         for observed in self._observed:
@@ -57,22 +62,9 @@ class _Connections:
     def _on_connected(self, index: int, channel: BenchChannel) -> None:
         """Prepares a new connection of the channel with this index."""
 
-    def _observe(self, channel: BenchChannel) -> None:
-        self._observed[channel.endpoint_index] = channel
-        channel.channel.on_lost = partial(self._on_member_failed, channel.endpoint_index)
-
-    def _on_member_failed(self, endpoint: int, reason: str) -> None:
-        self._context.member_failed(endpoint, reason)
+    def _wait_for_leader(self) -> None:
         for channel in self._channels:
             channel.wait_for_leader()
-        self._tasks.start(self._observe_again(endpoint, reason), "wait for a failed member")
-
-    async def _observe_again(self, endpoint: int, reason: str) -> None:
-        tls_context = self._observed[endpoint].tls_context
-        while True:
-            with contextlib.suppress(LoadError):  # the run does not need this member
-                self._observe(await connect_to_any(self._context.plan, reason, [endpoint], tls_context=tls_context))
-                return
 
 
 class Putter(_Connections):
@@ -96,11 +88,14 @@ class Putter(_Connections):
         self._callers_per_conn = 0 if settings.rate else math.ceil(settings.clients / self._conns)
         self._in_flight = [0] * self._conns
         self._calls: dict[int, Callable[[Sequence[int], Sequence[bytes]], object]] = {}
-        self._before_revision = b""
+        self._requests: dict[int, bytes] = {}
+        """The puts in flight by their tickets, because a GOAWAY may refuse them."""
+        self._revisions = RevisionReader()
 
     def put(self, tickets: range, keys: Sequence[int], stamps: Sequence[int]) -> None:
         """A driver.Put."""
         requests = self._codec.puts(keys, stamps)
+        self._requests.update(zip(tickets, requests, strict=True))
         while requests:
             index = self._in_flight.index(min(self._in_flight))
             count = len(requests)
@@ -119,24 +114,20 @@ class Putter(_Connections):
 
     def _on_connected(self, index: int, channel: BenchChannel) -> None:
         self._calls[index] = channel.open_pipeline(
-            unary.PUT, partial(self._on_responses, index), partial(self._on_failure, index)
+            unary.PUT, partial(self._on_responses, index), partial(self._on_failure, index, channel)
         )
 
     def _on_responses(self, index: int, tickets: list[int], responses: list[bytes]) -> None:
         self._in_flight[index] -= len(tickets)
-        revisions = []
-        for response in responses:
-            # A member's responses are equal up to their revision. Reading only that costs half as much as protobuf.
-            if self._before_revision and response.startswith(self._before_revision):
-                revisions.append(read_varint(response, len(self._before_revision))[0])
-            else:
-                header = pb.PutResponse.FromString(response).header
-                revisions.append(header.revision)
-                ids = pb.ResponseHeader(cluster_id=header.cluster_id, member_id=header.member_id).SerializeToString()
-                self._before_revision = response[:2] + ids + _REVISION_TAG
-        self._done(tickets, revisions)
+        for ticket in tickets:
+            del self._requests[ticket]
+        self._done(tickets, list(map(self._revisions.read, responses)))
 
-    def _on_failure(self, index: int, ticket: int, outcome: Outcome) -> None:
+    def _on_failure(self, index: int, channel: BenchChannel, ticket: int, outcome: Outcome) -> None:
+        if self._channels[index].should_resend(channel, outcome):
+            self._send(index, range(ticket, ticket + 1), [self._requests[ticket]])
+            return
+        del self._requests[ticket]
         self._in_flight[index] -= 1
         self._failed(ticket, _describe(outcome))
 

@@ -10,6 +10,7 @@ from typing import Any
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR, THROTTLED
+from kvcluster.bench.durability import LOST_WRITES
 from kvcluster.bench.engine.phases import NOT_SENT
 from kvcluster.bench.metrics import FailCondition, format_number, is_about_condition, metrics_of
 from kvcluster.bench.plan import PlanError
@@ -73,7 +74,9 @@ def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> St
 
 
 def find_lost_work(result: Result) -> list[Claim]:
-    """Returns the claims of a workload that have failed although all its operations completed. No load excuses that."""
+    """Returns the claims that have failed because of lost writes, or although all operations completed. No load excuses that."""
+    if result.interrupted and result.interrupted.startswith(LOST_WRITES):
+        return [claim for claim in result.claims if claim.wrong and not is_about_condition(claim)]
     if result.errors:
         return []
     return [claim for claim in result.stated_claims if claim.wrong and not is_about_condition(claim)]

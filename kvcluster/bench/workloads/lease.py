@@ -15,6 +15,7 @@ from typing import Any
 
 from kvcluster import pb
 from kvcluster.bench.connections import BenchChannel, LoadError
+from kvcluster.bench.durability import LOST_WRITES
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import FILL_AHEAD, Unary, fill
 from kvcluster.client import UNAVAILABLE
@@ -41,6 +42,14 @@ class KeepAliveConnection:
         self._waiting: deque[Any] = deque()
         self._connection = connection
         self._stream: ClientStream | None = None
+        self._is_draining = False
+
+    def drain(self) -> None:
+        """Cancels the stream after its last response. It would keep the connection open for ever."""
+        self._is_draining = True
+        if self._stream is not None and not self._waiting:
+            self._stream.cancel()
+            self._stream = None
 
     def call_unary(self, path: str, payload: bytes, done: Any, metadata: Any = None) -> None:
         if path != KEEP_ALIVE:
@@ -58,6 +67,8 @@ class KeepAliveConnection:
     def _on_message(self, payload: bytes) -> None:
         if self._waiting:
             self._waiting.popleft()(OK._replace(payload=payload))
+        if self._is_draining:
+            self.drain()
 
     def _on_stream_closed(self, outcome: Outcome) -> None:
         self._stream = None
@@ -71,7 +82,11 @@ class KeepAlives(Unary):
     def __init__(self, context: WorkerContext) -> None:
         self._ids: list[int] = []
         self._requests: Any = None
-        super().__init__(context, "keep-alives", self._next, check=_check_alive)
+        self._streams: dict[BenchChannel, KeepAliveConnection] = {}
+        self._renewed_s: dict[int, float] = {}
+        """When the grant or the last keep-alive of each lease was acknowledged."""
+        self._has_reconnected = False
+        super().__init__(context, "keep-alives", self._next, check=self._check_alive)
 
     def _next(self, caller: int) -> tuple[str, bytes]:
         return KEEP_ALIVE, next(self._requests)
@@ -80,17 +95,47 @@ class KeepAlives(Unary):
         await super().prepare()
         plan, index = self._context.plan, self._context.index
         grant = pb.LeaseGrantRequest(TTL=TTL_S).SerializeToString()
+        granted_s = self._context.now()
         for left in range(max(plan.worker_share(plan.leases, index), 1), 0, -FILL_AHEAD):
-            calls = [self._channels[0].current.call(GRANT, grant, plan.timeout_s) for _ in range(min(left, FILL_AHEAD))]
+            calls = [self._channels[0].call(GRANT, grant) for _ in range(min(left, FILL_AHEAD))]
             outcomes = await run_all(*calls)
             self._ids += [pb.LeaseGrantResponse.FromString(outcome.payload).ID for outcome in outcomes if outcome.ok]
             if failed := [outcome for outcome in outcomes if not outcome.ok]:
                 raise LoadError(f"granting leases: {failed[0].details} (code {failed[0].code})")
+        self._renewed_s = dict.fromkeys(self._ids, granted_s)
         self._requests = cycle([pb.LeaseKeepAliveRequest(ID=id).SerializeToString() for id in self._ids])
 
     def _on_connected(self, channel: BenchChannel) -> None:
         super()._on_connected(channel)
-        channel.connection = channel.authenticate(KeepAliveConnection(channel.channel.connection))
+        self._streams[channel] = KeepAliveConnection(channel.channel.connection)
+        channel.connection = channel.authenticate(self._streams[channel])
+
+    def _on_left(self, channel: BenchChannel) -> None:
+        self._has_reconnected = True
+        if channel in self._streams:
+            self._streams.pop(channel).drain()
+
+    def _check_alive(self, caller: int, payload: bytes) -> str | None:
+        """A grant does not raise the revision, so only the lease itself shows that the store has lost it."""
+        response = pb.LeaseKeepAliveResponse.FromString(payload)
+        now_s = self._context.now()
+        if response.TTL > 0:
+            self._renewed_s[response.ID] = now_s
+            return None
+        # A lease is judged only once: one that another client revoked before the reconnection is no loss.
+        renewed_s = self._renewed_s.pop(response.ID, None)
+        # The TTL began before the acknowledgment arrived, so half of it is a margin.
+        if self._has_reconnected and renewed_s is not None and now_s - renewed_s < TTL_S / 2:
+            self._context.interrupt(f"{LOST_WRITES}: it granted the lease {response.ID:x}, and came back without it")
+        return "the lease is gone"
+
+    async def _check_recovery(self) -> None:
+        await super()._check_recovery()
+        if self._has_reconnected:  # the last keep-alive may have preceded the restart
+            outcome = await self._channels[0].call(KEEP_ALIVE, next(self._requests))
+            if not outcome.ok:
+                raise LoadError(f"checking the leases after a reconnection: {outcome.details} (code {outcome.code})")
+            self._check_alive(0, outcome.payload)
 
     async def close(self) -> None:
         """Revokes the leases, unless an outage has ended the run."""
@@ -103,10 +148,6 @@ class KeepAlives(Unary):
             except (LoadError, TimeoutError):
                 pass
         await super().close()
-
-
-def _check_alive(caller: int, payload: bytes) -> str | None:
-    return None if pb.LeaseKeepAliveResponse.FromString(payload).TTL > 0 else "the lease is gone"
 
 
 def make(context: WorkerContext) -> BenchWorkload:

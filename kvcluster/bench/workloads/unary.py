@@ -15,11 +15,14 @@ from itertools import count
 from random import Random
 
 from kvcluster import pb
-from kvcluster.bench.connections import BenchChannel, LoadError, UnaryConnection, open_channels
+from kvcluster.bench.connections import BenchChannel, LoadError, RevisionReader, UnaryConnection, open_channels
+from kvcluster.bench.dialing import connect_to_any
+from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.phases import PhaseRunner
+from kvcluster.bench.observer import observe_member
 from kvcluster.bench.ownership import MARK, check_overwrites
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.reconnecting import ReconnectingChannel, connect_to_any
+from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.support.process.tasks import race
@@ -69,6 +72,9 @@ class Unary(BenchWorkload):
             context.recorder.headline = tuple(series.values())
             self._series = {path: context.recorder.series(name) for path, name in series.items()}
         self._channels: list[ReconnectingChannel] = []
+        self._tasks = make_tasks(context.interrupt)
+        self._revisions = RevisionReader()
+        self._durability = context.durability
         self._succeeded: defaultdict[str, list[int]] = defaultdict(list)
         """The due times of the requests that the current read from a socket has completed, by method path."""
         plan = context.plan
@@ -92,10 +98,17 @@ class Unary(BenchWorkload):
         # Each worker opens its share of the connections, at least one; together they are spread over all endpoints.
         counts = [max(plan.worker_share(plan.conns, worker), 1) for worker in range(plan.workers)]
         for channel in await open_channels(plan, counts[index], offset=sum(counts[:index])):
-            self._channels.append(ReconnectingChannel(self._context, channel, self._on_connected))
+            self._channels.append(ReconnectingChannel(self._context, channel, self._on_connected, self._on_left))
         if index == 0:  # the other workers write nothing until all are ready
             await check_overwrites(plan)
-            await fill(self._channels[0].current.connection, self._fill)
+            tls_context = self._channels[0].current.tls_context
+            for endpoint in range(sum(counts), len(plan.endpoints)):
+                self._tasks.start(observe_member(self._context, endpoint, tls_context), "observer of a member")
+            self._durability.acknowledge(await race(fill(self._channels[0], self._fill), self._fail_when_stopped()))
+
+    async def _fail_when_stopped(self) -> int:
+        await self._context.stop.wait()
+        raise LoadError(self._context.interrupted or "the run was stopped before it began")
 
     async def run(self) -> None:
         context, plan = self._context, self._context.plan
@@ -109,17 +122,21 @@ class Unary(BenchWorkload):
             context.begin_measurement()
         total = plan.worker_share(plan.total, context.index)
         await self._runner.run(total=total or math.inf, seconds=plan.limit_s or math.inf)
-        if context.recorder.ends_with_errors():
+        try:
             await race(self._check_recovery(), context.stop.wait())
+        except LoadError as error:
+            context.interrupt(str(error))
 
     async def _check_recovery(self) -> None:
-        """Interrupts the run if it has ended in an outage that outlasts the timeout."""
-        try:
-            channel = await connect_to_any(self._context.plan, "the last request failed")
-        except LoadError as error:
-            self._context.interrupt(str(error))
-        else:
+        """If the run has ended in an outage, waits for a new connection, which shows lost writes. Raises LoadError."""
+        if self._context.recorder.ends_with_errors():
+            channel = await connect_to_any(self._context, "the last request failed")
             channel.close()
+        for reconnecting in self._channels:
+            await reconnecting.wait_until_ready()
+
+    def _on_left(self, channel: BenchChannel) -> None:
+        """Ends the streams of a connection that gets no more calls."""
 
     def _on_connected(self, channel: BenchChannel) -> None:
         channel.channel.after_read = self._report_successes
@@ -135,10 +152,10 @@ class Unary(BenchWorkload):
         for due_ns in due_times_ns:
             caller = self._take_caller()
             path, payload = self._source(caller)
-            done = partial(self._on_outcome, caller, due_ns, path, len(payload))
+            done = partial(self._on_outcome, caller, due_ns, path, len(payload), self._durability.floor)
             channels[caller % len(channels)].call_unary(path, payload, done)
 
-    def _on_outcome(self, caller: int, due_ns: int, path: str, sent_bytes: int, outcome: Outcome) -> None:
+    def _on_outcome(self, caller: int, due_ns: int, path: str, sent_bytes: int, floor: int, outcome: Outcome) -> None:
         self._idle_callers.append(caller)
         error = None
         if outcome.code:
@@ -146,6 +163,12 @@ class Unary(BenchWorkload):
         elif self._check is not None:
             error = self._check(caller, outcome.payload)
         if error is None:
+            # Each write is checked, because a proxy keeps our connections while the store behind it restarts.
+            if path in (PUT, TXN):
+                if loss := self._durability.check(self._revisions.read(outcome.payload), floor):
+                    self._context.interrupt(loss)
+            elif not floor:  # a workload without writes relies on the data that it has found
+                self._durability.acknowledge(self._revisions.read(outcome.payload))
             self._context.recorder.moved_bytes += sent_bytes + len(outcome.payload)
             self._succeeded[path].append(due_ns)
         else:
@@ -160,13 +183,15 @@ class Unary(BenchWorkload):
     async def close(self) -> None:
         for channel in self._channels:
             channel.close()
+        await self._tasks.stop()
 
 
-async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str = PUT) -> None:
-    """Sends each request once, FILL_AHEAD at a time. Raises LoadError for the first that fails."""
+async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str = PUT) -> int:
+    """Sends each request once, FILL_AHEAD at a time, and returns the highest revision. Raises LoadError if one fails."""
     finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     remaining = iter(requests)
-    in_flight = 0
+    reader = RevisionReader()
+    in_flight = revision = 0
 
     def send() -> None:
         nonlocal in_flight
@@ -178,18 +203,20 @@ async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str
             finished.set_result(None)
 
     def done(outcome: Outcome) -> None:
-        nonlocal in_flight
+        nonlocal in_flight, revision
         in_flight -= 1
         if finished.done():
             return
         if outcome.code:
             finished.set_exception(LoadError(f"preparing keys: {outcome.details} (code {outcome.code})"))
         else:
+            revision = max(revision, reader.read(outcome.payload))
             send()
 
     for _ in range(FILL_AHEAD):
         send()
     await finished
+    return revision
 
 
 def make_key(plan: Plan, number: int) -> bytes:

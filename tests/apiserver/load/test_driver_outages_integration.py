@@ -120,6 +120,7 @@ async def test_an_outage_is_measured_and_every_event_is_checked(
     assert watch.scenario.steps[0].name == "member-failure" and watch.scenario.failover_ms
     assert watch.delivered == watch.expected >= 2 * watch.puts
     assert watch.compacted_events == 0
+    assert watch.watchers_by_endpoint == {plan.endpoints[endpoints - 1]: watch.watchers}
     if fault is Fault.DROP_RESPONSES:
         assert watch.puts < WRITES
 

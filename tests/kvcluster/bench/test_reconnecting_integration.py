@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from dataclasses import replace
+from functools import partial
+from random import Random
 from typing import Any, NamedTuple
 
 import pytest
 
 from kvcluster import pb
-from kvcluster.bench import Incident, Model, Plan, Readers, Result, Watchers, Writers
+from kvcluster.bench import Incident, Model, Plan, Readers, Result, Sweep, Watchers, Writers, run_sweep
+from kvcluster.bench.metrics import parse_condition
 from kvcluster.bench.report import build_text
 from kvcluster.wire import codes, frames
 from kvcluster.wire.method import ServiceCall
@@ -35,8 +39,14 @@ class Connection(_Connection):
         self.member = member
         self._frozen = cluster.frozen
         self._unread = b""
+        self._cluster = cluster
+        self.is_expired = False
+        """Whether it refuses the next call with a GOAWAY, as a proxy does at its limit of requests."""
 
     def data_received(self, data: bytes) -> None:
+        if self.is_expired:
+            self._grpc.start_draining()
+        self._cluster.serving = self.member
         self._unread += data
         if self.member not in self._frozen:
             unread, self._unread = self._unread, b""
@@ -58,6 +68,19 @@ class StubCluster(Stub):
         self._stopped: set[int] = set()
         self._connections: list[Connection] = []
         self._has_leader = True
+        self._revision = 100  # the writes of earlier users
+        self._has_leases = True
+        self.serving = 0
+        """The member that handles the current request."""
+        self.served: list[int] = []
+        """The member of each request."""
+
+    def count_streams(self) -> Counter[int]:
+        """Returns the number of open calls of each member."""
+        counts: Counter[int] = Counter()
+        for connection in self._connections:
+            counts[connection.member] += connection._grpc.call_count
+        return counts
 
     def accept(self, port: int = 0) -> asyncio.Protocol:
         if port in self._stopped:
@@ -78,6 +101,13 @@ class StubCluster(Stub):
             goaway = frames.frame_header(frames.GOAWAY, 0, 0, 8) + frames.MAX_STREAM_ID.to_bytes(4) + bytes(4)
             for connection in connections:
                 connection._transport.write(goaway)
+        elif action == "expire":
+            for connection in connections:
+                connection.is_expired = True
+        elif action in ("recycle", "reject"):
+            code = frames.NO_ERROR if action == "recycle" else frames.ENHANCE_YOUR_CALM
+            for connection in connections:
+                connection._transport.write(frames.goaway(frames.MAX_STREAM_ID, code, ""))
         elif action == "break the watches":
             for call, _ in self._watchers:
                 call.fail(codes.INTERNAL, "the response ended without trailers")
@@ -89,6 +119,7 @@ class StubCluster(Stub):
             self._stopped.remove(member)
         elif action == "wipe":
             self._revision, self.history = 1, []
+            self._has_leases = False
         else:
             self._has_leader = {"elect": True, "lose the leader": False}[action]
 
@@ -97,12 +128,22 @@ class StubCluster(Stub):
         loop.call_later(REQUEST_TIMEOUT_S, call.fail, codes.UNAVAILABLE, "etcdserver: request timed out")
 
     def _respond(self, response: Any, call: ServiceCall, payload: bytes) -> None:
+        self.served.append(self.serving)
+        if isinstance(response, pb.TxnResponse):
+            self._revision += 1
+            response.header.revision = self._revision
         if self._has_leader:
             super()._respond(response, call, payload)
         else:
             self._time_out(call)
 
+    def _keep_alive(self, call: ServiceCall, payload: bytes) -> None:
+        self.served.append(self.serving)
+        response = pb.LeaseKeepAliveResponse(ID=1, TTL=600 if self._has_leases else 0)
+        self._requests.add(lambda: call.send(response.SerializeToString()))
+
     def _put(self, call: ServiceCall, payload: bytes) -> None:
+        self.served.append(self.serving)
         if self._has_leader:
             super()._put(call, payload)
         else:
@@ -140,13 +181,18 @@ CASES = {
     "restart": Case(1, {3: ("kill",), 25: ("start",)}, incidents=1),
     "graceful restart": Case(1, {3: ("drain",), 5: ("kill",), 6: ("start",)}, incidents=1),
     "rolling restart": Case(3, ROLLING, incidents=3),
+    "a member without clients killed": Case(3, {3: ("kill", 3)}, incidents=1),
+    "refused by a proxy": Case(1, {3: ("expire",), 6: ("expire",)}),
+    "recycled by proxies": Case(2, {3: ("recycle", 1), 4: ("recycle", 2)}),
+    "GOAWAY with an error": Case(1, {3: ("reject",)}, incidents=1),
+    "GOAWAY, then frozen": Case(3, {3: ("recycle",), 3.1: ("freeze",)}, incidents=1),
     "killed for good": Case(1, {3: ("kill",)}, "failed", incidents=1),
     "quorum lost": Case(3, {3: ("kill",), 2.99: ("lose the leader",)}, "failed", incidents=1),
 }
 
 
-def run(plan: Plan, case: Case) -> Result:
-    cluster = StubCluster()
+def run(plan: Plan, case: Case, cluster: StubCluster | None = None) -> Result:
+    cluster = cluster or StubCluster()
 
     async def main() -> Result:
         for time_s, action in case.actions.items():
@@ -156,6 +202,7 @@ def run(plan: Plan, case: Case) -> Result:
     result = in_virtual_time(cluster, main())
     assert result.outcome == case.outcome, result.claims
     assert len(result.incidents) == case.incidents == build_text(result).count("Incident at")
+    assert bool(parse_condition("incidents > 0").claim(result).wrong) == bool(case.incidents)
     if result.watch is not None:
         assert len({kv.value for kv in cluster.history}) == len(cluster.history), "a write was sent twice"
     return result
@@ -167,7 +214,13 @@ def test_all_workloads_have_one_rule_for_an_outage(workload: str, case: str):
     result = run(WORKLOADS[workload], CASES[case])
     assert result.operations > 0
     assert bool(result.interrupted) == (result.outcome == "failed")
-    if case in ("frozen within the timeout", "all frozen", "graceful restart"):
+    if case in (
+        "frozen within the timeout",
+        "all frozen",
+        "graceful restart",
+        "refused by a proxy",
+        "recycled by proxies",
+    ):
         assert result.error_messages == {}
     if case in ("frozen within the timeout", "all frozen", "restart"):
         assert result.latency_ms.max > 20_000
@@ -176,12 +229,107 @@ def test_all_workloads_have_one_rule_for_an_outage(workload: str, case: str):
         assert result.watch.delivered == result.watch.expected
 
 
-@pytest.mark.parametrize("warm_up_s", [0, 5])
-@pytest.mark.parametrize("workload", ["watch-latency", "watch with a reader"])
-def test_a_store_that_comes_back_empty_fails_a_watch_test(workload: str, warm_up_s: int):
-    plan = replace(WORKLOADS[workload], warm_up_s=warm_up_s)
-    result = run(plan, Case(1, {3: ("kill",), 4: ("wipe",), 5: ("start",)}, "failed", incidents=1))
+EMPTY_RESTART = Case(1, {3: ("kill",), 4: ("wipe",), 5: ("start",)}, "failed", incidents=1)
+LOSSES = {
+    "restart": EMPTY_RESTART,
+    "restart at the end": Case(1, {9.9: ("kill",), 13: ("wipe",), 14: ("start",)}, "failed", incidents=1),
+    "behind a graceful GOAWAY": Case(1, {3: ("recycle",), 3.001: ("wipe",)}, "failed"),
+}
+READING = {
+    "serializable range": replace(PLAN, workload="range", consistency="s"),
+    "range of a given key": replace(PLAN, workload="range", range_key="k"),
+}
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+@pytest.mark.parametrize("workload", WORKLOADS | READING)
+def test_a_store_that_comes_back_empty_fails_every_workload(workload: str, loss: str):
+    result = run((WORKLOADS | READING)[workload], LOSSES[loss])
     assert "the store lost writes" in result.interrupted
+
+
+@pytest.mark.parametrize("workload", ["put", "watch-latency", "watch with a reader"])
+def test_a_loss_during_the_warm_up_fails_the_run(workload: str):
+    result = run(replace(WORKLOADS[workload], warm_up_s=5), EMPTY_RESTART)
+    assert "the store lost writes" in result.interrupted
+
+
+@pytest.mark.parametrize("workload", ["put", "txn", "mixed"])
+def test_writes_show_a_loss_behind_a_proxy_that_keeps_the_connection(workload: str):
+    result = run(WORKLOADS[workload], Case(1, {3: ("wipe",)}, "failed"))
+    assert "the store lost writes" in result.interrupted
+
+
+def test_a_loss_fails_a_sweep_that_has_sustained_a_step():
+    cluster = StubCluster()
+
+    async def run_step(plan: Plan) -> Result:
+        if plan.rate > 5:
+            asyncio.get_running_loop().call_later(3, cluster.act, "wipe")
+        return await run_workers(plan)
+
+    curve = in_virtual_time(cluster, run_sweep(PLAN, Sweep(start=5, slo=("p99_ms < 1000",)), run=run_step))
+    assert (curve.knee, curve.outcome) == (5, "failed")
+
+
+@pytest.mark.parametrize("workload", ["range", "mixed"])
+def test_the_older_revision_of_a_serializable_read_is_no_loss(workload: str):
+    class Lagging(StubCluster):
+        def _range(self, call: ServiceCall, payload: bytes) -> None:
+            if pb.RangeRequest.FromString(payload).serializable:
+                self._respond(pb.RangeResponse(header={"revision": 2}, kvs=[{"key": b"k"}]), call, payload)
+            else:
+                super()._range(call, payload)
+
+    run(replace(WORKLOADS[workload], consistency="s"), CASES["rolling restart"], Lagging())
+
+
+def test_responses_out_of_order_are_no_loss():
+    cluster = StubCluster()
+    cluster._requests.jitter_s = partial(Random(0).uniform, 0, 0.2)
+    run(replace(WORKLOADS["txn"], rate=20, conns=3), CASES["rolling restart"], cluster)
+
+
+@pytest.mark.parametrize("workload", ["put", "range", "txn", "mixed", "lease"])
+def test_clients_return_to_their_member_without_an_error(workload: str):
+    cluster = StubCluster()
+    actions = {2: ("drain", 1), 3: ("start", 1), 4: ("drain", 2), 5: ("start", 2)}
+    result = run(replace(WORKLOADS[workload], rate=15, conns=3), Case(3, actions, incidents=2), cluster)
+    assert result.error_messages == {}
+    assert Counter(cluster.served[-35:-5]) == {1: 10, 2: 10, 3: 10}
+
+
+def test_a_call_on_a_frozen_member_ends_although_its_client_has_returned():
+    actions = {2: ("kill", 1), 4: ("freeze", 2), 4.1: ("start", 1)}
+    assert run(WORKLOADS["put"], Case(2, actions, incidents=1)).errors == 2
+
+
+def test_keep_alives_leave_no_stream_on_the_member_that_stood_in():
+    cluster = StubCluster()
+    streams: Counter[int] = Counter()
+
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        loop.call_later(2, cluster.act, "kill")
+        loop.call_later(4, cluster.act, "start")
+        loop.call_later(8, lambda: streams.update(cluster.count_streams()))
+        await run_workers(replace(WORKLOADS["lease"], endpoints=["127.0.0.1:1", "127.0.0.1:2"]))
+
+    in_virtual_time(cluster, main())
+    assert streams == {1: 1, 2: 0}
+
+
+def test_writers_and_readers_return_and_the_report_says_where_the_watchers_stayed():
+    cluster = StubCluster()
+    result = run(WORKLOADS["watch with a reader"], Case(2, {3: ("kill",), 5: ("start",)}, incidents=1), cluster)
+    assert set(cluster.served[-10:]) == {1}
+    assert "Watchers at the end: 2 on http://127.0.0.1:2." in build_text(result)
+
+
+@pytest.mark.parametrize("workload", ["range", "lease"])
+def test_the_preparation_survives_a_graceful_goaway(workload: str):
+    plan = replace(WORKLOADS[workload], key_space_size=600, leases=600, yes=True, duration_s=1)
+    assert run(plan, Case(1, {0.1: ("expire",)})).error_messages == {}
 
 
 @pytest.mark.parametrize("clients", [1, 5])
@@ -190,6 +338,14 @@ def test_a_closed_loop_that_ends_with_timeouts_passes_only_if_the_server_recover
     plan = replace(WORKLOADS[workload], clients=clients)
     run(plan, Case(1, {6: ("lose the leader",), 7: ("elect",)}))
     run(plan, Case(1, {6: ("lose the leader",)}, "failed"))
+
+
+def test_a_shutdown_that_serves_its_watches_for_long_is_one_incident():
+    run(WORKLOADS["watch with a reader"], Case(3, {2: ("drain",), 9: ("kill",)}, incidents=1))
+
+
+def test_two_shutdowns_of_a_member_are_two_incidents():
+    run(WORKLOADS["put"], Case(3, {2: ("drain",), 3: ("start",), 9: ("drain",)}, incidents=2))
 
 
 def test_watchers_resume_after_the_shutdown_of_an_etcd_with_tls():

@@ -15,7 +15,7 @@ from itertools import count
 from random import Random
 
 from kvcluster import pb
-from kvcluster.bench.connections import BenchChannel, LoadError, RevisionReader, UnaryConnection, open_channels
+from kvcluster.bench.connections import RANGE, BenchChannel, LoadError, RevisionReader, UnaryConnection, open_channels
 from kvcluster.bench.dialing import connect_to_any
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.phases import PhaseRunner
@@ -75,6 +75,9 @@ class Unary(BenchWorkload):
         self._tasks = make_tasks(context.interrupt)
         self._revisions = RevisionReader()
         self._durability = context.durability
+        self._linearizable_paths = (PUT, TXN) if context.plan.consistency == "s" else (PUT, TXN, RANGE)
+        self._is_behind = False
+        """Whether the last response on another path was below its floor. That is a follower's lag, or a loss."""
         self._succeeded: defaultdict[str, list[int]] = defaultdict(list)
         """The due times of the requests that the current read from a socket has completed, by method path."""
         plan = context.plan
@@ -128,9 +131,12 @@ class Unary(BenchWorkload):
             context.interrupt(str(error))
 
     async def _check_recovery(self) -> None:
-        """If the run has ended in an outage, waits for a new connection, which shows lost writes. Raises LoadError."""
+        """After a final outage or old revision, waits for a new connection, which shows lost writes. Raises LoadError."""
         if self._context.recorder.ends_with_errors():
             channel = await connect_to_any(self._context, "the last request failed")
+            channel.close()
+        elif self._is_behind:
+            channel = await connect_to_any(self._context, "the last response had an old revision")
             channel.close()
         for reconnecting in self._channels:
             await reconnecting.wait_until_ready()
@@ -155,20 +161,26 @@ class Unary(BenchWorkload):
             done = partial(self._on_outcome, caller, due_ns, path, len(payload), self._durability.floor)
             channels[caller % len(channels)].call_unary(path, payload, done)
 
+    def _check_revision(self, path: str, revision: int, floor: int) -> None:
+        """Checks every response, because a proxy keeps our connections while the store behind it restarts."""
+        if path in self._linearizable_paths:
+            if loss := self._durability.check(revision, floor):
+                self._context.interrupt(loss)
+        elif not floor:  # a workload without writes relies on the data that it has found
+            self._durability.acknowledge(revision)
+        else:
+            self._is_behind = 0 < revision < floor
+
     def _on_outcome(self, caller: int, due_ns: int, path: str, sent_bytes: int, floor: int, outcome: Outcome) -> None:
         self._idle_callers.append(caller)
         error = None
         if outcome.code:
             error = f"{outcome.details or 'no message'} (code {outcome.code})"
-        elif self._check is not None:
-            error = self._check(caller, outcome.payload)
+        else:
+            self._check_revision(path, self._revisions.read(outcome.payload), floor)
+            if self._check is not None:
+                error = self._check(caller, outcome.payload)
         if error is None:
-            # Each write is checked, because a proxy keeps our connections while the store behind it restarts.
-            if path in (PUT, TXN):
-                if loss := self._durability.check(self._revisions.read(outcome.payload), floor):
-                    self._context.interrupt(loss)
-            elif not floor:  # a workload without writes relies on the data that it has found
-                self._durability.acknowledge(self._revisions.read(outcome.payload))
             self._context.recorder.moved_bytes += sent_bytes + len(outcome.payload)
             self._succeeded[path].append(due_ns)
         else:

@@ -254,9 +254,9 @@ def test_a_loss_during_the_warm_up_fails_the_run(workload: str):
     assert "the store lost writes" in result.interrupted
 
 
-@pytest.mark.parametrize("workload", ["put", "txn", "mixed"])
-def test_writes_show_a_loss_behind_a_proxy_that_keeps_the_connection(workload: str):
-    result = run(WORKLOADS[workload], Case(1, {3: ("wipe",)}, "failed"))
+@pytest.mark.parametrize("workload", ["put", "txn", "mixed", "range", *READING])
+def test_responses_show_a_loss_behind_a_proxy_that_keeps_the_connection(workload: str):
+    result = run((WORKLOADS | READING)[workload], Case(1, {3: ("wipe",)}, "failed"))
     assert "the store lost writes" in result.interrupted
 
 

@@ -6,6 +6,7 @@ Upstream: apiserver/plugin/pkg/authorizer/webhook.
 from __future__ import annotations
 
 import logging
+import math
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -45,6 +46,8 @@ MIN_TTL_S = 1e-4
 """A shorter TTL, such as 1ns, is over before the next request. It must cache nothing even if a virtual clock stands still."""
 BACKOFFS_S = (0.5, 0.75, 1.125, 1.6875)
 """The waits between five attempts: upstream's DefaultRetryBackoff, without jitter. They take real time, as the webhook does."""
+LOG_INTERVAL_S = 10.0
+"""The least real time between two warnings about one webhook. Without it, each request would add a line during an outage."""
 
 _GROUP, _KIND = "authorization.k8s.io", "SubjectAccessReview"
 
@@ -58,6 +61,8 @@ class WebhookAuthorizer:
         self._client = WebhookClient(kubeconfig=settings.kubeconfig)
         self._cache: OrderedDict[bytes, tuple[Decision, float]] = OrderedDict()  # each with its time of expiry
         self._calls_by_user: Counter[str] = Counter()
+        self._warned_s = -math.inf
+        self._failures = 0
 
     async def decide(self, access: AuthorizationRequest) -> Decision:
         """Returns the webhook's decision. After a failure, that is the decision of the failurePolicy, with the error.
@@ -78,10 +83,19 @@ class WebhookAuthorizer:
             decision = _read_decision(response, settings.version)
         except (CallError, MatchConditionError) as error:
             check_deadline()  # a client that ends its own request must not get past the webhook that way
-            log.info("an authorization webhook failed: %s", error)
+            self._log_failure(error)
             return Decision(False, denied=settings.denies_on_failure, error=str(error) or "unknown")
         self._remember(key, access, decision)
         return decision
+
+    def _log_failure(self, error: Exception) -> None:
+        self._failures += 1
+        now_s = unpatched.monotonic()
+        if now_s - self._warned_s < LOG_INTERVAL_S:
+            return
+        self._warned_s = now_s
+        outcome = "the request is denied" if self._settings.denies_on_failure else "the next authorizer decides"
+        log.warning("an authorization webhook failed, so %s (failures so far: %d): %s", outcome, self._failures, error)
 
     @contextmanager
     def _count_call(self, user_name: str) -> Iterator[None]:

@@ -19,13 +19,14 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from hashlib import sha256
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import urlsplit
 
 import aiohttp
 
 from apiserver.objects.meta import Object
 from apiserver.server.auth import InvalidTokenError, User, id_tokens, issuer_documents
 from apiserver.server.upstreams import Upstream, open_session, tls_context
+from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, read_body
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import TimerClock
 
@@ -43,8 +44,6 @@ TOKEN_CACHE_S = 10.0
 """How long a verified token stays valid, even if it expires or its key is withdrawn. Upstream: TokenSuccessCacheTTL."""
 MAX_CACHED_TOKENS = 1024
 """Enough for a thousand users who are active at once. Beyond it, the oldest token has to be verified again."""
-MAX_REDIRECTS = 10
-"""The limit of Go's HTTP client. Beyond it, the fetch fails."""
 MAX_DOCUMENT_BYTES = 1024 * 1024
 """Enough for hundreds of keys with their certificates. A larger response fails the fetch."""
 
@@ -167,11 +166,11 @@ class _IssuerClient:
                     parsed = urlsplit(url)
                     async with (
                         open_session(Upstream(f"{parsed.scheme}://{parsed.netloc}"), self._tls) as session,
-                        session.get(url, allow_redirects=False, headers={"Accept-Encoding": "identity"}) as response,
+                        session.get(url, allow_redirects=False, headers={"Accept-Encoding": "gzip"}) as response,
                     ):
-                        if response.status not in (301, 302, 303, 307, 308) or "Location" not in response.headers:
+                        if not (redirect := find_redirect(url, response)):
                             return await _read_document(response), response.headers
-                        url = urljoin(url, response.headers["Location"])
+                        url = redirect
             reason = f"stopped after {MAX_REDIRECTS} redirects"
         except TimeoutError:
             reason = "context deadline exceeded"
@@ -183,12 +182,7 @@ class _IssuerClient:
 async def _read_document(response: aiohttp.ClientResponse) -> bytes:
     if response.status != 200:
         raise FetchError(f"{response.status} {response.reason}")
-    body = bytearray()
-    async for chunk in response.content.iter_any():
-        body += chunk
-        if len(body) > MAX_DOCUMENT_BYTES:
-            raise FetchError(f"the response is longer than {MAX_DOCUMENT_BYTES} bytes")
-    return bytes(body)
+    return await read_body(response, MAX_DOCUMENT_BYTES)
 
 
 def _lifetime_s(headers: Mapping[str, str], now_s: float) -> float:

@@ -21,8 +21,11 @@ import aiohttp
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import DEADLINE, Object, encode, go_quote, parse_json
+from apiserver.objects.meta.codec import decode_yaml
+from apiserver.objects.meta.offloading import offload, yaml_weight
 from apiserver.server.admission.webhooks import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
+from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, read_body
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.timing import unpatched
 
@@ -33,7 +36,7 @@ It is high because a conversion webhook responds with a whole list. A larger res
 """
 _HEADERS = {
     "Accept": "application/json, */*",
-    "Accept-Encoding": "identity",
+    "Accept-Encoding": "gzip",
     "Content-Type": "application/json",
     "User-Agent": "kube-apiserver-admission",
 }
@@ -68,6 +71,7 @@ class _Response(NamedTuple):
     content_type: str
     body: bytes
     retry_after_s: int | None
+    redirect: str
 
 
 class TransientCallError(CallError):
@@ -131,11 +135,29 @@ class WebhookClient:
         except StatusError as error:
             reason = error.message
         else:
-            return _read(response)
+            return await offload(0 if _is_json(response.body) else yaml_weight(response.body), _read, response)
         raise error_type(f'Post "{_hide_password(url)}{query}": {reason}')
 
     async def _post(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes) -> _Response:
-        """Posts the body once. `ca_bundle` is a caBundle; raises ValueError if it is invalid."""
+        """Posts the body, and follows redirects. Raises ValueError for too many, or for an invalid caBundle."""
+        first_origin, destination = urlsplit(url)[:2], upstream
+        content: bytes | None = body
+        for _ in range(MAX_REDIRECTS):
+            response = await self._send(destination, upstream.ca_bundle or ca_bundle, url, content)
+            if not response.redirect:
+                return response
+            if response.status not in (307, 308):
+                content = None
+            url = response.redirect
+            parsed = urlsplit(url)
+            if parsed[:2] == first_origin or parsed.hostname == upstream.server_name:
+                destination = upstream
+            else:
+                destination = Upstream(f"{parsed.scheme}://{parsed.netloc}", upstream.server_name)
+        raise ValueError(f"stopped after {MAX_REDIRECTS} redirects")
+
+    async def _send(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes | None) -> _Response:
+        """Sends one request: a POST, or a GET if there is no body."""
         key = (upstream, ca_bundle)
         index = next((index for index, (known, _) in enumerate(self._idle) if known == key), None)
         if index is not None:
@@ -143,10 +165,10 @@ class WebhookClient:
         elif self._kubeconfig is not None:
             session = open_session(upstream, self._kubeconfig.ssl_context, keeps_connections=True)
         else:
-            tls = tls_context(upstream.ca_bundle or ca_bundle) if upstream.url.startswith("https:") else None
+            tls = tls_context(ca_bundle) if upstream.url.startswith("https:") else None
             session = open_session(upstream, tls, keeps_connections=True)
         try:
-            response = await _post(session, url, body, self._headers)
+            response = await _request(session, url, body, self._headers)
         except BaseException:
             await session.close()
             raise
@@ -190,28 +212,33 @@ async def _cancellable_timeout(seconds: float) -> AsyncIterator[None]:
             interrupts.remove(interrupt)
 
 
-async def _post(session: aiohttp.ClientSession, url: str, body: bytes, headers: dict[str, str]) -> _Response:
-    async with session.post(url, data=body, headers=headers) as response:
+async def _request(session: aiohttp.ClientSession, url: str, body: bytes | None, headers: dict[str, str]) -> _Response:
+    method = "GET" if body is None else "POST"
+    async with session.request(method, url, data=body, headers=headers, allow_redirects=False) as response:
         status, retry_after = response.status, response.headers.get("Retry-After", "")
         may_retry = (status == 429 or status >= 500) and _SECONDS.fullmatch(retry_after)
         content_type = response.headers.get("Content-Type", "")
-        return _Response(status, content_type, await _receive(response), int(retry_after) if may_retry else None)
+        redirect = find_redirect(url, response)
+        received = b"" if redirect else await read_body(response, MAX_RESPONSE_BYTES)
+        return _Response(status, content_type, received, int(retry_after) if may_retry else None, redirect)
 
 
-async def _receive(response: aiohttp.ClientResponse) -> bytes:
-    chunks, size = [], 0
-    async for chunk in response.content.iter_any():
-        chunks.append(chunk)
-        size += len(chunk)
-        if size > MAX_RESPONSE_BYTES:
-            raise ValueError(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
-    return b"".join(chunks)
+def _is_json(body: bytes) -> bool:
+    return body.lstrip().startswith(b"{")
+
+
+def _decode(body: bytes) -> object:
+    """Decodes JSON or YAML. As in kube-apiserver, the Content-Type does not decide which. Raises CallError."""
+    if not _is_json(body):
+        with suppress(StatusError):
+            return decode_yaml(body, max_bytes=MAX_RESPONSE_BYTES)[0]
+    return parse_json(body, CallError)
 
 
 def _read_failure(body: bytes) -> Object | None:
     """Returns the body if it is a Status that reports a failure."""
     with suppress(CallError):
-        status = parse_json(body, CallError)
+        status = _decode(body)
         if isinstance(status, dict) and (status.get("kind"), status.get("status")) == ("Status", "Failure"):
             return status
     return None
@@ -228,12 +255,12 @@ def _is_transient(failure: Object) -> bool:
 
 
 def _read(response: _Response) -> object:
-    status, content_type, body, retry_after_s = response
+    status, content_type, body, retry_after_s, _ = response
     if 200 <= status <= 206:
         if not body:
             shown = content_type or "application/json"
             raise CallError(f"0-length response with status code: {status} and content type: {shown}")
-        return parse_json(body, CallError)
+        return _decode(body)
     failure = _read_failure(body)
     if failure is not None:
         is_transient = _is_transient(failure)

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import gzip
 import json
 import re
 from pathlib import Path
@@ -45,6 +46,8 @@ class Webhook:
         self.reviews += 1
         if self.word not in (await request.json())["spec"]["resourceAttributes"].values():
             return web.json_response({"status": {"allowed": True}})
+        if isinstance(self.behavior, web.Response):
+            return self.behavior
         if self.behavior == "denies":
             return web.json_response({"status": {"denied": True}})
         if self.behavior == "reports a lasting failure once":
@@ -91,6 +94,27 @@ async def test_the_status_in_the_body_decides_whether_a_failure_is_retried(start
     review = {"spec": {"user": "ada", "resourceAttributes": {"verb": "get", "resource": "secrets"}}}
     _, review = await call(server, ADMIN_USER, "POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
     assert (review["status"]["allowed"], webhook.reviews) == (False, 1)
+
+
+async def test_a_redirected_and_compressed_denial_in_yaml_counts(start, webhook):
+    async def deny(request):
+        return web.Response(body=gzip.compress(b"status: {denied: true}"), headers={"Content-Encoding": "gzip"})
+
+    server = await start(webhook.access._replace(authorization_modes=("Webhook", "AlwaysAllow")))
+    async with RawTestServer(deny) as other:
+        webhook.word = "secrets"
+        webhook.behavior = web.Response(status=307, headers={"Location": str(other.make_url("/"))})
+        assert (await call(server, ADA, "GET", f"{DEFAULT}/secrets"))[0] == 403
+
+
+@pytest.mark.parametrize(("interval_s", "warnings"), [(0, 3), (WAIT_S, 1)])
+async def test_failures_are_logged_at_a_limited_rate(start, webhook, caplog, monkeypatch, interval_s, warnings):
+    monkeypatch.setattr(authorization_webhook, "LOG_INTERVAL_S", interval_s)
+    server = await start(webhook.access._replace(authorization_modes=("Webhook", "AlwaysAllow")))
+    webhook.word, webhook.behavior = "secrets", "fails"
+    for _ in range(3):
+        await call(server, ADA, "GET", f"{DEFAULT}/secrets")
+    assert caplog.text.count("an authorization webhook failed") == warnings
 
 
 @pytest.mark.usefixtures("small_heap")

@@ -56,6 +56,9 @@ class Kubeconfig(NamedTuple):
         key: The client certificate's private key in PEM, or b"".
         server_name: The cluster's tls-server-name, or "".
         token_file: The file that has the token after a renewal, or "".
+        proxy_url: The cluster's proxy-url, or "". Only calls to webhooks use it.
+        renewal_path: The kubeconfig file, if its credentials come from a plugin or from other files; otherwise "".
+        plugin_expiry: The exec plugin's expirationTimestamp; "" if it has none, and None without a plugin.
     """
 
     server: str
@@ -67,6 +70,9 @@ class Kubeconfig(NamedTuple):
     key: bytes = b""
     server_name: str = ""
     token_file: str = ""
+    proxy_url: str = ""
+    renewal_path: str = ""
+    plugin_expiry: str | None = None
 
     def __repr__(self) -> str:
         return f"Kubeconfig({self.server})"
@@ -108,8 +114,9 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
             hide_from_pods(file.parent / str(user[field]))
     token, namespace = _token(file, user_location, user), str(chosen.get("namespace") or "default")
     token_file = str(file.absolute().parent / user["tokenFile"]) if user.get("tokenFile") else ""
+    proxy_url = str(cluster.get("proxy-url") or "")
     if server.startswith("http://"):
-        return Kubeconfig(server, token, None, namespace, token_file=token_file)
+        return Kubeconfig(server, token, None, namespace, token_file=token_file, proxy_url=proxy_url)
     authority = _read_data_or_file(file, cluster_location, cluster, "certificate-authority")
     certificate, key = (
         _read_data_or_file(file, user_location, user, "client-certificate"),
@@ -124,7 +131,23 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
         )
     if certificate:
         _load_pair(tls, user_location, certificate, key)
-    return Kubeconfig(server, token, tls, namespace, authority, certificate, key, server_name, token_file)
+    is_renewable = any(user.get(field) for field in ("exec", "tokenFile", "client-certificate"))
+    renewal_path = str(file.absolute()) if is_renewable else ""
+    expiry = str(user.get("expiry", "")) if user.get("exec") else None
+    return Kubeconfig(
+        server,
+        token,
+        tls,
+        namespace,
+        authority,
+        certificate,
+        key,
+        server_name,
+        token_file,
+        proxy_url,
+        renewal_path,
+        expiry,
+    )
 
 
 def find_context(context: str) -> Path:
@@ -272,6 +295,7 @@ def _run_plugin(file: Path, location: str, settings: Any) -> dict[str, Any]:
         status = json.loads(completed.stdout)["status"]
         fields = {
             "token": status.get("token"),
+            "expiry": status.get("expirationTimestamp"),
             "client-certificate-data": _encode(status.get("clientCertificateData")),
             "client-key-data": _encode(status.get("clientKeyData")),
         }

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import logging
+import os
 import re
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping
@@ -26,6 +27,7 @@ import aiohttp
 from apiserver.objects.meta import Object
 from apiserver.server.auth import InvalidTokenError, User, id_tokens, issuer_documents
 from apiserver.server.upstreams import Upstream, open_session, tls_context
+from apiserver.server.upstreams.egress import choose_proxy
 from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, read_body
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import TimerClock
@@ -163,9 +165,9 @@ class _IssuerClient:
         try:
             async with asyncio.timeout(FETCH_TIMEOUT_S):
                 for _ in range(MAX_REDIRECTS):  # a session reaches only one server, so aiohttp cannot follow them
-                    parsed = urlsplit(url)
+                    parsed, proxy = urlsplit(url), choose_proxy(url, os.environ)
                     async with (
-                        open_session(Upstream(f"{parsed.scheme}://{parsed.netloc}"), self._tls) as session,
+                        open_session(Upstream(f"{parsed.scheme}://{parsed.netloc}"), self._tls, proxy=proxy) as session,
                         session.get(url, allow_redirects=False, headers={"Accept-Encoding": "gzip"}) as response,
                     ):
                         if not (redirect := find_redirect(url, response)):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -24,7 +25,9 @@ from apiserver.objects.meta import DEADLINE, Object, encode, go_quote, parse_jso
 from apiserver.objects.meta.codec import decode_yaml
 from apiserver.objects.meta.offloading import offload, yaml_weight
 from apiserver.server.admission.webhooks import CallError
+from apiserver.server.configuration.webhook_credentials import WebhookCredentials
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
+from apiserver.server.upstreams.egress import choose_proxy
 from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, read_body
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.timing import unpatched
@@ -86,12 +89,9 @@ class WebhookClient:
 
     def __init__(self, addresses: ServiceAddresses | None = None, kubeconfig: Kubeconfig | None = None) -> None:
         self._addresses = addresses
-        self._kubeconfig = kubeconfig
-        self._headers = dict(_HEADERS)
-        if kubeconfig and kubeconfig.token and kubeconfig.ssl_context:  # client-go sends no token over plain HTTP
-            self._headers["Authorization"] = f"Bearer {kubeconfig.token}"
+        self._credentials = None if kubeconfig is None else WebhookCredentials(kubeconfig)
         self._is_closed = False
-        self._idle: list[tuple[tuple[Upstream, str], aiohttp.ClientSession]] = []  # each with one connection
+        self._idle: list[tuple[tuple[object, ...], aiohttp.ClientSession]] = []  # each with one connection
 
     async def __call__(self, client: Object, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
         """Posts a review, and returns the decoded response body. `client` is a `clientConfig`. Raises CallError.
@@ -101,7 +101,7 @@ class WebhookClient:
         """
         service, body = client.get("service"), encode(review)
         query = f"?timeout={ceil(timeout_s)}s"
-        if self._kubeconfig is not None:  # only admission rounds it up
+        if self._credentials is not None:  # only admission rounds it up
             query = f"?timeout={timeout_s:g}s" if timeout_s >= 1 else f"?timeout={timeout_s * 1000:g}ms"
         error_type = CallError
         url = str(client["url"]) if service is None else _service_url(service)
@@ -158,20 +158,31 @@ class WebhookClient:
 
     async def _send(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes | None) -> _Response:
         """Sends one request: a POST, or a GET if there is no body."""
-        key = (upstream, ca_bundle)
+        headers, tls = dict(_HEADERS), None
+        is_service = bool(upstream.server_name or upstream.socket or upstream.dial)
+        proxy = "" if is_service else choose_proxy(url, os.environ)
+        if self._credentials is not None:
+            kubeconfig = await self._credentials.get()
+            tls, proxy = kubeconfig.ssl_context, kubeconfig.proxy_url or proxy
+            # client-go has no token for an http:// server, and prefers a password in the URL.
+            if kubeconfig.token and tls and urlsplit(url).username is None:
+                headers["Authorization"] = f"Bearer {kubeconfig.token}"
+        elif upstream.url.startswith("https:"):
+            tls = tls_context(ca_bundle)
+
+        key = (upstream, tls, proxy)
         index = next((index for index, (known, _) in enumerate(self._idle) if known == key), None)
         if index is not None:
             session = self._idle.pop(index)[1]
-        elif self._kubeconfig is not None:
-            session = open_session(upstream, self._kubeconfig.ssl_context, keeps_connections=True)
         else:
-            tls = tls_context(ca_bundle) if upstream.url.startswith("https:") else None
-            session = open_session(upstream, tls, keeps_connections=True)
+            session = open_session(upstream, tls, keeps_connections=True, proxy=proxy)
         try:
-            response = await _request(session, url, body, self._headers)
+            response = await _request(session, url, body, headers)
         except BaseException:
             await session.close()
             raise
+        if response.status == 401 and self._credentials is not None:
+            self._credentials.reject(kubeconfig)
         self._idle.append((key, session))
         if len(self._idle) > MAX_IDLE or self._is_closed:
             await self._idle.pop(0)[1].close()
@@ -179,6 +190,8 @@ class WebhookClient:
 
     async def close(self) -> None:
         self._is_closed = True
+        if self._credentials is not None:
+            await self._credentials.close()
         idle, self._idle = self._idle, []
         for _, session in idle:
             await session.close()

@@ -3,6 +3,7 @@
 services     finds the address of a server behind a Service
 connecting   connects to it, if necessary through the kubelet of its node
 sessions     HTTP over such connections
+egress       chooses the HTTP proxy for a URL
 responses    redirects and compression, for webhooks and OIDC issuers
 
 Upstream: apiserver/pkg/util/webhook and apiserver/pkg/util/proxy.

@@ -98,15 +98,17 @@ async def connect_pod(path: str, pod: str, port: int, purpose: str = "") -> sock
 
 
 def open_session(
-    upstream: Upstream, tls: ssl.SSLContext | None = None, *, keeps_connections: bool = False
+    upstream: Upstream, tls: ssl.SSLContext | None = None, *, keeps_connections: bool = False, proxy: str = ""
 ) -> aiohttp.ClientSession:
     """Opens an HTTP session for URLs that begin with `upstream.url`. The caller must close it.
 
     `tls` comes from `tls_context`. `keeps_connections` enables keep-alive for some seconds. Requests raise
-    aiohttp.ClientError, and have no timeout.
+    aiohttp.ClientError, and have no timeout. `proxy` is the URL of an HTTP proxy to connect through.
     """
-    from apiserver.server.upstreams.sessions import new_session  # noqa: PLC0415 - aiohttp is slow to load
+    from apiserver.server.upstreams.sessions import new_proxy_session, new_session  # noqa: PLC0415 - aiohttp is slow to load
 
+    if proxy:
+        return new_proxy_session(proxy, tls or tls_context())
     return new_session(partial(connect, upstream, tls), keeps_connections=keeps_connections)
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 import aiohttp
+from yarl import URL
 
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
+from kvcluster.support.process.dialing import new_tcp_socket
 
 Connect = Callable[[Callable[[], Any]], Awaitable[tuple[Any, Any]]]
 """A dial function that takes a protocol factory, and returns (transport, protocol) or raises OSError."""
@@ -34,3 +37,33 @@ def new_session(connect: Connect, *, keeps_connections: bool = False) -> aiohttp
         timeout=aiohttp.ClientTimeout(total=None), auto_decompress=False, skip_auto_headers=("accept-encoding",),
         middlewares=(send_writes_once,),
     )  # fmt: skip
+
+
+class _ProxyConnector(IdleCheckingConnector, aiohttp.TCPConnector):
+    """Connects to an HTTP proxy."""
+
+
+def new_proxy_session(proxy: str, tls: ssl.SSLContext) -> aiohttp.ClientSession:
+    """Works like `new_session`, through the HTTP proxy at a URL. It reads no .netrc. Raises ValueError."""
+    try:
+        is_valid = URL(proxy).scheme in ("http", "https") and bool(URL(proxy).host)
+    except ValueError:
+        is_valid = False
+    if not is_valid:  # the message omits the URL, which may have a password
+        raise ValueError("proxyconnect tcp: the proxy needs a valid http:// or https:// URL")
+    return aiohttp.ClientSession(
+        connector=_ProxyConnector(ssl=tls, socket_factory=new_tcp_socket),
+        proxy=proxy,
+        cookie_jar=aiohttp.DummyCookieJar(),
+        timeout=aiohttp.ClientTimeout(total=None),
+        auto_decompress=False,
+        middlewares=(send_writes_once, _hide_proxy_url),
+    )
+
+
+async def _hide_proxy_url(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """aiohttp's error has the proxy's URL with its password, and clients see the errors of webhooks."""
+    try:
+        return await send(request)
+    except aiohttp.ClientResponseError as error:
+        raise aiohttp.ClientConnectionError(error.message) from None

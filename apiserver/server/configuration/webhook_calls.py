@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -27,7 +26,7 @@ from apiserver.objects.meta.offloading import offload, yaml_weight
 from apiserver.server.admission.webhooks import CallError
 from apiserver.server.configuration.webhook_credentials import WebhookCredentials
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
-from apiserver.server.upstreams.egress import choose_proxy
+from apiserver.server.upstreams.egress import find_proxy
 from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, read_body
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.timing import unpatched
@@ -160,7 +159,8 @@ class WebhookClient:
         """Sends one request: a POST, or a GET if there is no body."""
         headers, tls = dict(_HEADERS), None
         is_service = bool(upstream.server_name or upstream.socket or upstream.dial)
-        proxy = "" if is_service else choose_proxy(url, os.environ)
+        objects = None if self._addresses is None else self._addresses.objects
+        proxy = "" if is_service else await find_proxy(url, objects)
         if self._credentials is not None:
             kubeconfig = await self._credentials.get()
             tls, proxy = kubeconfig.ssl_context, kubeconfig.proxy_url or proxy

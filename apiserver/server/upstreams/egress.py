@@ -5,10 +5,13 @@ Upstream: golang.org/x/net/http/httpproxy.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
 from urllib.parse import urlsplit
+
+from apiserver.server.upstreams.services import ServiceLister
 
 _ALWAYS_DIRECT = ("localhost", "127.0.0.0/8", "::1", ".svc", ".cluster.local")
 
@@ -40,3 +43,25 @@ def _matches(entry: str, host: str, port: int) -> bool:
     if entry.startswith((".", "*.")):
         return host.endswith(entry.removeprefix("*"))
     return bool(entry) and (host == entry or host.endswith(f".{entry}"))
+
+
+async def find_proxy(url: str, objects: ServiceLister | None) -> str:
+    """Works like `choose_proxy` in this process, but returns "" for the address of a Service, pod or node in `objects`."""
+    proxy = choose_proxy(url, os.environ)
+    if proxy and objects is not None and await _is_in_cluster(urlsplit(url).hostname or "", objects):
+        return ""
+    return proxy
+
+
+async def _is_in_cluster(host: str, objects: ServiceLister) -> bool:
+    for node in await objects.list_cached("nodes"):
+        if any(entry.get("address") == host for entry in node.get("status", {}).get("addresses") or ()):
+            return True
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    for service in await objects.list_cached("services"):
+        if host in (service["spec"].get("clusterIPs") or ()):
+            return True
+    return any({"ip": host} in (pod.get("status", {}).get("podIPs") or ()) for pod in await objects.list_cached("pods"))

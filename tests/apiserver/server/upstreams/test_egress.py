@@ -7,7 +7,7 @@ from aiohttp import web
 
 from apiserver.server.admission.webhooks import CallError
 from apiserver.server.configuration.webhook_calls import WebhookClient
-from apiserver.server.upstreams.egress import choose_proxy
+from apiserver.server.upstreams.egress import choose_proxy, find_proxy
 from kvcluster.support.kubeconfig import load_kubeconfig
 from tests.helpers.waiting import WAIT_S
 
@@ -46,3 +46,18 @@ async def test_a_rejected_token_is_renewed(serve, tmp_path):
     (tmp_path / "token").write_text("new")
     assert await client({"url": url}, {}, WAIT_S) == {}
     await client.close()
+
+
+async def test_the_addresses_of_the_cluster_are_reached_directly(monkeypatch):
+    class Objects:
+        async def list_cached(self, resource_name):
+            return {
+                "nodes": [{"status": {"addresses": [{"address": "192.0.2.1"}]}}],
+                "services": [{"spec": {"clusterIPs": ["192.0.2.2"]}}],
+                "pods": [{"status": {"podIPs": [{"ip": "192.0.2.3"}]}}],
+            }[resource_name]
+
+    monkeypatch.setenv("HTTPS_PROXY", "http://proxy")
+    monkeypatch.setenv("NO_PROXY", "other.test")
+    proxies = [await find_proxy(f"https://192.0.2.{number}", Objects()) for number in (1, 2, 3, 4)]
+    assert proxies == ["", "", "", "http://proxy"]

@@ -41,6 +41,7 @@ from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.process.user_code import is_own_object, running_user_code
+from kvcluster.support.timing.holds import Callees
 
 log = logging.getLogger(__name__)
 
@@ -161,8 +162,17 @@ class ControllerManager:
         controller = self.controllers[name]
         # A built-in cloud controller may call the provider of a user.
         is_built_in = is_own_object(controller) and is_own_object(getattr(controller, "cloud", controller))
+        callees = Callees()
+
+        async def reconcile_holding_clock(key: object) -> None:
+            with callees.hold(f"controller {name}"):
+                await controller.reconcile(key)
+
+        reconcile = controller.reconcile if is_built_in else reconcile_holding_clock
         with nullcontext() if is_built_in else running_user_code():
-            await controller.queue.run(controller.workers, controller.reconcile, partial(_log_error, name, is_built_in))
+            if not is_built_in:  # the queue checks only the wrapper
+                check_callback("reconcile", controller.reconcile, ["key"], is_awaited=True)
+            await controller.queue.run(controller.workers, reconcile, partial(_log_error, name, is_built_in))
 
     def _recorder(self, component: str, client: Client | None = None) -> EventRecorder:
         recorder = EventRecorder(client or self._client, component=component, clock=self._clock)

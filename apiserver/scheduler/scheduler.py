@@ -42,6 +42,7 @@ from apiserver.scheduler.queue.queue import ANY_EVENT, QueuedPod, SchedulingQueu
 from apiserver.scheduler.runtime.permits import Permits
 from apiserver.scheduler.runtime.plugin_calls import (
     PluginFailure,
+    await_plugin,
     call_async,
     call_for_status,
     call_plugin,
@@ -53,6 +54,7 @@ from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import callback_errors, report_bug, report_failed_check
 from kvcluster.support.process.tasks import FirstFailure, Nursery, Tasks, finish_all, run_in_task
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.holds import Callees
 
 log = logging.getLogger(__name__)
 
@@ -139,6 +141,7 @@ class Scheduler:
         rng = Random(config.seed)
         self._new_cycle = lambda profile: SchedulingCycle(profile, self.cache, rng.randrange)
         self._cycles = {name: self._new_cycle(profile) for name, profile in self.profiles.items()}
+        self._callees = Callees()
         self._watchdog = Watchdog(config.plugin_limit_s)
         self._wake = asyncio.Event()
         self.is_watching = asyncio.Event()
@@ -208,7 +211,7 @@ class Scheduler:
             self._watchdog.close()
             for profile in self.profiles.values():
                 for name, close in profile.points["close"]:
-                    await call_async(self._clock.routine, name, close)
+                    await call_async(self._clock.routine, self._callees, name, close)
 
     async def _loop(self) -> None:
         decided = 0
@@ -247,7 +250,7 @@ class Scheduler:
                 break  # the scheduling cycle will report the error
             if not nodes:
                 break
-            status = await call_async(self._clock.routine, name, method, info, nodes)
+            status = await call_async(self._clock.routine, self._callees, name, method, info, nodes)
             if not status.ok:
                 self._handle_unschedulable(queued, profile, ScheduleResult(None, {}, status.reason, failed=True))
                 return False
@@ -385,7 +388,7 @@ class Scheduler:
     ) -> Status:
         """Calls the pre_bind, bind and post_bind methods. The result of post_bind is ignored."""
         # They share their context variables, so that a plugin can end in post_bind a span that it starts in pre_bind.
-        call = partial(call_async, self._clock.routine, context=copy_context())
+        call = partial(call_async, self._clock.routine, self._callees, context=copy_context())
         for name, method in profile.points["pre_bind"]:
             if name in skip_pre_bind:
                 continue
@@ -470,8 +473,10 @@ class Scheduler:
         """Lets plugins choose among the preemption candidates, then requeues the pod. It stays in flight until then."""
         candidates: Sequence[Candidate] = decision.nomination.candidates
         for name, method in profile.points["preempt"]:
+            if not candidates:
+                break
             try:
-                candidates = list(await run_in_task(method(queued.info, candidates))) if candidates else []
+                candidates = list(await run_in_task(await_plugin(self._callees, name, method, queued.info, candidates)))
             except callback_errors() as cause:
                 report_failed_check(cause)
                 log.warning("pod %s: %s", queued.info.name, describe_exception(name, method, cause))

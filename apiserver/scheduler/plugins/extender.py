@@ -33,6 +33,7 @@ from apiserver.scheduler.node_to_status import Candidate
 from kvcluster.support.process.user_code import running_user_code
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.security.trust import build_client_context, load_certificate
+from kvcluster.support.timing.holds import Callees
 
 log = logging.getLogger(__name__)
 
@@ -82,6 +83,7 @@ class Extender:
     def __init__(self, config: ExtenderConfig) -> None:
         self.name = f"extender {config.url}"
         self._config = config
+        self._callees = Callees()
         self._transport: HttpTransport | None = None
         context = _ssl_context(config)
         with suppress(ValueError):
@@ -96,7 +98,10 @@ class Extender:
         if self._transport is None:
             raise ServerUnreachableError(f'Post "{self._config.url}/{verb}": unsupported protocol scheme or no host')
         headers = [("Content-Type", "application/json")]
-        response = await self._transport.request("POST", f"/{verb}", headers=headers, body=json.dumps(message).encode())
+        with self._callees.hold(f"{self.name}/{verb}", self._config.timeout_s):
+            response = await self._transport.request(
+                "POST", f"/{verb}", headers=headers, body=json.dumps(message).encode()
+            )
         if response.status != 200:
             raise ServerUnreachableError(f"{verb} responded with status {response.status}")
         try:

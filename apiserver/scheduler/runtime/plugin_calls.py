@@ -24,6 +24,7 @@ from kvcluster.support.process.failed_checks import (
 )
 from kvcluster.support.process.tasks import StrayCancellationError, run_in_task
 from kvcluster.support.process.user_code import UserCodeError, is_own_object, is_user_error
+from kvcluster.support.timing.holds import Callees
 
 log = logging.getLogger(__name__)
 
@@ -84,21 +85,36 @@ def call_for_status(name: str, method: Callable[..., Any], *args: Any) -> Status
     return status
 
 
+async def await_plugin(callees: Callees, name: str, method: Callable[..., Awaitable[Any]], *args: Any) -> Any:
+    """Awaits a method of a plugin. That of a user's plugin may do real I/O, so it holds a virtual clock."""
+    if is_own_object(getattr(method, "__self__", None)):
+        return await method(*args)
+    with callees.hold(f"{getattr(method, '__name__', 'a method')} of plugin {name}"):
+        return await method(*args)
+
+
 async def call_async(
-    clock: TimerClock, name: str, method: Callable[..., Awaitable[Any]], *args: Any, context: Context | None = None
+    clock: TimerClock,
+    callees: Callees,
+    name: str,
+    method: Callable[..., Awaitable[Any]],
+    *args: Any,
+    context: Context | None = None,
 ) -> Status:
     """Calls an async method of a plugin. Returns an error status if it raises, hangs, or does not return a Status.
 
     The method runs in a task of its own. Calls with the same `context` share their context variables.
     """
     try:
-        return await run_in_task(_call_within_limit(clock, name, method, *args), context)
+        return await run_in_task(_call_within_limit(clock, callees, name, method, *args), context)
     except StrayCancellationError as cause:
         log.exception("plugin %s: %s", name, method.__name__)
         return error(f"plugin {name}: {method.__name__}: {cause}")
 
 
-async def _call_within_limit(clock: TimerClock, name: str, method: Callable[..., Awaitable[Any]], *args: Any) -> Status:
+async def _call_within_limit(
+    clock: TimerClock, callees: Callees, name: str, method: Callable[..., Awaitable[Any]], *args: Any
+) -> Status:
     task = asyncio.current_task()
     assert task is not None
     is_timed_out = False
@@ -111,7 +127,7 @@ async def _call_within_limit(clock: TimerClock, name: str, method: Callable[...,
     limit_s = getattr(getattr(method, "__self__", None), "binding_limit_s", BINDING_LIMIT_S)
     timer = clock.call_later(limit_s, on_timeout)
     try:
-        status = await method(*args)
+        status = await await_plugin(callees, name, method, *args)
     except asyncio.CancelledError:
         if not is_timed_out:
             raise

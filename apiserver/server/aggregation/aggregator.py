@@ -43,6 +43,7 @@ from apiserver.server.upstreams import ServiceAddresses, tls_context
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.timing.holds import Callees, waiting_for_clock
 from kvcluster.support.timing.virtual_clock import sleep_period
 
 log = logging.getLogger(__name__)
@@ -76,6 +77,8 @@ class _Remote:
     def __init__(self, service: Object, tls: SSLContext, before: _Remote | None) -> None:
         self.spec = service["spec"]
         self.tls = tls
+        self.name = f"API service {service['metadata']['name']}"
+        self.requests = Callees(serves_requests=True)
         self.availability: Availability | None = None
         self.openapi_url: str = before.openapi_url if before else ""
         self.openapi: Object | None = before.openapi if before else None
@@ -167,16 +170,21 @@ class ApiAggregator:
     async def _check_periodically(self, name: str, remote: _Remote) -> None:
         """Checks the availability of one server periodically, until cancelled."""
         described: list[Object] | None = None
+        checks = Callees()
         while True:
             try:
                 if self._is_builtin(remote.spec):
                     availability = Availability(True, "Local", "Local APIServices are always available")
                 else:
-                    availability = await check_availability(self._registry, self._addresses, remote.spec, remote.tls)
+                    with checks.hold(f"the discovery of {remote.name}"):
+                        availability = await check_availability(
+                            self._registry, self._addresses, remote.spec, remote.tls
+                        )
                 remote.availability = availability
                 if availability.resources is not None and availability.resources != described:
                     described = availability.resources
-                    await self._read_openapi(remote)
+                    with checks.hold(f"the OpenAPI documents of {remote.name}"):
+                        await self._read_openapi(remote)
                 await self._write_condition(name, availability)
             except (StatusError, *STORE_ERRORS) as error:
                 log.warning("API service %s: %s", name, error)
@@ -270,7 +278,9 @@ class ApiAggregator:
             return text_response("service unavailable\n", 503)
         from apiserver.server.http.proxy.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
 
-        response = await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
+        hold = partial(remote.requests.hold, remote.name)
+        with waiting_for_clock() if request.info.is_long_running else hold():
+            response = await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
         if self._rejects_redirects and 300 <= response.status < 400 and response.headers.get("Location"):
             if response.stream is not None:
                 response.stream.close()

@@ -34,6 +34,7 @@ from apiserver.server.http import (
 )
 from apiserver.server.storage import EncodedLines, Page
 from kvcluster.support.errors import STORE_ERRORS, WrongLoopError
+from kvcluster.support.timing.holds import IS_OUTSIDE_REQUEST, waiting_for_clock
 
 Pairs = Iterable[tuple[str, str]]
 
@@ -161,7 +162,8 @@ class InProcessTransport:
         if asyncio.get_running_loop() is not self.loop:
             raise WrongLoopError
         if self.running is not None and not self.running.is_set():
-            await self.running.wait()
+            with waiting_for_clock():
+                await self.running.wait()
         values = collect_query(query)
         named = {name.lower(): value for name, value in headers}
         try:
@@ -172,6 +174,7 @@ class InProcessTransport:
         request.is_from_component = self.running is not None
         limit = RequestTimeout(request_timeout_s(values))
         self._deadlines.add(limit, self.loop)
+        IS_OUTSIDE_REQUEST.set(False)  # for good, because a task that uses this transport serves no socket
         try:
             with limit:
                 response = await self.pipeline.handle(request)

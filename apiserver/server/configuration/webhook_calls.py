@@ -30,6 +30,7 @@ from apiserver.server.upstreams.egress import find_proxy
 from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, read_body
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.holds import Callees
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 """The maximum response size.
@@ -90,6 +91,7 @@ class WebhookClient:
         self._addresses = addresses
         self._credentials = None if kubeconfig is None else WebhookCredentials(kubeconfig)
         self._is_closed = False
+        self._callees = Callees(serves_requests=True)
         self._idle: list[tuple[tuple[object, ...], aiohttp.ClientSession]] = []  # each with one connection
 
     async def __call__(self, client: Object, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
@@ -105,26 +107,27 @@ class WebhookClient:
         error_type = CallError
         url = str(client["url"]) if service is None else _service_url(service)
         try:
-            async with _cancellable_timeout(timeout_s):
-                if service is None:
-                    parsed = urlsplit(url)
-                    upstream, target = Upstream(f"{parsed.scheme}://{parsed.netloc}"), url
-                else:
-                    assert self._addresses is not None
-                    port = service.get("port") or 443
-                    upstream = await self._addresses.resolve(service["namespace"], service["name"], port)
-                    if upstream.pod and not may_fail:
-                        upstream = upstream.needed_for(
-                            f"a webhook behind service {service['namespace']}/{service['name']}"
-                        )
-                    target = f"{upstream.url}{service.get('path') or '/'}"
-                post = partial(self._post, upstream, client.get("caBundle") or "", f"{target}{query}", body)
-                response = await post()
-                for _ in range(MAX_RETRIES):
-                    if response.retry_after_s is None:
-                        break
-                    await unpatched.sleep(response.retry_after_s)
+            with self._callees.hold(f"webhook {_hide_password(url)}"):
+                async with _cancellable_timeout(timeout_s):
+                    if service is None:
+                        parsed = urlsplit(url)
+                        upstream, target = Upstream(f"{parsed.scheme}://{parsed.netloc}"), url
+                    else:
+                        assert self._addresses is not None
+                        port = service.get("port") or 443
+                        upstream = await self._addresses.resolve(service["namespace"], service["name"], port)
+                        if upstream.pod and not may_fail:
+                            upstream = upstream.needed_for(
+                                f"a webhook behind service {service['namespace']}/{service['name']}"
+                            )
+                        target = f"{upstream.url}{service.get('path') or '/'}"
+                    post = partial(self._post, upstream, client.get("caBundle") or "", f"{target}{query}", body)
                     response = await post()
+                    for _ in range(MAX_RETRIES):
+                        if response.retry_after_s is None:
+                            break
+                        await unpatched.sleep(response.retry_after_s)
+                        response = await post()
         except TimeoutError:
             reason = "context deadline exceeded"
         except (aiohttp.ClientError, OSError, ValueError) as error:

@@ -22,6 +22,7 @@ from typing import Any, Generic, Self, TypedDict, TypeVar
 
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.request_log import LogEntry, Matcher, RequestBuffer
+from kvcluster.support.timing.holds import waiting_for_clock
 from kvcluster.support.timing.timers import TimerClock
 from kvcluster.support.timing.virtual_clock import SkipMeter
 from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S, WaitLimit
@@ -378,7 +379,8 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
         self._held[released] = None
         timer = None if seconds is None else clock.call_later(seconds, lambda: _release(released))
         try:
-            await released
+            with waiting_for_clock():
+                await released
         finally:
             self._held.pop(released, None)
             if timer is not None:

@@ -19,6 +19,7 @@ Deferred timers are routine timers that wait for the end of an `advance`, such a
 clients in other threads and processes, which cannot react while hours pass in milliseconds.
 
 Both `advance` and "auto" wait for a client that was sent a change, before they move far past it (reactions.py).
+They and `settle` also wait for a call into a user's code, such as a webhook (holds.py).
 
 A clock that passes by itself also steps with the system's wall clock, for example after a laptop's sleep. Timers follow the
 monotonic time, which does not step.
@@ -42,6 +43,7 @@ from typing import Any, Literal, NamedTuple, Protocol
 
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock
+from kvcluster.support.timing.holds import Holds, waiting_for_clock
 from kvcluster.support.timing.reactions import Reactions
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 from kvcluster.support.timing.wait_limits import DefaultTimeout, WaitLimit, reaction_waits_of
@@ -88,12 +90,14 @@ class _Loop(unpatched.EventLoop):
         when_idle: The idle callback. It returns whether it has scheduled something.
         io_count: The number of polls in which sockets had data.
         computations: The number of blocks of `counting_as_busy` that have not ended.
+        clock_holds: The calls into users' code that are in progress.
     """
 
     def __init__(self, when_idle: Callable[[], bool]) -> None:
         self.when_idle = when_idle
         self.io_count = 0
         self.computations = 0
+        self.clock_holds = Holds()
         super().__init__(_Selector(self))
 
 
@@ -213,7 +217,8 @@ class _Timers:
         woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         timer = self.call_later(delay_s, _wake, woken)
         try:
-            await woken
+            with waiting_for_clock():
+                await woken
         finally:
             timer.cancel()
 
@@ -288,6 +293,7 @@ class VirtualClock(_Timers):
         self._quiet_check: asyncio.TimerHandle | None = None
         self._quiet_io_count = -1  # `loop.io_count` when the sockets had been quiet for QUIET_S
         self._quiet_checks = 0  # since the clock last reached a work timer, or had none
+        self._hold_check: asyncio.TimerHandle | None = None
         self._reaction_check: asyncio.TimerHandle | None = None
 
     def new_event_loop(self) -> asyncio.AbstractEventLoop:
@@ -495,6 +501,8 @@ class VirtualClock(_Timers):
         return bool(waiting)
 
     def _describe_work(self) -> str:
+        if holders := self.loop.clock_holds.find_holders(self.loop.time()):
+            return "it is waiting for " + ", ".join(sorted({call.callee for call in holders}))
         due_s = self.next_due_s()
         if self.mode != "real" or due_s is None or due_s - self.monotonic_s() <= SHORT_S:
             return "it keeps getting new work, for example from a controller that retries, or from a client"
@@ -505,6 +513,9 @@ class VirtualClock(_Timers):
 
     def _on_idle(self) -> bool:
         """Skips time or wakes `settle` when the loop is idle. Returns True if it has scheduled something."""
+        if holders := self.loop.clock_holds.find_holders(self.loop.time()):
+            # The loop is at rest, because the callee may itself be the thread that waits for that.
+            return self._announce_rest() or self._check_holds_at(min(holders.values()))
         now_s, work_s = self.monotonic_s(), self.next_due_s()
         if self._advancing is not None and self._target_s is not None and not self._advancing.done():
             if self._announce_rest():
@@ -554,6 +565,18 @@ class VirtualClock(_Timers):
         self.auto_skipped_s += max(due_s - now_s, 0.0)
         self._skip_ahead(due_s - now_s)  # routine timers on the way run at their own times
         return True
+
+    def _check_holds_at(self, deadline_s: float) -> bool:
+        """Makes the loop call `_on_idle` again by this real time. Returns whether that needed a new timer."""
+        if self._hold_check is not None:
+            if self._hold_check.when() <= deadline_s:
+                return False
+            self._hold_check.cancel()
+        self._hold_check = self.loop.call_at(deadline_s, self._end_hold_check)
+        return True
+
+    def _end_hold_check(self) -> None:
+        self._hold_check = None
 
     def _find_reaction_wait_s(self, due_s: float) -> float:
         """Returns the real time that clients still have before a jump to this monotonic time."""

@@ -68,6 +68,7 @@ from apiserver.server.storage import (
 )
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.holds import waiting_for_clock
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 from kvcluster.support.timing.virtual_clock import find_period_clocks
 
@@ -338,7 +339,8 @@ class _Queue:
             if self._is_closed:
                 return []
             self._has_changed.clear()
-            await self._has_changed.wait()
+            with waiting_for_clock():  # a reconcile may watch for a pod to start
+                await self._has_changed.wait()
         queued, self._queued = self._queued, []
         self._bytes = self._events = 0
         if self._emptied is not None:

@@ -1,0 +1,193 @@
+"""A call into a user's code holds the virtual clock, so that its real I/O takes no virtual time (decision 0063).
+
+    callees = Callees()                         # one for each component that makes such calls
+    with callees.hold("webhook https://…"):     # `settle`, `advance` and "auto" wait for this block
+        await post(review)
+
+`Holds` decides, and reads no clock. All times in this module are real seconds of the event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+log = logging.getLogger(__name__)
+
+MAX_HOLD_S = 5.0
+"""How long one call can hold the clock. It is the default timeout of a scheduler extender; a call that hangs costs it once."""
+BURST_GAP_S = 0.25
+"""Calls for outside clients are one burst while they are at most this far apart. It is the default `reaction_time_s`."""
+
+IS_OUTSIDE_REQUEST: ContextVar[bool] = ContextVar("is_outside_request", default=True)
+"""Whether the server's current request has come over a socket. The in-process transport clears it."""
+
+
+@dataclass(eq=False)
+class Call:
+    """A call into a user's code.
+
+    Attributes:
+        callee: What is called, as messages name it.
+        slow_callees: The callees of the same component that do not hold the clock at present.
+        is_for_outsider: Whether it serves the request of a client outside the cluster.
+        used_s: The time for which it ran before `resumed_s`, without its suspensions.
+        suspensions: The number of its waits for the clock, which several of its tasks may be in.
+    """
+
+    callee: str
+    slow_callees: set[str]
+    is_for_outsider: bool = False
+    used_s: float = 0.0
+    resumed_s: float = 0.0
+    suspensions: int = 0
+    is_over: bool = False
+
+
+class Holds:
+    """The calls that hold the clock of one event loop."""
+
+    def __init__(self) -> None:
+        self._running: dict[Call, None] = {}
+        """The calls that are neither suspended nor over."""
+        self._outside_calls = 0
+        self._outside_ended_s = -math.inf
+        self._burst_deadline_s = 0.0
+        """A burst of calls for outside clients shares one MAX_HOLD_S. Otherwise a busy client would stop the clock for good."""
+
+    def begin(self, call: Call, now_s: float) -> None:
+        if call.is_for_outsider:
+            if not self._outside_calls and now_s - self._outside_ended_s > BURST_GAP_S:
+                self._burst_deadline_s = now_s + MAX_HOLD_S
+            self._outside_calls += 1
+        self._run(call, now_s)
+
+    def suspend(self, call: Call, now_s: float) -> None:
+        call.suspensions += 1
+        self._pause(call, now_s)
+
+    def resume(self, call: Call, now_s: float) -> None:
+        call.suspensions -= 1
+        if not call.suspensions and not call.is_over:
+            self._run(call, now_s)
+
+    def end(self, call: Call, now_s: float, *, is_in_time: bool | None) -> None:
+        """Ends a hold, unless it is over. `is_in_time` is None for a cancelled call, which says nothing about its callee."""
+        if call.is_over:
+            return
+        self._pause(call, now_s)
+        call.is_over = True
+        if call.is_for_outsider:
+            self._outside_calls -= 1
+            self._outside_ended_s = now_s
+        if is_in_time is False or call.used_s >= MAX_HOLD_S:
+            if call.callee not in call.slow_callees:
+                log.warning("%s did not respond in time; `settle` and the clock ignore it until it does", call.callee)
+            call.slow_callees.add(call.callee)
+        elif is_in_time:
+            call.slow_callees.discard(call.callee)
+
+    def _run(self, call: Call, now_s: float) -> None:
+        call.resumed_s = now_s
+        self._running[call] = None
+
+    def _pause(self, call: Call, now_s: float) -> None:
+        if call in self._running:
+            del self._running[call]
+            call.used_s += now_s - call.resumed_s
+
+    def find_holders(self, now_s: float) -> dict[Call, float]:
+        """Ends the holds that have reached their bound. Returns the calls that hold the clock, each with its deadline."""
+        if not self._running:
+            return {}
+        deadlines = {call: call.resumed_s + MAX_HOLD_S - call.used_s for call in self._running}
+        for call, deadline_s in deadlines.items():
+            if deadline_s <= now_s:
+                self.end(call, now_s, is_in_time=False)
+
+        holders = {}
+        for call in self._running:
+            deadline_s = min(deadlines[call], self._burst_deadline_s) if call.is_for_outsider else deadlines[call]
+            if now_s < deadline_s and call.callee not in call.slow_callees:
+                holders[call] = deadline_s
+        return holders
+
+
+_current_call: ContextVar[Call | None] = ContextVar("current_call", default=None)
+_NOTHING = nullcontext()
+
+
+def _find_holds(loop: asyncio.AbstractEventLoop) -> Holds | None:
+    """Returns the holds of a virtual clock's loop, and None for any other loop."""
+    return getattr(loop, "clock_holds", None)
+
+
+class Callees:
+    """The users' code that one component calls. It remembers which callees are slow, so a new cluster starts afresh.
+
+    Args:
+        serves_requests: Whether the component makes its calls for the current request of the API server.
+    """
+
+    def __init__(self, *, serves_requests: bool = False) -> None:
+        self._serves_requests = serves_requests
+        self._slow: set[str] = set()
+
+    @contextmanager
+    def hold(self, callee: str, timeout_s: float = math.inf) -> Iterator[None]:
+        """Holds the running loop's virtual clock during the block. It does nothing in a loop without one.
+
+        Args:
+            callee: What the block calls, as messages name it.
+            timeout_s: The call's own timeout, if the block does not raise TimeoutError when that has passed.
+        """
+        loop = asyncio.get_running_loop()
+        holds = _find_holds(loop)
+        if holds is None:
+            yield
+            return
+
+        call = Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get())
+        deadline_s = loop.time() + timeout_s
+        is_in_time = None
+        outer_call = _current_call.get()
+        # If a reconcile waits for a webhook, the webhook decides: one that hangs must not hold the clock through its caller.
+        with waiting_for_clock():
+            _current_call.set(call)
+            holds.begin(call, loop.time())
+            try:
+                yield
+                is_in_time = loop.time() < deadline_s
+            except Exception as error:
+                is_in_time = loop.time() < deadline_s and not isinstance(error, TimeoutError)
+                raise
+            finally:
+                holds.end(call, loop.time(), is_in_time=is_in_time)
+                _current_call.set(outer_call)
+
+
+def waiting_for_clock() -> AbstractContextManager[None]:
+    """Suspends the hold of the current call during a wait that may not end unless the clock moves."""
+    call = _current_call.get()
+    if call is None or call.is_over:
+        return _NOTHING
+    return _suspending(call)
+
+
+@contextmanager
+def _suspending(call: Call) -> Iterator[None]:
+    loop = asyncio.get_running_loop()
+    holds = _find_holds(loop)
+    if holds is None:  # `to_thread` copies the context, and that thread may run a loop of its own
+        yield
+        return
+    holds.suspend(call, loop.time())
+    try:
+        yield
+    finally:
+        holds.resume(call, loop.time())

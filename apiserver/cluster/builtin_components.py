@@ -352,9 +352,11 @@ class BuiltinComponents:
                 resources |= self._manager.inputs.get(name, set())
         return resources
 
-    def _connect(self, name: str, user_agent: str) -> Client:
-        """Returns a client for a component. Its informers share the server's objects and never mutate them."""
-        transport = self.server.in_process_transport(shares_objects=True, running=self.supervisor.running[name])
+    def _connect(self, name: str, user_agent: str, *, runs_user_code: bool = False) -> Client:
+        """Returns a client for a component. Its informers share the server's objects, unless a user's code could change them."""
+        transport = self.server.in_process_transport(
+            shares_objects=not runs_user_code, running=self.supervisor.running[name]
+        )
         return Client(transport, clock=self.clock, user_agent=user_agent)
 
     # -- building -------------------------------------------------------------------------------------------------------
@@ -396,7 +398,9 @@ class BuiltinComponents:
         assert config is not None
         if self.settings.seed is not None:
             config = config._replace(seed=self.settings.seed)
-        client, features = self._connect(SCHEDULER, SCHEDULER_AGENT), self.server.registry.features
+        adds_plugins = bool(config.plugins) or any(profile.enabled or profile.enabled_at for profile in config.profiles)
+        client = self._connect(SCHEDULER, SCHEDULER_AGENT, runs_user_code=adds_plugins)
+        features = self.server.registry.features
         return Scheduler(
             client, config, clock=self.clock, version=features.version, feature_gates=features.overrides, gate=self.gate
         )

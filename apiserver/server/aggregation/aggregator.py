@@ -276,11 +276,13 @@ class ApiAggregator:
             upstream = await self._addresses.resolve(service["namespace"], service["name"], service.get("port", 443))
         except StatusError:
             return text_response("service unavailable\n", 503)
-        from apiserver.server.http.proxy.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
+        from apiserver.server.http.proxy.reverse_proxy import ProxiedBody, forward  # noqa: PLC0415 - aiohttp is slow to load
 
         hold = partial(remote.requests.hold, remote.name)
         with waiting_for_clock() if request.info.is_long_running else hold():
             response = await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
+        if isinstance(response.stream, ProxiedBody) and not request.info.is_long_running:  # such as a chunked list
+            response.stream.on_close = remote.requests.begin_hold(f"a response body of {remote.name}")
         if self._rejects_redirects and 300 <= response.status < 400 and response.headers.get("Location"):
             if response.stream is not None:
                 response.stream.close()

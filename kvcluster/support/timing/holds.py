@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -152,7 +152,7 @@ class Callees:
             yield
             return
 
-        call = Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get())
+        call = self._build_call(callee)
         deadline_s = loop.time() + timeout_s
         is_in_time = None
         outer_call = _current_call.get()
@@ -169,6 +169,19 @@ class Callees:
             finally:
                 holds.end(call, loop.time(), is_in_time=is_in_time)
                 _current_call.set(outer_call)
+
+    def begin_hold(self, callee: str) -> Callable[[], None]:
+        """Begins a hold that outlasts the calling function. Returns the function that ends it, which is idempotent."""
+        loop = asyncio.get_running_loop()
+        holds = _find_holds(loop)
+        if holds is None:
+            return lambda: None
+        call = self._build_call(callee)
+        holds.begin(call, loop.time())
+        return lambda: holds.end(call, loop.time(), is_in_time=True)
+
+    def _build_call(self, callee: str) -> Call:
+        return Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get())
 
 
 def waiting_for_clock() -> AbstractContextManager[None]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from ssl import SSLContext
 
 import aiohttp
@@ -61,6 +61,7 @@ class ProxiedBody:
         headers: The headers of the backend's response.
         received_bytes: How much of the body has been read from the backend, and passed on.
         blocked_since_s: The time of the event loop since which the stream waits for its client; inf if it does not.
+        on_close: Called by each `close`.
     """
 
     def __init__(
@@ -70,6 +71,7 @@ class ProxiedBody:
         self.headers = response.headers
         self.received_bytes = 0
         self.blocked_since_s = math.inf
+        self.on_close: Callable[[], None] = lambda: None
         self._ends_if_broken = ends_if_broken
         self._is_broken = False
         self._closing: asyncio.Future[None] | None = None
@@ -128,6 +130,7 @@ class ProxiedBody:
             yield chunk
 
     def close(self) -> None:
+        self.on_close()
         self._response.close()
         if self._closing is None:
             self._closing = Tasks(on_failure=self._abort).start(self._session.close(), "closing a proxied response")

@@ -308,6 +308,8 @@ def _run_plugin(file: Path, location: str, settings: Any) -> dict[str, Any]:
         raise KubeconfigError(f"{location}: {command}: {error.strerror or error}") from error
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise KubeconfigError(f"{location}: {command} did not print an ExecCredential with a status") from error
+    if fields["expiry"] is not None and not fields["expiry"]:
+        raise KubeconfigError(f"{location}: {command} printed an empty expirationTimestamp")
     return {name: value for name, value in fields.items() if value}
 
 

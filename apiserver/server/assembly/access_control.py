@@ -43,6 +43,7 @@ from apiserver.server.auth import (
 from apiserver.server.configuration import MODES, RBAC_GROUP, AuthorizerChain
 from apiserver.server.configuration.stored_index import Lag
 from apiserver.server.registry import Registry, Write
+from apiserver.server.upstreams import Egress
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.listening import is_loopback
 from kvcluster.support.process.own_dir import make_own_dir
@@ -115,7 +116,14 @@ class AccessControl:
     """The authentication and authorization of one server. Call `start` first, which reads the stored roles."""
 
     def __init__(
-        self, config: AccessConfig, host: str, registry: Registry, admin_token: str, rbac_lag: Lag | None
+        self,
+        config: AccessConfig,
+        host: str,
+        registry: Registry,
+        admin_token: str,
+        rbac_lag: Lag | None,
+        *,
+        egress: Egress,
     ) -> None:
         """Raises OSError or ValueError for files that cannot be used."""
         for path in (
@@ -130,7 +138,8 @@ class AccessControl:
         self._config = config
         self._registry = registry
         self._rbac_lag = rbac_lag
-        self._chain = AuthorizerChain(config, registry, rbac_lag)
+        self._egress = egress
+        self._chain = AuthorizerChain(config, registry, rbac_lag, egress)
         self.authorizer = self._chain.authorizer
         self.is_switched = False
         self._allows_node_join = "Node" in config.authorization_modes
@@ -174,7 +183,7 @@ class AccessControl:
             from apiserver.server.configuration.oidc_issuers import OidcIssuers
 
             loaded = load_authentication_config(config)
-            self._issuers = OidcIssuers(loaded.issuers, LoopClock())
+            self._issuers = OidcIssuers(loaded.issuers, LoopClock(), self._egress)
             others.append(self._issuers.find_user)
             if loaded.anonymous is not None:
                 anonymous, anonymous_paths = loaded.anonymous, loaded.anonymous_paths
@@ -197,7 +206,9 @@ class AccessControl:
 
     def switch_to_rbac(self) -> None:
         """Replaces the mode AlwaysAllow by RBAC. Then call `start`, and take `auth` and `plugins` again."""
-        self._chain = AuthorizerChain(AccessConfig(authorization_modes=("RBAC",)), self._registry, self._rbac_lag)
+        self._chain = AuthorizerChain(
+            AccessConfig(authorization_modes=("RBAC",)), self._registry, self._rbac_lag, self._egress
+        )
         self.authorizer = self._chain.authorizer
         self.auth = self.auth._replace(authorizer=self.authorizer)
         self.is_switched = True

@@ -78,7 +78,7 @@ from apiserver.server.http.requests import WRITE_TIMEOUT_S
 from apiserver.server.registry import Allocator, Registry, enforce_limit_periodically
 from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, kubelet_socket_path
-from apiserver.server.upstreams import ServiceAddresses
+from apiserver.server.upstreams import Egress, ServiceAddresses
 from kvcluster.client import Client, TlsConfig
 from kvcluster.support.errors import STORE_ERRORS, ConfigError, is_timeout
 from kvcluster.support.process.tasks import Tasks
@@ -165,11 +165,14 @@ class ApiServer:
         """The addresses of webhooks and aggregated API servers. Tests can set them."""
         delays = DELAY_TABLES[config.delays]
         rbac_lag = Lag(clock, delays.rbac_change_s) if delays.rbac_change_s else None
-        self._access = AccessControl(config.access, config.host, self.registry, self._listener.admin_token, rbac_lag)
+        egress = Egress(self.registry.peek_all, config.service_networks)
+        self._access = AccessControl(
+            config.access, config.host, self.registry, self._listener.admin_token, rbac_lag, egress=egress
+        )
         self._switching = asyncio.Lock()
         self._watches = ConfigurationWatches(self.registry, clock)
         decide = self._access.decide
-        self.webhooks = StoredWebhooks(self.registry, self._watches, self.service_addresses, decide)
+        self.webhooks = StoredWebhooks(self.registry, self._watches, self.service_addresses, egress, decide)
         self.registry.call_webhook = self.webhooks.call
         self._policies = build_policy_plugins(self.registry, self._watches, decide, delays.policy_change_s)
         self._empty = EmptyResources(self.registry, self._watches, "limitranges", "resourcequotas")

@@ -28,6 +28,7 @@ from apiserver.server.admission.webhooks import CallError
 from apiserver.server.auth import NO_OPINION, AuthorizationRequest, Decision
 from apiserver.server.configuration.authorization_config import RESOURCE_FIELDS, WebhookSettings
 from apiserver.server.configuration.webhook_calls import TransientCallError, WebhookClient
+from apiserver.server.upstreams import Egress
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock
 
@@ -55,10 +56,10 @@ _GROUP, _KIND = "authorization.k8s.io", "SubjectAccessReview"
 class WebhookAuthorizer:
     """Asks one webhook. Cached decisions expire by `clock`. It must be closed."""
 
-    def __init__(self, settings: WebhookSettings, clock: Clock) -> None:
+    def __init__(self, settings: WebhookSettings, clock: Clock, egress: Egress) -> None:
         self._settings = settings
         self._clock = clock
-        self._client = WebhookClient(kubeconfig=settings.kubeconfig)
+        self._client = WebhookClient(egress, kubeconfig=settings.kubeconfig)
         self._cache: OrderedDict[bytes, tuple[Decision, float]] = OrderedDict()  # each with its time of expiry
         self._calls_by_user: Counter[str] = Counter()
         self._warned_s = -math.inf

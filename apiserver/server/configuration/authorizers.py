@@ -29,6 +29,7 @@ from apiserver.server.auth import (
 from apiserver.server.configuration.node_graph import CachedNodeGraph
 from apiserver.server.configuration.stored_index import Lag, StoredIndex
 from apiserver.server.registry import Registry
+from apiserver.server.upstreams import Egress
 
 if TYPE_CHECKING:
     from apiserver.server.configuration.authorization_config import WebhookSettings
@@ -57,7 +58,7 @@ class AuthorizerChain:
             None for the mode AlwaysAllow, in which everybody may escalate.
     """
 
-    def __init__(self, config: AccessConfig, registry: Registry, rbac_lag: Lag | None) -> None:
+    def __init__(self, config: AccessConfig, registry: Registry, rbac_lag: Lag | None, egress: Egress) -> None:
         links: Sequence[str | WebhookSettings] = config.authorization_modes
         if config.authorization_config or "Webhook" in links:
             from apiserver.server.configuration.authorization_config import load_chain
@@ -81,17 +82,17 @@ class AuthorizerChain:
             self._indexes.append(graph)
         authorizers, at_start = [], []
         for link in links:
-            authorizer = modes[link] if isinstance(link, str) else self._add_webhook(link, registry)
+            authorizer = modes[link] if isinstance(link, str) else self._add_webhook(link, registry, egress)
             authorizers.append(authorizer)
             if link not in ("Node", "RBAC"):
                 at_start.append(authorizer)
         whole = self.roles if tuple(links) == ("RBAC",) else _union(authorizers)
         self.authorizer = whole._replace(at_start=_union(at_start))
 
-    def _add_webhook(self, settings: WebhookSettings, registry: Registry) -> Authorizer:
+    def _add_webhook(self, settings: WebhookSettings, registry: Registry, egress: Egress) -> Authorizer:
         from apiserver.server.configuration.authorization_webhook import WebhookAuthorizer
 
-        webhook = WebhookAuthorizer(settings, registry.clock)
+        webhook = WebhookAuthorizer(settings, registry.clock, egress)
         self._webhooks.append(webhook)
         unknown = ResolvedRules([], "webhook authorizer does not support user rule resolution", is_incomplete=True)
         return Authorizer(webhook.decide, lambda user, namespace: unknown)

@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import logging
-import os
 import re
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping
@@ -26,9 +25,8 @@ import aiohttp
 
 from apiserver.objects.meta import Object
 from apiserver.server.auth import InvalidTokenError, User, id_tokens, issuer_documents
-from apiserver.server.upstreams import Upstream, open_session, tls_context
-from apiserver.server.upstreams.egress import choose_proxy
-from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, read_body
+from apiserver.server.upstreams import Egress, Upstream, open_session, tls_context
+from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, keep_encoding, read_body
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import TimerClock
 
@@ -57,9 +55,9 @@ class FetchError(Exception):
 class OidcIssuers:
     """The token authenticator for all issuers. They are outside of the cluster, so `clock` must have the real time."""
 
-    def __init__(self, issuers: Iterable[id_tokens.Issuer], clock: TimerClock) -> None:
+    def __init__(self, issuers: Iterable[id_tokens.Issuer], clock: TimerClock, egress: Egress) -> None:
         self._tasks = Tasks(on_failure=lambda _: None)  # the tokens that needed the task are rejected
-        self._clients = {issuer.url: _IssuerClient(issuer, clock, self._tasks) for issuer in issuers}
+        self._clients = {issuer.url: _IssuerClient(issuer, clock, egress, self._tasks) for issuer in issuers}
         self._is_started = False
         self._clock = clock
         self._verified: OrderedDict[bytes, tuple[User, float]] = OrderedDict()  # each with its time of expiry
@@ -97,9 +95,10 @@ class OidcIssuers:
 class _IssuerClient:
     """Fetches and keeps the keys of one issuer."""
 
-    def __init__(self, issuer: id_tokens.Issuer, clock: TimerClock, tasks: Tasks) -> None:
+    def __init__(self, issuer: id_tokens.Issuer, clock: TimerClock, egress: Egress, tasks: Tasks) -> None:
         self._issuer = issuer
         self._clock = clock
+        self._egress = egress
         self._tasks = tasks
         self._tls = tls_context(base64.b64encode(issuer.ca_bundle).decode())
         self._has_tried_discovery = asyncio.Event()
@@ -165,10 +164,12 @@ class _IssuerClient:
         try:
             async with asyncio.timeout(FETCH_TIMEOUT_S):
                 for _ in range(MAX_REDIRECTS):  # a session reaches only one server, so aiohttp cannot follow them
-                    parsed, proxy = urlsplit(url), choose_proxy(url, os.environ)
+                    parsed, proxy = urlsplit(url), self._egress.find_proxy(url)
                     async with (
                         open_session(Upstream(f"{parsed.scheme}://{parsed.netloc}"), self._tls, proxy=proxy) as session,
-                        session.get(url, allow_redirects=False, headers={"Accept-Encoding": "gzip"}) as response,
+                        session.get(
+                            keep_encoding(url), allow_redirects=False, headers={"Accept-Encoding": "gzip"}
+                        ) as response,
                     ):
                         if not (redirect := find_redirect(url, response)):
                             return await _read_document(response), response.headers

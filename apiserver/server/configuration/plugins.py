@@ -16,7 +16,7 @@ from apiserver.server.admission import CONNECT, CREATE, DELETE, UPDATE, Attribut
 from apiserver.server.auth import Decide
 from apiserver.server.configuration.watches import ConfigurationWatches
 from apiserver.server.registry import Registry
-from apiserver.server.upstreams import ServiceAddresses
+from apiserver.server.upstreams import Egress, ServiceAddresses
 
 _WRITES = (CREATE, UPDATE, DELETE)
 
@@ -57,9 +57,15 @@ class StoredWebhooks:
     """The webhook admission plugins and their connections, which `close` releases. `decide` is the authorizer."""
 
     def __init__(
-        self, registry: Registry, watches: ConfigurationWatches, addresses: ServiceAddresses, decide: Decide
+        self,
+        registry: Registry,
+        watches: ConfigurationWatches,
+        addresses: ServiceAddresses,
+        egress: Egress,
+        decide: Decide,
     ) -> None:
         self._addresses = addresses
+        self._egress = egress
         self._calls: Any = None  # a WebhookClient, whose module loads aiohttp
         mutating = _Configured("mutate", lambda: admission.Webhooks(self.call, registry.versions_of, decide))
         validating = _Configured("validate", lambda: admission.Webhooks(self.call, registry.versions_of, decide))
@@ -75,7 +81,7 @@ class StoredWebhooks:
         if self._calls is None:
             from apiserver.server.configuration.webhook_calls import WebhookClient  # noqa: PLC0415 - aiohttp is slow to load
 
-            self._calls = WebhookClient(self._addresses)
+            self._calls = WebhookClient(self._egress, self._addresses)
         return await self._calls(client, review, timeout_s, may_fail=may_fail)
 
     async def close(self) -> None:

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import aiohttp
+from yarl import URL
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import DEADLINE, Object, encode, go_quote, parse_json
@@ -25,9 +26,14 @@ from apiserver.objects.meta.codec import decode_yaml
 from apiserver.objects.meta.offloading import offload, yaml_weight
 from apiserver.server.admission.webhooks import CallError
 from apiserver.server.configuration.webhook_credentials import WebhookCredentials
-from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
-from apiserver.server.upstreams.egress import find_proxy
-from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, read_body
+from apiserver.server.upstreams import Egress, ServiceAddresses, Upstream, open_session, tls_context
+from apiserver.server.upstreams.responses import (
+    MAX_REDIRECTS,
+    find_media_type_error,
+    find_redirect,
+    keep_encoding,
+    read_body,
+)
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.holds import Callees
@@ -87,7 +93,10 @@ class WebhookClient:
     `addresses` finds the webhooks behind Services. `kubeconfig` has the TLS settings and the credentials for all calls.
     """
 
-    def __init__(self, addresses: ServiceAddresses | None = None, kubeconfig: Kubeconfig | None = None) -> None:
+    def __init__(
+        self, egress: Egress, addresses: ServiceAddresses | None = None, kubeconfig: Kubeconfig | None = None
+    ) -> None:
+        self._egress = egress
         self._addresses = addresses
         self._credentials = None if kubeconfig is None else WebhookCredentials(kubeconfig)
         self._is_closed = False
@@ -142,7 +151,8 @@ class WebhookClient:
 
     async def _post(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes) -> _Response:
         """Posts the body, and follows redirects. Raises ValueError for too many, or for an invalid caBundle."""
-        first_origin, destination = urlsplit(url)[:2], upstream
+        destination = upstream
+        url = str(URL(url))  # only the configured URL is normalized
         content: bytes | None = body
         for _ in range(MAX_REDIRECTS):
             response = await self._send(destination, upstream.ca_bundle or ca_bundle, url, content)
@@ -152,7 +162,7 @@ class WebhookClient:
                 content = None
             url = response.redirect
             parsed = urlsplit(url)
-            if parsed[:2] == first_origin or parsed.hostname == upstream.server_name:
+            if _origin(url) == _origin(upstream.url) or parsed.hostname == upstream.server_name:
                 destination = upstream
             else:
                 destination = Upstream(f"{parsed.scheme}://{parsed.netloc}", upstream.server_name)
@@ -162,8 +172,7 @@ class WebhookClient:
         """Sends one request: a POST, or a GET if there is no body."""
         headers, tls = dict(_HEADERS), None
         is_service = bool(upstream.server_name or upstream.socket or upstream.dial)
-        objects = None if self._addresses is None else self._addresses.objects
-        proxy = "" if is_service else await find_proxy(url, objects)
+        proxy = "" if is_service else self._egress.find_proxy(url)
         if self._credentials is not None:
             kubeconfig = await self._credentials.get()
             tls, proxy = kubeconfig.ssl_context, kubeconfig.proxy_url or proxy
@@ -200,6 +209,11 @@ class WebhookClient:
             await session.close()
 
 
+def _origin(url: str) -> tuple[str, str | None, int | None]:
+    parsed = URL(url)
+    return parsed.scheme, parsed.host, parsed.port
+
+
 def _hide_password(url: str) -> str:
     """Masks the password in the URL of a kubeconfig, as Go does: even anonymous clients see the errors of an authorizer."""
     return _PASSWORD.sub(r"\1:***@", url)
@@ -230,7 +244,9 @@ async def _cancellable_timeout(seconds: float) -> AsyncIterator[None]:
 
 async def _request(session: aiohttp.ClientSession, url: str, body: bytes | None, headers: dict[str, str]) -> _Response:
     method = "GET" if body is None else "POST"
-    async with session.request(method, url, data=body, headers=headers, allow_redirects=False) as response:
+    async with session.request(
+        method, keep_encoding(url), data=body, headers=headers, allow_redirects=False
+    ) as response:
         status, retry_after = response.status, response.headers.get("Retry-After", "")
         may_retry = (status == 429 or status >= 500) and _SECONDS.fullmatch(retry_after)
         content_type = response.headers.get("Content-Type", "")
@@ -272,6 +288,8 @@ def _is_transient(failure: Object) -> bool:
 
 def _read(response: _Response) -> object:
     status, content_type, body, retry_after_s, _ = response
+    if content_type and (problem := find_media_type_error(content_type)):
+        raise TransientCallError(f"Internal error occurred: mime: {problem}")
     if 200 <= status <= 206:
         if not body:
             shown = content_type or "application/json"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 
 from apiserver.objects.meta.times import parse_time
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError, load_kubeconfig
@@ -13,7 +14,11 @@ from kvcluster.support.timing import unpatched
 log = logging.getLogger(__name__)
 
 RELOAD_S = 1.0
-"""How long client-go caches a certificate from a file. It is also the wait after a failed renewal."""
+"""How long client-go caches a certificate from a file. It is also the wait after a failure to renew unexpired credentials."""
+
+
+def _parse_expiry_s(kubeconfig: Kubeconfig) -> float:
+    return parse_time(kubeconfig.plugin_expiry) if kubeconfig.plugin_expiry else math.inf
 
 
 class WebhookCredentials:
@@ -27,10 +32,15 @@ class WebhookCredentials:
         self._tasks = Tasks(on_failure=lambda _: None)  # the last credentials stay in use
 
     async def get(self) -> Kubeconfig:
-        """Returns the current credentials. Concurrent calls share one renewal, which outlasts their timeouts."""
+        """Returns the current credentials. Concurrent calls share one renewal, which outlasts their timeouts.
+
+        Raises ValueError if those of an exec plugin have expired, and it has provided no others.
+        """
         if not self._tasks and self._is_due():
             self._tasks.start(self._renew(), "renewal of a webhook's credentials")
         await self._tasks.wait()
+        if self._has_failed and self._has_expired():  # clients see this error, so only the log has the plugin's output
+            raise ValueError("getting credentials: the exec plugin failed")
         return self._current
 
     def reject(self, used: Kubeconfig) -> None:
@@ -44,24 +54,31 @@ class WebhookCredentials:
     def _is_due(self) -> bool:
         if not self._current.renewal_path:
             return False
-        if self._is_rejected and not self._has_failed:
+        if self._has_expired() or (self._is_rejected and not self._has_failed):
             return True
         if self._has_failed or self._current.plugin_expiry is None:
             return unpatched.monotonic() - self._loaded_s >= RELOAD_S
-        return bool(self._current.plugin_expiry) and unpatched.time() >= parse_time(self._current.plugin_expiry)
+        return False
+
+    def _has_expired(self) -> bool:
+        try:
+            return unpatched.time() >= _parse_expiry_s(self._current)
+        except ValueError:  # the plugin's next run may print a valid time
+            return True
 
     async def _renew(self) -> None:
         old = self._current
         try:
             new = await asyncio.to_thread(load_kubeconfig, old.renewal_path)
+            _parse_expiry_s(new)
+            if new.server != old.server:  # calls still go to the old server, which must not get these credentials
+                raise ValueError(f"{old.renewal_path} names another server now, which takes a restart")
         except (KubeconfigError, ValueError) as error:
             if not self._has_failed:
                 log.warning("the credentials for a webhook were not renewed: %s", error)
             self._has_failed = True
         else:
             self._is_rejected = self._has_failed = False
-            if new.server != old.server:  # calls still go to the old server, which must not get these credentials
-                return
             if new.certificate == old.certificate:  # this keeps the connections
                 new = new._replace(ssl_context=old.ssl_context)
             self._current = new._replace(token=new.token or old.token)  # a file is empty while it is rewritten

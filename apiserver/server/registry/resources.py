@@ -354,6 +354,12 @@ class ServedResources:
         resource = self._by_name.get(resource_name)
         return [] if resource is None else (await self.cache(resource)).objects(namespace)
 
+    def peek_all(self, resource_name: str) -> Objects:
+        """Works like `list_cached`, but never asks the store: it returns nothing for a resource that is not in memory."""
+        resource = self._by_name.get(resource_name)
+        cache = None if resource is None else self._find_cache(resource)
+        return cache.objects() if cache is not None and cache.is_listed else []
+
     def find_kind(self, api_version: str, kind: str) -> Resource | None:
         """Returns the resource of a kind, or None if it is not served."""
         return self.catalog.find_kind(*split_api_version(api_version), kind)

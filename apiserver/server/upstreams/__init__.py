@@ -10,4 +10,5 @@ Upstream: apiserver/pkg/util/webhook and apiserver/pkg/util/proxy.
 """
 
 from apiserver.server.upstreams.connecting import Upgrade, connect, open_session, tls_context, upgrade
+from apiserver.server.upstreams.egress import Egress
 from apiserver.server.upstreams.services import ServiceAddresses, Upstream

@@ -6,12 +6,12 @@ Upstream: golang.org/x/net/http/httpproxy.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from ipaddress import ip_address, ip_network
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from urllib.parse import urlsplit
 
-from apiserver.server.upstreams.services import ServiceLister
+from apiserver.objects.meta import Object
 
 _ALWAYS_DIRECT = ("localhost", "127.0.0.0/8", "::1", ".svc", ".cluster.local")
 
@@ -24,9 +24,11 @@ def choose_proxy(url: str, environment: Mapping[str, str]) -> str:
         return ""
     port = parsed.port or (443 if parsed.scheme == "https" else 80)
     no_proxy = environment.get("NO_PROXY") or environment.get("no_proxy", "")
-    for entry in (*_ALWAYS_DIRECT, *no_proxy.lower().split(",")):
-        if _matches(entry.strip(), parsed.hostname or "", port):
-            return ""
+    host = parsed.hostname or ""
+    if any(_matches(entry, host.removesuffix("."), port) for entry in _ALWAYS_DIRECT):
+        return ""
+    if any(_matches(entry.strip(), host, port) for entry in no_proxy.lower().split(",")):
+        return ""
     return proxy if "://" in proxy else f"http://{proxy}"
 
 
@@ -35,33 +37,62 @@ def _matches(entry: str, host: str, port: int) -> bool:
         return True
     if entry.count(":") == 1 or entry.startswith("["):
         entry = entry.removesuffix(f":{port}").strip("[]")
-    with suppress(ValueError):
-        address = ip_address(host)
-        with suppress(ValueError):
-            return address in ip_network(entry, strict=False)
-        return False
+    if (address := _parse_address(host)) is not None:
+        return _contains(entry, address)
     if entry.startswith((".", "*.")):
         return host.endswith(entry.removeprefix("*"))
     return bool(entry) and (host == entry or host.endswith(f".{entry}"))
 
 
-async def find_proxy(url: str, objects: ServiceLister | None) -> str:
-    """Works like `choose_proxy` in this process, but returns "" for the address of a Service, pod or node in `objects`."""
-    proxy = choose_proxy(url, os.environ)
-    if proxy and objects is not None and await _is_in_cluster(urlsplit(url).hostname or "", objects):
-        return ""
-    return proxy
-
-
-async def _is_in_cluster(host: str, objects: ServiceLister) -> bool:
-    for node in await objects.list_cached("nodes"):
-        if any(entry.get("address") == host for entry in node.get("status", {}).get("addresses") or ()):
-            return True
+def _parse_address(host: str) -> IPv4Address | IPv6Address | None:
+    """Returns None for a name. As in Go, an IPv4-mapped address equals its IPv4 address."""
     try:
-        ip_address(host)
+        address = ip_address(host)
     except ValueError:
-        return False
-    for service in await objects.list_cached("services"):
-        if host in (service["spec"].get("clusterIPs") or ()):
+        return None
+    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
+
+
+def _contains(network: str, address: IPv4Address | IPv6Address) -> bool:
+    with suppress(ValueError):
+        return address in ip_network(_parse_address(network) or network, strict=False)
+    return False
+
+
+class Egress:
+    """Applies the proxy variables of this process, except to the Services, pods and nodes of a cluster.
+
+    It never asks the store, because authentication and authorization must work at startup and during an outage.
+
+    Args:
+        peek_all: Returns the objects of a resource that are in memory.
+        service_networks: The configured Service CIDRs.
+    """
+
+    def __init__(
+        self, peek_all: Callable[[str], Sequence[Object]] = lambda _: (), service_networks: Sequence[str] = ()
+    ) -> None:
+        self._peek_all = peek_all
+        self._service_networks = service_networks
+
+    def find_proxy(self, url: str) -> str:
+        """Returns the URL of the proxy for `url`, or "". Raises ValueError for an invalid URL."""
+        proxy = choose_proxy(url, os.environ)
+        return "" if proxy and self._is_in_cluster(urlsplit(url).hostname or "") else proxy
+
+    def _is_in_cluster(self, host: str) -> bool:
+        address = _parse_address(host)
+        host = host.removesuffix(".") if address is None else str(address)
+        for node in self._peek_all("nodes"):
+            if any(entry.get("address", "").lower() == host for entry in node.get("status", {}).get("addresses") or ()):
+                return True
+        if address is None:
+            return False
+        if any(_contains(network, address) for network in self._list_service_networks()):
             return True
-    return any({"ip": host} in (pod.get("status", {}).get("podIPs") or ()) for pod in await objects.list_cached("pods"))
+        return any({"ip": host} in (pod.get("status", {}).get("podIPs") or ()) for pod in self._peek_all("pods"))
+
+    def _list_service_networks(self) -> Iterator[str]:
+        yield from self._service_networks
+        for service_cidr in self._peek_all("servicecidrs.networking.k8s.io"):
+            yield from service_cidr["spec"]["cidrs"]

@@ -64,7 +64,7 @@ class ServiceAddresses:
     """Resolves Services to servers. `kubelet_socket_path` returns the path of a Node's kubelet socket, or ""."""
 
     def __init__(self, objects: ServiceLister, kubelet_socket_path: Callable[[Object], str]) -> None:
-        self.objects = objects
+        self._objects = objects
         self._socket_of = kubelet_socket_path
         self.overrides: dict[str, str] = {}
         """The URLs of `set_override`, by "NAMESPACE/NAME"."""
@@ -105,7 +105,7 @@ class ServiceAddresses:
         named = self.find_override(namespace, name)
         if named is not None:
             return named
-        service = await self.objects.find_cached("services", namespace, name)
+        service = await self._objects.find_cached("services", namespace, name)
         for resolver in self.resolvers:
             if (local := resolver(namespace, name, service, port, scheme)) is not None:
                 self._taken_over.add((namespace, name))
@@ -122,7 +122,7 @@ class ServiceAddresses:
         ]
         if not ports and isinstance(port, int):
             raise service_unavailable(f'no service port {port} found for service "{name}"')
-        slices = await self.objects.list_cached("endpointslices.discovery.k8s.io", namespace)
+        slices = await self._objects.list_cached("endpointslices.discovery.k8s.io", namespace)
         own = [
             endpoint_slice
             for endpoint_slice in slices
@@ -141,7 +141,7 @@ class ServiceAddresses:
         target = endpoint.get("targetRef") or {}
         if target.get("kind") != "Pod" or not endpoint.get("nodeName"):
             return upstream
-        node = await self.objects.find_cached("nodes", "", endpoint["nodeName"])
+        node = await self._objects.find_cached("nodes", "", endpoint["nodeName"])
         socket = "" if node is None else self._socket_of(node)
         if not socket:
             return upstream

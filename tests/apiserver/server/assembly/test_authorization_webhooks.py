@@ -18,6 +18,7 @@ from apiserver.server.assembly.access_control import AccessControl
 from apiserver.server.auth import ADMIN_USER, User
 from apiserver.server.configuration import authorization_webhook
 from apiserver.server.http.requests import Request
+from apiserver.server.upstreams import Egress
 from tests.apiserver.server.assembly import test_device_claims as claims
 from tests.apiserver.server.assembly.conftest import call, call_over_socket
 from tests.apiserver.server.assembly.test_certificates import BODIES
@@ -96,6 +97,22 @@ async def test_the_status_in_the_body_decides_whether_a_failure_is_retried(start
     assert (review["status"]["allowed"], webhook.reviews) == (False, 1)
 
 
+async def test_a_webhook_on_a_node_is_reached_without_the_proxy(start, webhook, monkeypatch):
+    monkeypatch.setattr("apiserver.server.upstreams.egress._ALWAYS_DIRECT", ())  # the webhook is on loopback
+    monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
+    monkeypatch.setenv("NO_PROXY", "other.test")
+    server = await start(webhook.access)
+    webhook.word = "secrets"
+    review = {"spec": {"user": "ada", "resourceAttributes": {"verb": "get", "resource": "pods"}}}
+    _, review = await call(server, ADMIN_USER, "POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
+    assert "127.0.0.1:1 " in review["status"]["evaluationError"]
+    node = {"metadata": {"name": "a"}, "status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]}}
+    await call(server, ADMIN_USER, "POST", "/api/v1/nodes", node)
+    await call(server, ADMIN_USER, "GET", "/api/v1/nodes")  # waits for the watch cache
+    assert (await call(server, ADA, "GET", f"{DEFAULT}/pods"))[0] == 200
+    assert server.registry.peek_all("servicecidrs.networking.k8s.io")
+
+
 async def test_a_redirected_and_compressed_denial_in_yaml_counts(start, webhook):
     async def deny(request):
         return web.Response(body=gzip.compress(b"status: {denied: true}"), headers={"Content-Encoding": "gzip"})
@@ -143,7 +160,7 @@ async def test_a_file_closes_the_server_and_a_silent_webhook_times_out(start, we
     access = write_config(tmp_path, first, {"type": "AlwaysAllow", "name": "alwaysallow"})
     server = await start(access)
     with pytest.raises(ValueError, match="--insecure"):  # the webhook may have no opinion about anonymous users
-        AccessControl(access._replace(tls=True), "192.0.2.1", server.registry, "", None)
+        AccessControl(access._replace(tls=True), "192.0.2.1", server.registry, "", None, egress=Egress())
     assert (await call_over_socket(server, "GET", f"{DEFAULT}/pods", token="wrong"))[0] == 401
     review = {"spec": {"user": "ada", "resourceAttributes": {"verb": "get"}}}
     _, review = await call(server, ADMIN_USER, "POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
@@ -170,7 +187,7 @@ async def test_a_file_that_allows_everything_exposes_no_host(start, tmp_path):
     access = write_config(tmp_path, {"type": "AlwaysAllow", "name": "alwaysallow"})
     assert access_control_for(access, "process") == access._replace(tls=True, anonymous_auth=False)
     with pytest.raises(ValueError, match="--insecure"):
-        AccessControl(access, "192.0.2.1", (await start(access)).registry, "", None)
+        AccessControl(access, "192.0.2.1", (await start(access)).registry, "", None, egress=Egress())
 
 
 def test_real_runtimes_do_not_allow_everything_to_outsiders(tmp_path):

@@ -24,6 +24,7 @@ from apiserver.server.auth import InvalidTokenError
 from apiserver.server.auth.authentication_config import load_authentication_config
 from apiserver.server.configuration import oidc_issuers
 from apiserver.server.http import authenticate_early
+from apiserver.server.upstreams import Egress
 from kvcluster.support.errors import ConfigError
 from kvcluster.support.security.pki import issue_serving, make_ca
 from kvcluster.support.security.trust import load_certificate
@@ -109,7 +110,7 @@ def issuer_clock():
 
 @pytest.fixture
 async def issuers(provider, issuer_clock):
-    issuers = oidc_issuers.OidcIssuers(load_authentication_config(provider.access).issuers, issuer_clock)
+    issuers = oidc_issuers.OidcIssuers(load_authentication_config(provider.access).issuers, issuer_clock, Egress())
     yield issuers
     await issuers.stop()
 
@@ -290,4 +291,4 @@ async def test_anonymous_administrators_need_a_loopback_address(start, tmp_path)
     server = await start(access)
     assert (await whoami(server, ""))["username"] == "system:anonymous"
     with pytest.raises(ValueError, match="--insecure"):
-        AccessControl(access, "192.0.2.1", server.registry, "", None)
+        AccessControl(access, "192.0.2.1", server.registry, "", None, egress=Egress())

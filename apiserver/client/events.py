@@ -103,7 +103,7 @@ class EventRecorder:
             type: "Normal" or "Warning".
             reason: A machine-readable reason in CamelCase.
             message: A human-readable description. It is truncated to 1024 characters.
-            action: The action that was taken or that failed.
+            action: The action that was taken or that failed. The server requires it if the recorder has an `instance`.
             field_path: The involved field, such as "spec.containers{web}".
             related: A second object, such as the pod for which the involved pod is preempted.
         """
@@ -231,8 +231,8 @@ class EventRecorder:
                     # While a virtual clock is stopped, two recorders generate the same names.
                     event["metadata"]["name"] = self._new_name(event["involvedObject"]["name"])
                     continue
-                # For example, a namespace that is being deleted accepts no events.
-                log.debug("event %s %s: %s", event["reason"], event["message"], error)
+                level = logging.WARNING if _is_callers_mistake(error) else logging.DEBUG
+                log.log(level, "event %s %s: %s", event["reason"], event["message"], error)
             except ORDINARY_ERRORS as error:
                 log.warning("event %s %s: %s", event["reason"], event["message"], error)
             except Exception as error:
@@ -254,6 +254,14 @@ class EventRecorder:
                 return
         await self._client.create("events", self._complete(queued))
         lru_put(self._cache, key, (event["metadata"]["name"], queued.count))
+
+
+def _is_callers_mistake(error: StatusError) -> bool:
+    """Returns whether an Event is invalid or not permitted. It is normal that a terminating namespace accepts none."""
+    causes = (error.details or {}).get("causes") or ()
+    if any(cause.get("reason") == "NamespaceTerminating" for cause in causes):
+        return False
+    return error.code in (400, 403, 422)
 
 
 def reference_to(obj: AnyObject) -> api.ObjectReference:

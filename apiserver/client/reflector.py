@@ -31,7 +31,7 @@ from typing import Protocol, TypedDict, Unpack
 from apiserver.client.client import INITIAL_EVENTS_END, Client, Named, Object, Objects
 from apiserver.client.objects import key_of
 from apiserver.client.resources import resource_name
-from apiserver.client.responses import WatchStream
+from apiserver.client.responses import WatchStream, read_unshielded
 from apiserver.client.transport import Transport
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
 from kvcluster.support.process.failed_checks import report_bug
@@ -176,6 +176,10 @@ class Reflector:
         self._backoff = ReflectorBackoff(clock, random)
         self._random = random
         self.resource_version = ""
+        self.not_served = ""
+        """While the server responds with 404, a message that names the resource and a remedy. Otherwise it is empty."""
+        self.on_not_served: Callable[[str], object] | None = None
+        """Called with that message once, and not for each retry."""
 
     async def run(self) -> None:
         """Lists and watches until cancelled."""
@@ -184,17 +188,17 @@ class Reflector:
         while True:
             must_list, is_listed = not is_listed, False
             try:
-                await self._watch_forever(await self._list() if must_list else None)
+                stream = await self._list() if must_list else None
+                self.not_served = ""
+                await self._watch_forever(stream)
             except StatusError as error:
                 if error.code == 410 and not must_list and self.resource_version == empty_version:
                     continue  # no backoff: the version expired only because the watch was deferred
                 if error.code in (404, 410):
                     # 404: the resource does not exist (yet), for example because its CustomResourceDefinition was deleted.
                     log.info("%s: %s: listing again", self._resource, error.message)
-                    if error.code == 404 and not self.resource_version:
-                        self._receiver.replace(
-                            [], ""
-                        )  # an older server may lack the resource; callers must not wait for it
+                    if error.code == 404:
+                        self._handle_not_served(error)
                 else:
                     log.warning("%s: %s", self._resource, error.message)
             except ServerUnreachableError as error:
@@ -205,6 +209,15 @@ class Reflector:
                 else:  # for example, an event was malformed
                     log.exception("%s: listing again", self._resource)
             await self._backoff.wait()
+
+    def _handle_not_served(self, error: StatusError) -> None:
+        if not self.not_served:
+            remedies = getattr(error, "__notes__", ())
+            self.not_served = " ".join([f"{self._resource} is not served.", *remedies])
+            if self.on_not_served is not None:
+                self.on_not_served(self.not_served)
+        if not self.resource_version:
+            self._receiver.replace([], "")  # an older server may lack the resource; callers must not wait for it
 
     async def _wait_while_empty(self) -> bool:
         """Defers the watch of an empty resource until it changes. Returns whether the receiver got an empty list."""
@@ -245,7 +258,7 @@ class Reflector:
         items: dict[str, Object] = {}
         is_complete = False
         try:
-            async for event_type, obj in stream:
+            async for event_type, obj in read_unshielded(stream):
                 metadata = obj["metadata"]
                 if event_type == "BOOKMARK":
                     if INITIAL_EVENTS_END in (metadata.get("annotations") or {}):
@@ -298,7 +311,7 @@ class Reflector:
         """Passes events to the receiver until the stream closes or fails. Returns their count, with bookmarks."""
         count = 0
         try:
-            async for event_type, obj in stream:
+            async for event_type, obj in read_unshielded(stream):
                 count += 1
                 if event_type != "BOOKMARK":
                     self._receiver.apply(event_type, obj)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from typing import Any, Literal, NamedTuple, Self
 
 import orjson
@@ -10,6 +12,7 @@ import orjson
 from apiserver.client.transport import LineStream, TransportResponse
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
+from kvcluster.support.process.tasks import Tasks
 
 
 class WatchEvent(NamedTuple):
@@ -27,8 +30,9 @@ class WatchEvent(NamedTuple):
 class WatchStream:
     """An open watch, returned by `Client.watch`. Iterate over it with `async for` until the server closes it.
 
-    A later loop continues where an earlier one stopped. `async with await client.watch(…) as stream` closes the watch
-    when the block exits. `close` may be called at any time.
+    A later loop continues where an earlier one stopped, also after a cancellation such as that of `asyncio.timeout`.
+    No event is lost. `async with await client.watch(…) as stream` closes the watch when the block exits. `close` may be
+    called at any time.
 
     Example:
 
@@ -40,8 +44,15 @@ class WatchStream:
 
     def __init__(self, stream: LineStream, *, marks_end: bool = True) -> None:
         self._stream = stream
-        self._marks_end = marks_end
-        self._events = self._read()
+        self._events = _decode_events(stream, marks_end=marks_end)
+        self._tasks = Tasks(on_failure=lambda error: None, expected=(Exception,))  # `__anext__` raises the error
+        self._reading: asyncio.Task[WatchEvent | None] | None = None
+
+    def __del__(self) -> None:
+        # Nobody can take the pending event anymore. The garbage collector may run in any thread.
+        if self._reading is not None:
+            with suppress(RuntimeError):  # the loop is closed
+                self._reading.get_loop().call_soon_threadsafe(self._reading.cancel)
 
     async def __aenter__(self) -> Self:
         return self
@@ -50,31 +61,54 @@ class WatchStream:
         await self.close()
 
     def __aiter__(self) -> AsyncIterator[WatchEvent]:
-        return self._events
+        return self
 
-    async def _read(self) -> AsyncIterator[WatchEvent]:
-        async for line in self._stream:
-            if isinstance(line, tuple):
-                yield WatchEvent(*line)
-                continue
-            if not line or line.isspace():
-                continue
-            try:
-                event = orjson.loads(line)
-                event_type, obj = event["type"], event["object"]
-            except (orjson.JSONDecodeError, KeyError, TypeError) as error:
-                raise StatusError(
-                    500, "InternalError", f"unable to decode an event from the watch stream: {error}"
-                ) from error
-            if event_type == "ERROR":
-                raise build_status_error(int(obj.get("code") or 500), obj, b"")
-            # A server also marks the end of the initial events for a client that has not asked for a streaming list.
-            if event_type != "BOOKMARK" or self._marks_end or b"k8s.io/initial-events-end" not in line:
-                yield WatchEvent(event_type, obj)
+    async def __anext__(self) -> WatchEvent:
+        # A cancellation would end the generators of the transport. So a task reads, and keeps its event for the next call.
+        while self._reading is None or not self._reading.done():
+            if self._reading is None:
+                self._reading = self._tasks.start(_read_next(self._events), "read of a watch")
+            await asyncio.wait([self._reading])
+        reading, self._reading = self._reading, None
+        event = None if reading.cancelled() else reading.result()
+        if event is None:
+            raise StopAsyncIteration
+        return event
 
     async def close(self) -> None:
         """Closes the watch."""
+        self._tasks.cancel()
         await self._stream.close()
+        await self._tasks.wait()
+
+
+def read_unshielded(stream: WatchStream) -> AsyncIterator[WatchEvent]:
+    """Returns the events without the cost of a task for each, for a caller that closes the watch when it is cancelled."""
+    return stream._events
+
+
+async def _read_next(events: AsyncIterator[WatchEvent]) -> WatchEvent | None:
+    return await anext(events, None)
+
+
+async def _decode_events(stream: LineStream, *, marks_end: bool) -> AsyncIterator[WatchEvent]:
+    async for line in stream:
+        if isinstance(line, tuple):
+            yield WatchEvent(*line)
+            continue
+        if not line or line.isspace():
+            continue
+        try:
+            event = orjson.loads(line)
+            event_type, obj = event["type"], event["object"]
+        except (orjson.JSONDecodeError, KeyError, TypeError) as error:
+            message = f"unable to decode an event from the watch stream: {error}"
+            raise StatusError(500, "InternalError", message) from error
+        if event_type == "ERROR":
+            raise build_status_error(int(obj.get("code") or 500), obj, b"")
+        # A server also marks the end of the initial events for a client that has not asked for a streaming list.
+        if event_type != "BOOKMARK" or marks_end or b"k8s.io/initial-events-end" not in line:
+            yield WatchEvent(event_type, obj)
 
 
 def decode_body(body: bytes) -> Any:

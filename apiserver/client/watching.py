@@ -9,7 +9,7 @@ from contextlib import aclosing, suppress
 from apiserver.client.client import Client, Object
 from apiserver.client.reflector import choose_watch_timeout_s
 from apiserver.client.resources import ResourceLike
-from apiserver.client.responses import WatchStream
+from apiserver.client.responses import WatchStream, read_unshielded
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.support.predicates import is_true
 
@@ -72,7 +72,7 @@ async def watch_objects(
             while stream is not None:
                 can_resume = False  # without even a bookmark, the version may be about to expire
                 async with stream:
-                    async for event in stream:
+                    async for event in read_unshielded(stream):
                         can_resume = True
                         version = event.object["metadata"].get("resourceVersion") or version
                         if event.type == "DELETED":

@@ -9,7 +9,7 @@ import pytest
 
 from apiserver.client import EventRecorder
 from apiserver.client.events import MAX_QUEUED
-from apiserver.errors import ServerUnreachableError, service_unavailable
+from apiserver.errors import ServerUnreachableError, StatusError, service_unavailable
 
 POD = {"kind": "Pod", "apiVersion": "v1", "metadata": {"name": "p", "namespace": "default", "uid": "u"}}
 
@@ -134,3 +134,18 @@ async def test_the_limit_does_not_affect_other_objects(recorder, api):
         recorder.event(numbered_pod(number), "Normal", "SuccessfulCreate", "")
     await recorder.flushed()
     assert len(api.all("events")) == 40
+
+
+@pytest.mark.parametrize(
+    ("error", "is_logged"),
+    [
+        (StatusError(422, "Invalid", "action: Required value"), True),
+        (StatusError(403, "Forbidden", "cannot create events"), True),
+        (StatusError(403, "Forbidden", "being terminated", {"causes": [{"reason": "NamespaceTerminating"}]}), False),
+    ],
+)
+async def test_a_rejected_event_is_logged_unless_its_namespace_terminates(recorder, api, caplog, error, is_logged):
+    api.fail("events", error)
+    recorder.event(POD, "Normal", "Done", "it worked")
+    await recorder.flushed()
+    assert (error.message in caplog.text) == is_logged

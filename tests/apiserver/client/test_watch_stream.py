@@ -1,0 +1,50 @@
+"""A watch outlasts the cancellation of its reader, on each transport."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from apiserver import AsyncLocalCluster
+from apiserver.client import Client, HttpTransport
+from tests.helpers import builders
+from tests.helpers.waiting import WAIT_S
+
+
+@pytest.mark.parametrize("transport", ["in process", "HTTP"])
+async def test_timeouts_lose_no_event(transport):
+    async with AsyncLocalCluster(nodes=0, controllers=None) as kube, asyncio.timeout(WAIT_S):
+        client = Client(HttpTransport(kube.url)) if transport == "HTTP" else kube.client()
+        async with client, await client.watch("configmaps", "default", bookmarks=False) as stream:
+            for name in "abc":
+                with pytest.raises(TimeoutError):
+                    async with asyncio.timeout(0):
+                        await anext(aiter(stream))
+                await client.create("configmaps", builders.config_map(name), "default")
+                event = None
+                while event is None:  # also cancels the reader in the turn in which the event arrives
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(0):
+                            event = await anext(aiter(stream))
+                assert event.object["metadata"]["name"] == name
+
+
+async def test_close_ends_a_waiting_reader(client, settle):
+    stream = await client.watch("secrets")
+    reader = asyncio.ensure_future(anext(stream, "ended"))
+    await settle()
+    await stream.close()
+    assert await reader == "ended"
+
+
+async def test_an_abandoned_watch_leaves_no_task(client, settle):
+    stream = await client.watch("secrets")
+    tasks = asyncio.all_tasks()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(0):
+            await anext(stream)
+    del stream
+    await settle()
+    assert asyncio.all_tasks() <= tasks

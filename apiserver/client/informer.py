@@ -28,7 +28,7 @@ from typing import Any, Generic, NoReturn, Unpack, overload
 from apiserver.client.client import Client, Named, Object, ObjectT
 from apiserver.client.objects import key_of
 from apiserver.client.reflector import LaggingReceiver, ListOptions, Reflector
-from apiserver.client.resources import resource_name
+from apiserver.client.resources import ResourceName, resource_name
 from apiserver.objects import api
 from apiserver.objects.meta import AnyObject
 from kvcluster.support.predicates import check_callback
@@ -55,9 +55,13 @@ def index_by_owner(obj: AnyObject) -> Iterable[str]:
     return [reference["uid"] for reference in obj["metadata"].get("ownerReferences") or ()]
 
 
-def _call_user_index(function: IndexFunction[ObjectT], obj: ObjectT) -> Iterable[str]:
-    with running_user_code():
+def _call_user_index(name: str, function: IndexFunction[ObjectT], obj: ObjectT) -> Iterable[str]:
+    try:
         return dict.fromkeys(function(obj))  # an unhashable value is the user's mistake, too
+    except sync_callback_errors() as error:  # one object must not stop the watch of all others
+        report_failed_check(error)
+        log.exception("the function of the index %r raised, so the index lacks %s", name, key_of(obj))
+        return ()
 
 
 def _call_user_handler(handler: Callable[..., object], *objects: AnyObject) -> None:
@@ -71,7 +75,7 @@ class Indexer(Generic[ObjectT]):
     Example:
 
         store = Indexer()
-        store.add_index("node", lambda pod: [pod["spec"]["nodeName"]])
+        store.add_index("node", lambda pod: [pod["spec"].get("nodeName", "")])
         store.set("default/web-0", {"metadata": {"name": "web-0"}, "spec": {"nodeName": "node-0"}})
         assert len(store.by_index("node", "node-0")) == 1
     """
@@ -113,7 +117,8 @@ class Indexer(Generic[ObjectT]):
 
         Args:
             name: The name of the index, for `by_index`.
-            function: Called with an object. It returns the values under which the object is found.
+            function: Called with an object. It returns the values under which the object is found. If it raises, the
+                error is logged, and the index lacks that object.
 
         Raises:
             TypeError: `function` has other parameters, or is defined with `async def`.
@@ -122,7 +127,7 @@ class Indexer(Generic[ObjectT]):
         if name in self._functions:
             return
         if is_called_by_user():
-            function = partial(_call_user_index, function)
+            function = partial(_call_user_index, name, function)
         self._functions[name] = function
         self._indices[name] = {}
         for key, obj in self._objects.items():
@@ -255,6 +260,11 @@ class Informer(Generic[ObjectT]):
     def resource_version(self) -> str:
         """The last resourceVersion that a list or a watch has delivered; "" before the first list."""
         return self._reflector.resource_version
+
+    @property
+    def not_served(self) -> str:
+        """A message while the server does not serve the resource, for example without its CRD; otherwise ""."""
+        return self._reflector.not_served
 
     def is_synced(self) -> bool:
         """Whether the initial list has been loaded into the cache (upstream: HasSynced)."""
@@ -408,6 +418,8 @@ class InformerFactory:
         self._owner = Tasks(on_failure=partial(_fail_informers, self._informers.values(), self._failure))
         self._ref_count = 0
         self._on_request: Callable[[Informer], None] | None = None
+        self.on_not_served: Callable[[ResourceName, str], object] | None = None
+        """Called with a resource and a message when the server turns out not to serve it. Set it before `informer`."""
 
     @overload
     def informer(self, resource: api.Resource[ObjectT], **selection: Unpack[ListOptions]) -> Informer[ObjectT]: ...
@@ -432,6 +444,8 @@ class InformerFactory:
             # With many nodes, a heartbeat would always be pending, so a virtual clock would never stop skipping ahead.
             lag_s = 0.0 if resource_name(resource).plural == "leases" else self._lag_s
             informer = Informer(self._client, resource, self._clock, self._random, lag_s=lag_s, **selection)
+            if self.on_not_served is not None:
+                informer._reflector.on_not_served = partial(self.on_not_served, informer.resource)
             self._informers[key] = informer
             if self._ref_count:
                 self._start(key, informer)

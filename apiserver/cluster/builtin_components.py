@@ -352,11 +352,14 @@ class BuiltinComponents:
                 resources |= self._manager.inputs.get(name, set())
         return resources
 
-    def _connect(self, name: str, user_agent: str, *, runs_user_code: bool = False) -> Client:
-        """Returns a client for a component. Its informers share the server's objects, unless a user's code could change them."""
-        transport = self.server.in_process_transport(
-            shares_objects=not runs_user_code, running=self.supervisor.running[name]
-        )
+    def describe_not_served(self) -> list[str]:
+        """Returns a message for each resource of the user's own controllers that is not served."""
+        return [] if self._manager is None else self._manager.describe_not_served()
+
+    def _connect(self, name: str, user_agent: str, *, shares_objects: bool = True) -> Client:
+        """Returns a client for a component. With `shares_objects`, it gets the server's objects and must not mutate them."""
+        running = self.supervisor.running[name]
+        transport = self.server.in_process_transport(shares_objects=shares_objects, running=running)
         return Client(transport, clock=self.clock, user_agent=user_agent)
 
     # -- building -------------------------------------------------------------------------------------------------------
@@ -371,6 +374,9 @@ class BuiltinComponents:
         from apiserver.controllers import ControllerManager
 
         features = self.server.registry.features
+        custom_client = None
+        if self._list_custom_controllers():
+            custom_client = self._connect(CONTROLLERS, CONTROLLERS_AGENT, shares_objects=False)
         with using_skipper(self._skipper):
             self._manager = ControllerManager(
                 self._connect(CONTROLLERS, CONTROLLERS_AGENT),
@@ -384,6 +390,7 @@ class BuiltinComponents:
                 feature_gates=features.overrides,
                 delays=self.server.config.delays,
                 gate=self.gate,
+                custom_client=custom_client,
             )
         return self._manager
 
@@ -399,7 +406,7 @@ class BuiltinComponents:
         if self.settings.seed is not None:
             config = config._replace(seed=self.settings.seed)
         adds_plugins = bool(config.plugins) or any(profile.enabled or profile.enabled_at for profile in config.profiles)
-        client = self._connect(SCHEDULER, SCHEDULER_AGENT, runs_user_code=adds_plugins)
+        client = self._connect(SCHEDULER, SCHEDULER_AGENT, shares_objects=not adds_plugins)
         features = self.server.registry.features
         return Scheduler(
             client, config, clock=self.clock, version=features.version, feature_gates=features.overrides, gate=self.gate

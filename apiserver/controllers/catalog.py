@@ -134,3 +134,10 @@ def as_restarted(factories: Mapping[str, Factory]) -> dict[str, Factory]:
 
 def _build_restarted(build: Factory, context: ControllerContext) -> Controller[Any]:
     return build(context._replace(resumption=Resumption(context.clock.monotonic_s(), ())))
+
+
+def is_custom(build: Factory) -> bool:
+    """Returns whether a factory is a user's class or function. A subclass of a built-in controller is custom, too."""
+    while isinstance(build, partial):
+        build = build.args[0] if build.func is _build_restarted else build.func
+    return not str(getattr(build, "__module__", "")).startswith("apiserver.")

@@ -4,7 +4,9 @@
                               ▲                    │ raised
                               └───── backoff ──────┘
 
-Workers start once every informer has synced; otherwise objects that are not listed yet would count as missing. A
+Custom controllers never share informers with built-in ones, because they may change a cached object.
+
+Workers start once their informers have synced; otherwise objects that are not listed yet would count as missing. A
 reconcile that raises is retried with backoff, indefinitely. Conflict and NotFound are common (the informer was stale) and are
 logged at debug level only.
 
@@ -16,9 +18,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import nullcontext
+from contextlib import AsyncExitStack, nullcontext
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from apiserver.client import (
     Client,
@@ -31,7 +33,7 @@ from apiserver.client import (
     ServerUnreachableError,
     TimerClock,
 )
-from apiserver.controllers.catalog import Factory, choose_controllers
+from apiserver.controllers.catalog import Factory, choose_controllers, is_custom
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
@@ -46,17 +48,25 @@ from kvcluster.support.timing.holds import Callees
 log = logging.getLogger(__name__)
 
 
+class _CustomInformers(NamedTuple):
+    """The informers of some custom controllers, and the resources that the constructor of each has requested."""
+
+    factory: InformerFactory
+    inputs: dict[str, set[ResourceName]]
+
+
 class ControllerManager:
     """Runs built-in and custom controllers against any Kubernetes API server, until `run` is cancelled.
 
-    A fake cluster starts one for you. Create your own to run controllers against another cluster.
+    A fake cluster starts one for you. Create your own to run controllers against another cluster. It runs only the
+    controllers in `names` and `others`.
 
     Args:
         client: The connection to the API server.
         clock: The clock for delays and backoffs. Defaults to the system clock.
         names: The controllers, as in kube-controller-manager's `--controllers`: "*" enables the default ones, "-name"
             disables one. `Controller` subclasses run in addition to those.
-        root_ca: The CA certificate (PEM) to publish in every namespace.
+        root_ca: The CA certificate (PEM) to publish in every namespace. Without one, a published CA is kept.
         signing: Returns the certificate and private key (PEM) of the CA that signs CSRs. With None, nothing is signed.
         sign_account_token: Returns a token for a service account and the name of a Secret.
         others: Factories of additional controllers by name. Use it to pass extra arguments, such as a cloud provider.
@@ -64,9 +74,11 @@ class ControllerManager:
         feature_gates: The feature gates that differ from the defaults of that version.
         delays: With "realistic", the controllers see changes a moment later, and wait where those of Kubernetes do.
         gate: Makes workloads wait for the client under test. A fake cluster sets it for `delays="observed"`.
+        custom_client: A separate connection for the custom controllers, each of which then has its own informers. A fake
+            cluster sets it. By default, the custom controllers use `client`, and share their informers.
 
     Raises:
-        ValueError: A controller name is unknown.
+        ValueError: A controller name is unknown, or neither `names` nor `others` is given.
         TypeError: An entry of `names` is neither a string nor a subclass of `Controller`, or a callback has other
             parameters.
         ConfigError: The version or a feature gate is unknown.
@@ -84,7 +96,7 @@ class ControllerManager:
         self,
         client: Client,
         clock: TimerClock | None = None,
-        names: Iterable[str | type[Controller[Any]]] = ("*",),
+        names: Iterable[str | type[Controller[Any]]] | None = None,
         *,
         root_ca: str = "",
         signing: Callable[[], tuple[bytes, bytes]] | None = None,
@@ -94,6 +106,7 @@ class ControllerManager:
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
         gate: StateGate | None = None,
+        custom_client: Client | None = None,
     ) -> None:
         check_choice("delays", delays, Delays)
         check_callback("signing", signing, [], is_optional=True)
@@ -101,9 +114,17 @@ class ControllerManager:
         check_callback("gate", gate, ["kind", "obj", "resume"], is_optional=True)
         for name, build in others.items():
             check_callback(f"others[{name!r}]", build, ["context"])
+        if names is None and not others:
+            raise ValueError(
+                'pass the controllers as `names` or `others`; names=["*"] runs the built-in ones, '
+                "for a cluster without a kube-controller-manager"
+            )
         clock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, clock, lag_s=DELAY_TABLES[delays].controller_reaction_s)
+        self._custom_informers: list[_CustomInformers] = []
         self._client = client
+        self._custom_client = custom_client
+        self._has_run = False
         self._clock = clock
         self._features = find_features(version, feature_gates)
         self.recorders: list[EventRecorder] = []
@@ -112,18 +133,34 @@ class ControllerManager:
             gate=gate,
         )  # fmt: skip
         self._added: asyncio.Queue[tuple[str, list[Informer]]] = asyncio.Queue()
-        chosen = {**choose_controllers(names), **others}
+        chosen = {**choose_controllers(names or ()), **others}
         self.controllers: dict[str, Controller[Any]] = {}
         self.inputs: dict[str, set[ResourceName]] = {}
         """The resources for which the constructor of each of these first controllers has requested informers."""
         for name, build in chosen.items():
-            with self._informers.adding_consumer() as informers:
-                self.controllers[name] = self._build(name, build, None)
+            context = self._context
+            custom = self._choose_custom_informers() if is_custom(build) else None
+            if custom is not None:
+                context = context._replace(client=custom_client or client, informers=custom.factory)
+            with context.informers.adding_consumer() as informers:
+                self.controllers[name] = self._build(name, build, context)
             self.inputs[name] = {informer.resource for informer in informers}
-            self._added.put_nowait((name, []))
+            if custom is not None:
+                custom.inputs[name] = self.inputs[name]
+            self._added.put_nowait((name, informers))
 
-    def _build(self, name: str, build: Factory, resumption: Resumption | None) -> Controller[Any]:
-        context, agent = self._context._replace(resumption=resumption), self._client.user_agent
+    def _choose_custom_informers(self) -> _CustomInformers:
+        """Returns the informers for the next custom controller."""
+        if self._custom_client is not None or not self._custom_informers:
+            lag_s = DELAY_TABLES[self._context.delays].controller_reaction_s
+            factory = InformerFactory(self._custom_client or self._client, self._clock, lag_s=lag_s)
+            custom = _CustomInformers(factory, {})
+            factory.on_not_served = partial(_warn_not_served, custom.inputs)
+            self._custom_informers.append(custom)
+        return self._custom_informers[-1]
+
+    def _build(self, name: str, build: Factory, context: ControllerContext) -> Controller[Any]:
+        agent = context.client.user_agent
         with using_features(self._features):
             # As upstream, each controller's user agent is the manager's, followed by the controller's name.
             return build(context.with_user_agent(f"{agent}/{name}") if agent else context)
@@ -132,21 +169,33 @@ class ControllerManager:
         """Adds a controller that was dormant, even while the manager runs. Returns the informers that it needs."""
         check_callback("build", build, ["context"])
         with using_features(self._features), self._informers.adding_consumer() as informers:
-            self.controllers[name] = self._build(name, build, resumption)
+            self.controllers[name] = self._build(name, build, self._context._replace(resumption=resumption))
         self._added.put_nowait((name, informers))
         return informers
 
     async def run(self) -> None:
-        """Reconciles until cancelled."""
+        """Reconciles until cancelled.
+
+        Raises:
+            RuntimeError: The manager has run before. Create one for each term as the leader, because another leader has
+                made the caches and the state of these controllers stale.
+        """
+        if self._has_run:
+            raise RuntimeError("a ControllerManager runs only once; create a new one each time that you are elected")
+        self._has_run = True
         with using_features(self._features):
             await self._run()
 
     async def _run(self) -> None:
-        async with self._informers:
+        factories = [self._informers, *(custom.factory for custom in self._custom_informers)]
+        async with AsyncExitStack() as running:
+            for factory in factories:
+                await running.enter_async_context(factory)
             await self._informers.synced()
             try:
                 async with Nursery() as nursery:
-                    nursery.start(self._informers.wait_failed(), "failures of the controllers' informers")
+                    for factory in factories:
+                        nursery.start(factory.wait_failed(), "failures of the controllers' informers")
                     while True:
                         name, informers = await self._added.get()
                         nursery.start(self._work(name, informers), name)
@@ -182,6 +231,26 @@ class ControllerManager:
     def is_idle(self) -> bool:
         """Returns whether no key is queued or being reconciled. Delayed keys may be pending."""
         return all(controller.queue.is_idle() for controller in self.controllers.values())
+
+    def describe_not_served(self) -> list[str]:
+        """Returns a message for each resource that a custom controller watches, and that the server does not serve."""
+        messages = []
+        for factory, inputs in self._custom_informers:
+            for informer in factory:
+                if informer.not_served:
+                    messages.append(f"{_name_consumers(inputs, informer.resource)}: {informer.not_served}")
+        return messages
+
+
+def _name_consumers(inputs: Mapping[str, set[ResourceName]], resource: ResourceName) -> str:
+    names = [name for name, resources in inputs.items() if resource in resources]
+    if names:
+        return "controller " + " and ".join(names)
+    return "controller " + " or ".join(inputs)  # the informer was requested after the constructors
+
+
+def _warn_not_served(inputs: Mapping[str, set[ResourceName]], resource: ResourceName, message: str) -> None:
+    log.warning("%s: %s", _name_consumers(inputs, resource), message)
 
 
 def _log_error(name: str, is_built_in: bool, key: object, error: Exception) -> None:

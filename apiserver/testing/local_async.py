@@ -395,7 +395,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.settle`.
         """
-        await self._backend.clock.settle(timeout_s=timeout_s)
+        await self._backend.settle(timeout_s)
 
     @in_cluster_loop
     async def snapshot(self) -> ClusterSnapshot:

@@ -900,6 +900,16 @@ class LocalBackend:
         """Returns the time of the cluster's clock, in seconds since the epoch."""
         return self._clock.now_s()
 
+    async def settle(self, timeout_s: float) -> None:
+        """Waits until the cluster is idle. Its TimeoutError names the controllers that keep asking for a missing resource."""
+        try:
+            await self.clock.settle(timeout_s=timeout_s)
+        except TimeoutError as error:
+            causes = [] if self._plane is None else self._plane.builtin.describe_not_served()
+            if not causes:
+                raise
+            raise TimeoutError("\n".join([str(error), *causes])) from None
+
     async def settle_briefly(self) -> None:
         """Waits until the components have processed the latest changes, but for at most SETTLE_S."""
         if self._virtual_clock is not None:

@@ -65,6 +65,7 @@ class RootCaController(_NamespaceDefaultController[api.ConfigMap]):
     """Publishes the CA certificate in a ConfigMap, with which pods verify the API server.
 
     A changed ConfigMap is restored. Without TLS, it is published with an empty certificate, because pods still mount it.
+    An empty certificate never replaces another one, which may be from the cluster's own publisher.
     """
 
     def __init__(self, context: ControllerContext) -> None:
@@ -75,7 +76,10 @@ class RootCaController(_NamespaceDefaultController[api.ConfigMap]):
     async def _ensure(self, namespace: str, current: api.ConfigMap | None) -> None:
         if current is None:
             await self._client.create(api.CONFIG_MAPS, build_root_ca(namespace, self._data["ca.crt"]))
-        elif current.get("data") != self._data:
+            return
+        published = current.get("data") or {}
+        would_erase_ca = published.get("ca.crt") and not self._data["ca.crt"]
+        if published != self._data and not would_erase_ca:
             await self._client.update(api.CONFIG_MAPS, {**copy.deepcopy(current), "data": dict(self._data)})
 
 

@@ -70,9 +70,13 @@ class _BodyWithFeatures:
 
 
 class InProcessStream:
-    """A watch or log stream. `async for line in stream` yields lines without their newline."""
+    """A watch or log stream. `async for line in stream` yields lines without their newline.
 
-    def __init__(self, response: Response) -> None:
+    `running` is as in InProcessTransport.
+    """
+
+    def __init__(self, response: Response, running: asyncio.Event | None = None) -> None:
+        self._running = running
         self.status = response.status
         self._response = response
 
@@ -85,6 +89,8 @@ class InProcessStream:
             yield self._response.body
             return
         async for lines in read_stream(self._response.stream):
+            if self._running is not None and not self._running.is_set():
+                await self._running.wait()
             yield lines.data
 
     async def close(self) -> None:
@@ -93,14 +99,7 @@ class InProcessStream:
 
 
 class SharedWatch(InProcessStream):
-    """A watch that yields the server's own objects. Only bookmarks and errors are encoded as lines.
-
-    `running` is as in InProcessTransport.
-    """
-
-    def __init__(self, response: Response, running: asyncio.Event | None) -> None:
-        super().__init__(response)
-        self._running = running
+    """A watch that yields the server's own objects. Only bookmarks and errors are encoded as lines."""
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         assert self._response.stream is not None
@@ -214,7 +213,7 @@ class InProcessTransport:
         response, _ = await self._handle(method, path, query, headers, b"", shares_objects=shares_objects)
         if shares_objects and response.stream is not None:
             return SharedWatch(response, self.running)
-        return InProcessStream(response)
+        return InProcessStream(response, self.running)
 
     async def wait_while_empty(self, name: tuple[str, str, str], on_empty: Callable[[str], object]) -> None:
         """Waits until a resource without objects changes. For a component, this is much cheaper than a watch.

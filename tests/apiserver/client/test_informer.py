@@ -176,11 +176,10 @@ def test_an_index_keeps_the_order_in_which_objects_appeared():
     assert [obj["metadata"]["resourceVersion"] for obj in store.by_index("namespace", "n")] == ["3", "2"]
 
 
-@pytest.mark.logs_errors("a handler of v1/configmaps raised", "listing again")
+@pytest.mark.logs_errors("a handler of v1/configmaps raised", "the index 'broken' raised")
 @pytest.mark.parametrize("index", [None, itemgetter("missing"), lambda obj: [obj["metadata"]]])
 async def test_a_mistake_without_a_frame_of_the_user_is_not_our_bug(client, informer, settle, caplog, index):
     await informer.synced()
-    informer.replace([], informer.resource_version)  # otherwise `add_index` itself would raise
     if index is None:
         informer.add_handler(on_add=informer.store.find)  # takes a key, not an object
     else:

@@ -51,7 +51,7 @@ async def bind_pods(client: Client) -> None:
 @pytest.fixture
 async def cluster(client) -> AsyncIterator[Client]:
     fleet = Fleet(client, 2)
-    manager = ControllerManager(client, LoopClock())
+    manager = ControllerManager(client, LoopClock(), ["*"])
     tasks = [asyncio.create_task(component) for component in (fleet.run(), manager.run(), bind_pods(client))]
     async with asyncio.timeout(WAIT_S):
         await fleet.registered.wait()

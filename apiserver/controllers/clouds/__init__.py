@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 from apiserver.controllers import Controller, ControllerContext
-from apiserver.controllers.clouds.interface import METHOD_ARGUMENTS, Cloud, CloudRoute, Instance
+from apiserver.controllers.clouds.interface import METHOD_ARGUMENTS, Cloud, CloudRoute, Instance, implements
 from apiserver.controllers.clouds.load_balancers import LoadBalancerController
 from apiserver.controllers.clouds.local import SCHEME as LOCAL_SCHEME
 from apiserver.controllers.clouds.local import LocalCloud, LocalInstanceController
@@ -36,18 +36,23 @@ __all__ = ["Cloud", "CloudRoute", "Instance", "cloud_controllers"]
 def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[ControllerContext], Controller[Any]]]:
     """Returns the cloud-controller-manager's controllers by their upstream names, for `ControllerManager`.
 
+    As upstream, a controller is left out if the provider does not implement what it needs.
+
     Raises:
         TypeError: A method of the cloud has other parameters than in `Cloud`.
     """
     for name, arguments in METHOD_ARGUMENTS.items():
         method = getattr(cloud, name, None)
         check_callback(f"{type(cloud).__name__}.{name}", method, arguments, is_optional=True, is_awaited=True)
-    return {
-        "cloud-node-controller": partial(CloudNodeController, cloud=cloud),
-        "cloud-node-lifecycle-controller": partial(CloudNodeLifecycleController, cloud=cloud),
-        "service-lb-controller": partial(LoadBalancerController, cloud=cloud),
-        "node-route-controller": partial(RouteController, cloud=cloud),
-    }
+    controllers: dict[str, Callable[[ControllerContext], Controller[Any]]] = {}
+    if implements(cloud, "find_instance"):
+        controllers["cloud-node-controller"] = partial(CloudNodeController, cloud=cloud)
+        controllers["cloud-node-lifecycle-controller"] = partial(CloudNodeLifecycleController, cloud=cloud)
+    if implements(cloud, "ensure_load_balancer"):
+        controllers["service-lb-controller"] = partial(LoadBalancerController, cloud=cloud)
+    if getattr(cloud, "has_routes", False):
+        controllers["node-route-controller"] = partial(RouteController, cloud=cloud)
+    return controllers
 
 
 def __dir__() -> list[str]:

@@ -12,6 +12,8 @@ from typing import NamedTuple, Protocol, cast
 
 from apiserver.client import Object
 from apiserver.objects import api
+from apiserver.objects.meta import deep_copy
+from kvcluster.support.process.user_code import is_own_object
 
 
 class Instance(NamedTuple):
@@ -39,16 +41,23 @@ class CloudRoute(NamedTuple):
 
 
 class Cloud(Protocol):
-    """A cloud provider. Its route methods are called only if `has_routes` is true."""
+    """A cloud provider. It may implement any of instances, load balancers and routes.
+
+    Without `find_instance`, no Node is initialized or deleted. Without `ensure_load_balancer`, Services are left alone.
+    The route methods are called only if `has_routes` is true. The methods get copies of the objects.
+    """
 
     has_routes: bool = False
 
     async def find_instance(self, node: Object) -> Instance | None:
         """Returns a node's instance, or None if it was deleted. Looks it up by spec.providerID if set, else by name."""
+        message = f"{type(self).__name__} has no instances"
+        raise NotImplementedError(message)  # None would get the Node deleted
 
     async def ensure_load_balancer(self, service: Object, nodes: Sequence[Object]) -> list[Object]:
         """Creates or updates a Service's load balancer, which forwards to its node ports on these nodes.
 
+        It is called again when the nodes, or the Service's spec or annotations, change.
         Returns the entries of status.loadBalancer.ingress.
         """
 
@@ -68,9 +77,16 @@ class Cloud(Protocol):
         return
 
 
-def for_provider(argument: api.Node | api.Service) -> Object:
-    """Returns the same object, typed as the plain dict that the methods of a user's `Cloud` take."""
-    return cast("Object", argument)
+def implements(cloud: Cloud, name: str) -> bool:
+    """Returns whether a provider has a method, other than the placeholder that it inherits from `Cloud`."""
+    method = getattr(cloud, name, None)
+    return method is not None and getattr(method, "__func__", None) is not getattr(Cloud, name)
+
+
+def for_provider(cloud: Cloud, cached: api.Node | api.Service) -> Object:
+    """Returns a cached object as an argument for a provider. A user's provider gets a copy, because it may change it."""
+    argument = cast("Object", cached)
+    return argument if is_own_object(cloud) else deep_copy(argument)
 
 
 METHOD_ARGUMENTS = {

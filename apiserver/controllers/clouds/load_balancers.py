@@ -26,7 +26,7 @@ class LoadBalancerController(Controller):
         self._recorder = context.recorder("service-controller")
         self._services = context.informers.informer(api.SERVICES)
         self._nodes = context.informers.informer(api.NODES)
-        self._synced: dict[str, tuple[api.ServiceSpec, list[str]]] = {}
+        self._synced: dict[str, tuple[api.ServiceSpec, dict[str, str], list[str]]] = {}
         self._services.add_handler(on_change=self.enqueue)
         self._nodes.add_handler(on_change=self._nodes_changed, on_delete=self._nodes_changed)
 
@@ -50,14 +50,15 @@ class LoadBalancerController(Controller):
 
     async def _ensure(self, key: str, service: api.Service) -> None:
         nodes = sorted(filter(_is_backend, self._nodes.list()), key=lambda node: node["metadata"]["name"])
-        wanted = service["spec"], [node["metadata"]["name"] for node in nodes]
+        annotations = service["metadata"].get("annotations") or {}
+        wanted = service["spec"], annotations, [node["metadata"]["name"] for node in nodes]
         if self._synced.get(key) == wanted:
             return
         if key not in self._synced:
             self._recorder.event(service, "Normal", "EnsuringLoadBalancer", "Ensuring load balancer")
         try:
             ingress = await self.cloud.ensure_load_balancer(
-                for_provider(service), [for_provider(node) for node in nodes]
+                for_provider(self.cloud, service), [for_provider(self.cloud, node) for node in nodes]
             )
         except Exception as error:
             message = f"Error syncing load balancer: failed to ensure load balancer: {error}"
@@ -73,7 +74,7 @@ class LoadBalancerController(Controller):
 
     async def _delete(self, key: str, service: api.Service) -> None:
         self._recorder.event(service, "Normal", "DeletingLoadBalancer", "Deleting load balancer")
-        await self.cloud.delete_load_balancer(for_provider(service))
+        await self.cloud.delete_load_balancer(for_provider(self.cloud, service))
         self._synced.pop(key, None)
         if (service["status"].get("loadBalancer") or {}).get("ingress"):
             patch = {"status": {"loadBalancer": {"ingress": None}}}

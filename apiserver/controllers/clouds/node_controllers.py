@@ -7,7 +7,7 @@ Upstream: k8s.io/cloud-provider, controllers/node and controllers/nodelifecycle.
 
 from __future__ import annotations
 
-from apiserver.client import is_ready
+from apiserver.client import AnyObject, is_ready
 from apiserver.controllers import Controller, ControllerContext, ObjectController
 from apiserver.controllers.clouds.interface import Cloud, Instance, for_provider
 from apiserver.errors import ignoring
@@ -32,12 +32,14 @@ class CloudNodeController(ObjectController[api.Node]):
     async def reconcile_object(self, key: str, node: api.Node) -> None:
         if UNINITIALIZED not in _taint_keys(node):
             return
-        instance = await self.cloud.find_instance(for_provider(node))
+        instance = await self.cloud.find_instance(for_provider(self.cloud, node))
         if instance is None:
             self.reconcile_after(key, CHECK_S)
             return
         if instance.addresses:
-            await self._client.patch_status(api.NODES, key, {"status": {"addresses": [*instance.addresses]}})
+            # A strategic patch merges addresses by their type, but a dual-stack instance has two of one type.
+            patch = {"status": {"addresses": _addresses(node, instance)}}
+            await self._client.patch_status(api.NODES, key, patch, patch_type="merge")
         spec: api.NodeSpec = {"providerID": node["spec"].get("providerID") or instance.provider_id}
         await _patch(self, node, spec, [taint for taint in _taints(node) if taint["key"] != UNINITIALIZED], instance)
 
@@ -62,7 +64,7 @@ class CloudNodeLifecycleController(ObjectController[api.Node]):
         self.queue.add_after(key, CHECK_S, is_routine=True)
         if UNINITIALIZED in _taint_keys(node):
             return
-        instance = await self.cloud.find_instance(for_provider(node))
+        instance = await self.cloud.find_instance(for_provider(self.cloud, node))
         if instance is None:
             message = f"Deleting node {key} because it does not exist in the cloud provider"
             self._recorder.event(node, "Normal", "DeletingNode", message)
@@ -88,6 +90,13 @@ async def _patch(
     patch = {"metadata": metadata, "spec": {**spec, "taints": taints or None}}
     with ignoring("NotFound"):
         await controller._client.patch(api.NODES, node["metadata"]["name"], patch)
+
+
+def _addresses(node: api.Node, instance: Instance) -> list[AnyObject]:
+    """Returns the instance's addresses, followed by those of the kubelet whose type the instance lacks, such as Hostname."""
+    types = {address["type"] for address in instance.addresses}
+    reported = node["status"].get("addresses") or []
+    return [*instance.addresses, *(address for address in reported if address["type"] not in types)]
 
 
 def _labels(instance: Instance) -> dict[str, str]:

@@ -33,9 +33,8 @@ class RouteController(Controller[Task]):
         super().__init__(context)
         self.cloud = cloud
         self._nodes = context.informers.informer(api.NODES)
-        if cloud.has_routes:
-            self._nodes.add_handler(on_add=self._enqueue_sync, on_delete=self._enqueue_sync)
-            self.queue.add(Task.SYNC_ALL)
+        self._nodes.add_handler(on_add=self._enqueue_sync, on_delete=self._enqueue_sync)
+        self.queue.add(Task.SYNC_ALL)
 
     def _enqueue_sync(self, node: api.Node) -> None:
         self.queue.add(Task.SYNC_ALL)

@@ -10,6 +10,7 @@ import pytest
 from apiserver.client import Object
 from apiserver.controllers.clouds import (
     UNINITIALIZED,
+    Cloud,
     CloudRoute,
     Instance,
     LocalCloud,
@@ -133,6 +134,47 @@ async def test_a_service_of_type_load_balancer_has_a_load_balancer(world, cloud)
     await world.client.delete("services", "web", "default")
     await world.settle()
     assert (cloud.balancers, await world.names("services")) == ({}, ["kubernetes"])
+
+
+class BalancersOnly(Cloud):
+    """Records the annotations that it gets, and carelessly removes them from its argument."""
+
+    def __init__(self) -> None:
+        self.annotations: list[dict[str, str] | None] = []
+
+    async def ensure_load_balancer(self, service, nodes):
+        self.annotations.append(service["metadata"].pop("annotations", None))
+        return [{"ip": "203.0.113.7"}]
+
+
+async def test_a_provider_without_instances_gets_no_node_deleted(world):
+    await world.run(others=cloud_controllers(BalancersOnly()))
+    await world.client.create("nodes", builders.node("a"))
+    await report(world, "a", "Unknown")
+    await world.settle()
+    assert len(await world.all("nodes", None)) == 1
+
+
+async def test_a_provider_is_called_once_for_each_change_of_the_annotations(world):
+    cloud = BalancersOnly()
+    await world.run(others=cloud_controllers(cloud))
+    await world.client.create("services", builders.service("web", type="LoadBalancer"))
+    await world.settle()
+    for metadata in ({"annotations": {"tls": "on"}}, {"labels": {"a": "b"}}, {"annotations": None}):
+        await world.client.patch("services", "web", {"metadata": metadata}, "default")
+        await world.settle()
+    assert cloud.annotations == [None, {"tls": "on"}, None]
+
+
+async def test_a_dual_stack_node_gets_both_addresses_and_keeps_its_hostname(world, cloud):
+    addresses = [{"type": "InternalIP", "address": "10.0.0.1"}, {"type": "InternalIP", "address": "fd00::1"}]
+    hostname = {"type": "Hostname", "address": "a"}
+    cloud.instances["a"] = Instance("list://1", addresses)
+    node = uninitialized_node("a")
+    node["status"]["addresses"] = [{"type": "InternalIP", "address": "10.0.0.9"}, hostname]
+    await world.client.create("nodes", node)
+    await world.settle()
+    assert (await world.one("nodes", "a", None))["status"]["addresses"] == [*addresses, hostname]
 
 
 def web(uid: str, port: int, node_port: int) -> Object:

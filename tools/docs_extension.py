@@ -64,6 +64,7 @@ INTERNAL = (
     "kvcluster.embedded.EmbeddedClient.move_watches",
     "kvcluster.embedded.EmbeddedClient.share_packed",
     "kvcluster.client.sync.SyncWatcher.__init__",
+    "kvcluster.client.sync_holding._SyncHeld.__init__",
     "kvcluster.support.faults.handles.AsyncFault.__init__",
     "kvcluster.support.faults.handles.AsyncLogHandle.__init__",
     "kvcluster.support.faults.handles.AsyncRuleHandle.__init__",

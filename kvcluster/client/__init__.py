@@ -7,9 +7,9 @@
         async with client.watch(b"k", start_revision=1) as watcher:
             print((await anext(watcher)).events)
 
-calls             all RPCs as methods        concurrency   locks and elections
-namespace         keys under a prefix        sync          blocking client for code without an event loop
-stm               software transactional memory
+calls             all RPCs as methods             concurrency   locks and elections
+namespace         keys under a prefix             sync          blocking client for code without an event loop
+stm               software transactional memory   holding       the short forms `lock` and `lead`
 
 Read interface.py first: the embedded client (kvcluster.embedded) shares its protocol and types. Modules are imported
 lazily, because the embedded client needs only the interface. This package exports what the API server and the load tester

@@ -11,12 +11,16 @@ Upstream: client/v3/kv.go, lease.go, cluster.go, maintenance.go and auth.go.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
 from typing import Protocol, Self, TypeVar, Unpack, cast
 
 from kvcluster import pb
 from kvcluster.client import codec
 from kvcluster.client.admin import READ, READWRITE, WRITE, Alarm, AlarmType, Permission, PermissionType
+from kvcluster.client.concurrency import Election, Lock, Origin
+from kvcluster.client.holding import hold_leadership, hold_lock
 from kvcluster.client.interface import (
+    DEFAULT_TTL_S,
     Client,
     Compare,
     DeleteResult,
@@ -146,6 +150,16 @@ class UnaryCalls(Client):
 
     async def leases(self) -> list[int]:
         return [lease.ID for lease in (await self._read("Lease/LeaseLeases", pb.LeaseLeasesResponse)).leases]
+
+    # -- Locks and elections ----------------------------------------------------------------------------------------
+
+    @checked
+    def lock(self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Lock]:
+        return hold_lock(self, Origin(self), name, ttl_s)
+
+    @checked
+    def lead(self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Election]:
+        return hold_leadership(self, Origin(self), name, value, ttl_s)
 
     # -- Cluster: listing, adding, removing and changing members ------------------------------------------------------
 

@@ -8,7 +8,8 @@
 
 Each contender puts a key `name/lease` (the lease ID in hexadecimal) and waits until the key created before its own is
 deleted. The lease is kept alive while the session's block runs. When the lease expires or is revoked, its locks and
-leaderships are released.
+leaderships are released. The tasks of one session take turns at its key (claims.py). `client.lock` and `client.lead` open
+a session for each use (holding.py).
 
 A holder may lose its key without noticing, for example while its process is paused. So it fences its writes: it puts
 `compare_owner` or `compare_leader` into their transaction.
@@ -28,23 +29,37 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from types import TracebackType
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
-from kvcluster.client.interface import Client, Compare, KeyValue, PutOp, RangeResult, TxnResult, prefix_end
-from kvcluster.client.keepalive import KeepAlive, keep_alive
+from kvcluster.client.claims import Claim, SharedClaims, State, Turns, choose_exiting
+from kvcluster.client.errors import is_endpoint_failure, is_retryable
+from kvcluster.client.interface import (
+    DEFAULT_TTL_S,
+    Client,
+    Compare,
+    KeyValue,
+    PutOp,
+    RangeResult,
+    TxnResult,
+    prefix_end,
+)
+from kvcluster.client.interruption import Block, current_task
+from kvcluster.client.keepalive import KeepAlive, LeaseLost, build_gone_error
 from kvcluster.client.leader import confirm_leader
-from kvcluster.errors import CompactedError, KvClusterError, LeaseNotFoundError, PermissionDeniedError
+from kvcluster.errors import CompactedError, KvClusterError, LeaseNotFoundError, PermissionDeniedError, StoppedError
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.lifecycle import finish, wait_until
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
-DEFAULT_TTL_S = 60
-"""defaultSessionTTL of etcd's clientv3/concurrency. The locks of a crashed client are released after it."""
 CLEANUP_RETRY_S = 1.0
 """The backoff after a failure to remove an abandoned key. It is etcd's default election timeout."""
 CLEANUP_TIMEOUT_S = 5.0
@@ -53,11 +68,11 @@ CLEANUP_TIMEOUT_S = 5.0
 It outlasts an election, and leaves half of the 10 s that Docker gives a process after SIGTERM.
 """
 SHORT_CLEANUP_TIMEOUT_S = 1.0
-"""The same, while an earlier cleanup of the session is still unfinished. So nested blocks do not add up their timeouts."""
+"""The same, while an earlier cleanup of the session is overdue. So nested blocks do not add up their timeouts."""
 
 
-class SessionExpired(KvClusterError):
-    """The session's key was deleted, because its lease expired or was revoked."""
+class SessionExpired(LeaseLost):
+    """A wait for a lock or an election has ended, because the session's lease or the contender's key is gone."""
 
     message = "mutex: session is expired"
 
@@ -74,12 +89,33 @@ class NoLeader(KvClusterError):
     message = "election: no leader"
 
 
+class Origin(NamedTuple):
+    """Where a session comes from. It decides which waits are deadlocks.
+
+    Attributes:
+        family: Locks of one family are compared. It is the session itself, or the client whose `lock` has opened it.
+        resolve: Returns a key as the family knows it, which includes the prefix of a namespace.
+        holder: Stands for the thread of a blocking client. With None, each task is a holder.
+    """
+
+    family: object
+    resolve: Callable[[bytes], bytes] = bytes
+    holder: object = None
+
+
+_held: WeakKeyDictionary[object, dict[Claim, Session]] = WeakKeyDictionary()
+"""What each task or thread holds, so that it does not wait for itself."""
+
+
 class Session:
     """A lease that is kept alive during an `async with` block and revoked on exit.
 
-    Locks and elections need a session, so that they are released when their holder crashes. If the lease is lost, the
-    block is cancelled and raises LeaseLost. If an embedded `Server` or cluster stops, that happens at once, and the
-    error is also a StoppedError.
+    Locks and elections need a session, so that they are released when their holder crashes. Any number of tasks may share
+    one. If the lease is lost, the block is cancelled and raises LeaseLost, and so do the blocks of its locks in other tasks.
+    A revocation is noticed at the next renewal, after at most a third of the TTL, or else at the end of the block. If an
+    embedded `Server` or cluster stops, the error is raised at once, and is also a StoppedError.
+
+    The end of the block raises no other error of the store. It waits for the store for up to 5 s, even if it is cancelled.
 
     Example:
 
@@ -93,59 +129,171 @@ class Session:
 
         Args:
             client: An etcd client.
-            ttl_s: The TTL of the lease in seconds.
-            lease: The ID of an existing lease to use, which is not revoked on exit. 0 grants a new one.
+            ttl_s: The TTL of a new lease in seconds.
+            lease: The ID of an existing lease to use, which keeps its TTL and is not revoked on exit. Acquiring a lock takes
+                over that lease's key, so only one session may use it at a time. 0 grants a new lease.
+
+        Raises:
+            ValueError: `ttl_s` is not above 0.
         """
+        check_ttl(ttl_s)
         self.client = client
         self.lease = lease
         self._ttl_s = ttl_s
         self._owns_lease = not lease
-        self._keep_alive: KeepAlive | None = None
+        self._origin: Origin | None = None
+        self._keep_alive = KeepAlive(client, lease, ttl_s, interrupt=True)
+        """It also records the loss of a given lease while the session is not entered."""
+        self._turns: dict[bytes, Turns] = {}
+        """By key, while a task holds or awaits that lock."""
         self._tasks = Tasks(on_failure=self._on_cleanup_failed)
-        self._cleanups: dict[asyncio.Task[None], bytes] = {}
-        """The running tasks of `_abandon_queue`, with the key that each deletes."""
-        self._cleanup_retries: dict[asyncio.Task[None], bytes] = {}
-        """Likewise the tasks that continue after a cleanup has failed."""
+        self._overdue: set[asyncio.Task[object]] = set()
+        """The cleanups that their callers have stopped waiting for, and the retries of those that failed."""
         self._unconfirmed_keys: set[bytes] = set()
         """The keys that a put with an unknown outcome may still create."""
         self._is_open = False
+        self._ending: asyncio.Task[LeaseLost | None] | None = None
+        """The result of `_end_lease`."""
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the lease is known to be gone, or its TTL has passed without a renewal. It makes no request."""
+        return self._keep_alive.is_lost
 
     async def __aenter__(self) -> Session:
+        if self._is_open:
+            raise RuntimeError("this Session is already open; enter it once, and share it between tasks")
+        loop = asyncio.get_running_loop()
         if self._owns_lease:
             await confirm_leader(self.client)
-            self.lease = (await self.client.grant(self._ttl_s)).id
-        self._keep_alive = keep_alive(self.client, self.lease, ttl_s=self._ttl_s)
-        await self._keep_alive.__aenter__()
+            renewed_s = loop.time()
+            info = await self.client.grant(self._ttl_s)
+        else:
+            asked_s = loop.time()
+            info = await self.client.time_to_live(self.lease)
+            if info.ttl_s < 0:
+                raise build_gone_error(self.lease)
+            renewed_s = asked_s - (info.granted_ttl_s - info.ttl_s)
+
+        # After an election, for example, too little of the TTL may be left for the first renewal in the background.
+        if loop.time() - renewed_s > info.granted_ttl_s / 2:
+            renewed_s = loop.time()
+            try:
+                await self.client.keep_alive_once(info.id)
+            except LeaseNotFoundError:
+                raise build_gone_error(info.id) from None
+
+        self.lease = info.id
+        self._keep_alive = KeepAlive(self.client, self.lease, info.granted_ttl_s, interrupt=True)
+        self._keep_alive._start(renewed_s)
         self._is_open = True
         return self
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        assert self._keep_alive is not None
+        body = self._keep_alive._body
+        assert body is not None
         self._is_open = False
+        self._keep_alive._stop_renewing()
+        body.close()
+        for block in list(self._keep_alive._blocks):
+            block.interrupt(LeaseLost(f"lease {self.lease:x} is no longer renewed: its session has ended"))
+        ending = self._ending = Tasks(self._on_cleanup_failed).start(self._end_lease(), "end of a session")
+        await body.end(exc, partial(finish, ending))
+
+    async def _end_lease(self) -> LeaseLost | None:
+        """Revokes the session's own lease. Returns the loss if the store no longer had the lease."""
         timeout_s = self._cleanup_timeout_s
-        for task in self._cleanup_retries:
-            task.cancel()
-        try:
-            await self._keep_alive.__aexit__(exc_type, exc, traceback)
-        finally:
-            if self._owns_lease:
-                for task in self._cleanups:  # their keys end with the lease
-                    task.cancel()
-                with suppress(*STORE_ERRORS):  # it then expires by itself
-                    async with asyncio.timeout(timeout_s):
-                        await confirm_leader(self.client)
-                        await self.client.revoke(self.lease)
+        for turns in self._turns.values():
+            if turns.current is not None and turns.current.retry is not None:
+                turns.current.retry.cancel()
+        if self._owns_lease:
+            await self._tasks.stop()  # their keys end with the lease
+        await self._keep_alive._tasks.wait()
+
+        loss = None
+        with suppress(*STORE_ERRORS):  # the lease then expires by itself
+            async with asyncio.timeout(timeout_s):
+                loss = await (self._revoke() if self._owns_lease else self._check_lease())
+        for turns in list(self._turns.values()):
+            if self._owns_lease and turns.current is not None and turns.current.state is not State.WAITING:
+                self._end_claim(turns.current)
+        return loss
+
+    async def _revoke(self) -> LeaseLost | None:
+        """Retries while members fail, because the locks would otherwise be held for the rest of the TTL."""
+        may_have_revoked = False
+        while True:
+            is_sent = False
+            try:
+                await confirm_leader(self.client)
+                is_sent = True
+                await self.client.revoke(self.lease)
+                return None
+            except LeaseNotFoundError:
+                return None if may_have_revoked else self._record_gone()
+            except STORE_ERRORS as error:
+                has_no_member = isinstance(error, StoppedError) and not is_sent  # a read would have failed over
+                if has_no_member or not is_endpoint_failure(error):
+                    raise
+                if is_sent and not is_retryable(error, is_read=False):
+                    may_have_revoked = True
+            await unpatched.sleep(CLEANUP_RETRY_S)
+
+    async def _check_lease(self) -> LeaseLost | None:
+        """Asks the store for the lease, and returns the loss if it is gone."""
+        if (await self.client.time_to_live(self.lease)).ttl_s < 0:
+            return self._record_gone()
+        return None
+
+    def _record_gone(self) -> LeaseLost:
+        """Interrupts all that depends on the lease, because the store has said that it is gone."""
+        loss = build_gone_error(self.lease)
+        self._keep_alive._set_lost(loss)
+        return loss
+
+    def _check_usable(self) -> None:
+        """Raises unless the session has a lease that can hold a lock."""
+        self._keep_alive._check_ttl()
+        if (loss := self._keep_alive._loss) is not None:
+            raise type(loss)(str(loss))
+        if self._owns_lease and not self._is_open:
+            raise RuntimeError("the Session has no lease; use it inside `async with Session(client) as session`")
+
+    def _end_claim(self, claim: Claim) -> None:
+        """Gives the claim's turn at its key to the next claim."""
+        claim.move_to(State.ENDED)
+        _forget_held(claim)
+        turns = self._turns.get(claim.key)
+        if turns is not None and turns.current is claim:
+            turns.current = None
+        if turns is not None and turns.current is None and not turns.waiting:
+            del self._turns[claim.key]
+
+    def _has_turn(self, claim: Claim) -> bool:
+        return claim.key in self._turns and self._turns[claim.key].current is claim
+
+    def _mark_overdue(self, task: asyncio.Task[object]) -> None:
+        self._overdue.add(task)
+        task.add_done_callback(self._overdue.discard)
 
     def _on_cleanup_failed(self, error: Exception) -> None:
         """Ends the session, because a key that stays in a queue would block all other contenders."""
-        if self._keep_alive is not None:
-            self._keep_alive._give_up(error)
+        self._keep_alive._give_up(error)
 
     @property
     def _cleanup_timeout_s(self) -> float:
-        return SHORT_CLEANUP_TIMEOUT_S if self._cleanups or self._cleanup_retries else CLEANUP_TIMEOUT_S
+        return SHORT_CLEANUP_TIMEOUT_S if self._overdue else CLEANUP_TIMEOUT_S
+
+
+def check_ttl(ttl_s: int) -> None:
+    """Raises ValueError unless the argument `ttl_s` is a TTL."""
+    if ttl_s <= 0:
+        raise ValueError(f"ttl_s {ttl_s!r}: it must be a number of seconds above 0")
+
+
+# ---- the queue in the store ----
 
 
 async def _read_oldest_contender(client: Client, prefix: bytes) -> RangeResult:
@@ -189,10 +337,6 @@ async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
 
     An existing key keeps its place. It is written too, so that a delayed deletion by `_leave_queue` no longer matches.
     """
-    if cleanups := [task for task, abandoned in session._cleanups.items() if abandoned == key]:
-        await asyncio.wait(cleanups)  # they would delete the new key
-    await cancel_tasks([task for task, abandoned in session._cleanup_retries.items() if abandoned == key])
-
     put = PutOp(key, value, session.lease)
     while True:
         read = await session.client.get(key)
@@ -249,62 +393,288 @@ async def _wait_first_in_queue(client: Client, prefix: bytes, key: bytes, create
         create_revision = kv.create_revision  # the session has left the queue, and entered it again at its end
 
 
-async def _leave_queue(session: Session, key: bytes) -> None:
-    """Deletes a contender's key. A deletion that a frozen member applies much later cannot remove a newer key."""
+async def _leave_queue(session: Session, key: bytes) -> bool:
+    """Deletes a contender's key, and returns whether it was still there.
+
+    A deletion that a frozen member applies much later cannot remove a newer key.
+    """
     await _void_unconfirmed_puts(session, key)
     kv = (await session.client.get(key)).kv
     while kv is not None:
         result = await session.client.delete_if(key, mod_revision=kv.mod_revision)
-        kv = None if result.succeeded else result.kv
+        if result.succeeded:
+            return True
+        kv = result.kv
+    return False
 
 
-async def _abandon_queue(session: Session, key: bytes) -> None:
-    """Leaves the queue at the end of a block, or while an exception propagates. It raises no error of the store.
+async def _has_key(session: Session, claim: Claim) -> bool:
+    """Returns whether the store still has the key with which a claim has won."""
+    kv = (await session.client.get(claim.key)).kv
+    return kv is not None and kv.create_revision == claim.revision
 
-    The deletion continues if it takes longer than the session's cleanup timeout, or if the caller is cancelled. If it
-    fails, the caller has no lock to release. So it is retried until the session ends or enters the queue again.
+
+# ---- the steps of a claim ----
+
+
+async def _reject_deadlock(session: Session, prefix: bytes, holder: object) -> None:
+    """Raises RuntimeError if `holder` has a key in the queue for which it is about to wait."""
+    origin = session._origin or Origin(session)
+    for claim, other_session in list(_held.get(holder, {}).items()):
+        other = other_session._origin or Origin(other_session)
+        if other.family is not origin.family or not other.resolve(claim.key).startswith(origin.resolve(prefix)):
+            continue
+        await unpatched.sleep(0)  # a task that was just created for the release begins now
+        if await _has_key(other_session, claim) and claim.state is State.HELD:
+            who = "task" if origin.holder is None else "thread"
+            name = claim.key.rpartition(b"/")[0]
+            raise RuntimeError(f"this {who} would wait for itself, because it holds {name!r}; locks are not reentrant")
+
+
+def _forget_held(claim: Claim) -> None:
+    if (holder := claim.holder()) is not None:
+        _held.get(holder, {}).pop(claim, None)
+
+
+async def _take_turn(session: Session, claim: Claim, prefix: bytes, *, waits: bool) -> bool:
+    """Waits until no other claim of the session needs the key. Without `waits`, it returns False instead."""
+    turns = session._turns.setdefault(claim.key, Turns())
+    if turns.waiting and not waits:
+        return False
+    failed_release: Claim | None = None
+    turns.waiting += 1
+    try:
+        async with turns.next_up:
+            while (current := turns.current) is not None:
+                if current.state is State.WAITING:
+                    if not waits:
+                        return False
+                    await current.has_stopped_waiting.wait()
+                elif current.state is State.HELD:
+                    # The store is asked, because anyone may delete the key, and its holder then blocks nobody.
+                    if waits:
+                        await _wait_deleted(session.client, prefix, current.revision)
+                    elif await _has_key(session, current):
+                        return False
+                    if current.state is State.HELD:
+                        current.move_to(State.DISPLACED)
+                        turns.current = None
+                elif current.cleanup is not None and not current.cleanup.done():
+                    if not waits:
+                        return False
+                    await asyncio.wait([current.cleanup])  # it would delete the new key
+                else:
+                    if current.retry is not None:
+                        current.retry.cancel()
+                    session._end_claim(current)
+                    failed_release = current
+            turns.current = claim
+    finally:
+        turns.waiting -= 1
+
+    # A holder may resume its own key. Any other one needs a new revision, which fences off the former holder.
+    if failed_release is not None and failed_release.holder() is not claim.holder():
+        await _leave_queue(session, claim.key)
+    return True
+
+
+async def _win(session: Session, claim: Claim, prefix: bytes, value: bytes, *, waits: bool) -> int:
+    """Returns the create revision of the claim's key once it is the first in the queue. Without `waits`, it may return 0."""
+    if waits:
+        await _reject_deadlock(session, prefix, claim.holder())
+    if not await _take_turn(session, claim, prefix, waits=waits):
+        return 0
+    try:
+        revision = await _enter_queue(session, claim.key, value)
+    except LeaseNotFoundError:
+        raise session._record_gone() from None
+    if waits:
+        return await _wait_first_in_queue(session.client, prefix, claim.key, revision)
+    first = await _read_oldest_contender(session.client, prefix)
+    return first.kvs[0].create_revision if first.kvs and first.kvs[0].key == claim.key else 0
+
+
+def _start_cleanup(session: Session, claim: Claim) -> asyncio.Task[Exception | None] | None:
+    """Starts to delete a claim's key in a task of the session, which no cancellation of the caller reaches.
+
+    If that fails, it is retried until the session ends or the next claim takes over. Returns None if there is nothing to do.
     """
+    if claim.cleanup is not None and not claim.cleanup.done():
+        return claim.cleanup
+    if claim.state is State.ENDED:
+        return None
+    is_lease_ending = session._owns_lease and not session._is_open
+    if is_lease_ending or not (claim.revision or session._has_turn(claim)):
+        session._end_claim(claim)
+        return None
+
+    async def leave() -> None:
+        had_key = session._has_turn(claim) and await _leave_queue(session, claim.key)
+        if claim.revision and not had_key:
+            with suppress(*STORE_ERRORS):  # an outage is no evidence of a loss
+                claim.loss = await session._check_lease()
+        session._end_claim(claim)
 
     async def retry() -> None:
         while True:
             await unpatched.sleep(CLEANUP_RETRY_S)
             with suppress(*STORE_ERRORS):
-                await _leave_queue(session, key)
+                await leave()
                 return
 
-    async def clean_up() -> None:
+    async def clean_up() -> Exception | None:
         try:
-            await _leave_queue(session, key)
-        except STORE_ERRORS as error:  # only logged, so that it does not replace that exception
-            log.warning("the key %r may remain until its session ends: %r", key, error)
+            await leave()
+        except STORE_ERRORS as error:
+            log.warning("the key %r may remain until its session ends: %r", claim.key, error)
             if session._is_open:
-                retrying = session._tasks.start(retry(), "retry of a lock's cleanup")
-                session._cleanup_retries[retrying] = key
-                retrying.add_done_callback(session._cleanup_retries.pop)
+                claim.retry = session._tasks.start(retry(), "retry of a lock's cleanup")
+                session._mark_overdue(claim.retry)
+            return error
+        return None
 
-    timeout_s = session._cleanup_timeout_s
-    task = session._tasks.start(clean_up(), "cleanup of a lock")
-    session._cleanups[task] = key
-    task.add_done_callback(session._cleanups.pop)
-    await asyncio.wait([task], timeout=timeout_s)  # it never cancels the task
-
-
-def _compare_holder(prefix: bytes, key: bytes, create_revision: int) -> Compare:
-    """Returns a condition that holds as long as the holder's key exists. Without a key, it never holds."""
-    if not key:
-        return Compare(prefix, "create", "<", 0)  # not `== 0`, which holds for a key that does not exist
-    return Compare(key, "create", "==", create_revision)
+    if claim.retry is not None:
+        claim.retry.cancel()
+    claim.move_to(State.LEAVING)
+    _forget_held(claim)
+    claim.cleanup = session._tasks.start(clean_up(), "cleanup of a lock")
+    return claim.cleanup
 
 
-class Lock:
-    """A distributed mutex, compatible with `etcdctl lock`.
+async def _abandon(session: Session, claim: Claim) -> LeaseLost | None:
+    """Leaves the queue at the end of a block, or while an exception propagates. It raises no error of the store.
 
-    Use it with `async with`, or call `acquire` and `release`. The session holds the lock, so two tasks that share a
-    session do not exclude each other.
+    It waits for the session's cleanup timeout at most, also if it is cancelled. Returns the loss of the lease, if it finds one.
+    """
+    cleanup = _start_cleanup(session, claim)
+    if cleanup is None:
+        return claim.loss
+    deadline_s = asyncio.get_running_loop().time() + session._cleanup_timeout_s
+    cancellation = await wait_until(cleanup, deadline_s)
+    if not cleanup.done():
+        session._mark_overdue(cleanup)
+    if cancellation is not None:
+        raise cancellation
+    if cleanup.cancelled() and session._ending is not None:
+        # The session has ended meanwhile. Only its revocation can still tell whether the lease was there.
+        return await finish(session._ending)
+    return claim.loss
+
+
+async def _release(session: Session, claim: Claim) -> None:
+    """Leaves the queue, and raises the error of the store if that fails."""
+    if claim.block is not None:
+        claim.block.close()
+    if (cleanup := _start_cleanup(session, claim)) is None:
+        return
+    try:
+        await asyncio.wait([cleanup])  # each request has the client's timeout
+    except asyncio.CancelledError:
+        if not cleanup.done():
+            await _abandon(session, claim)  # the caller may close the client next
+        raise
+    if not cleanup.cancelled() and (error := cleanup.result()) is not None:
+        raise error
+
+
+class _Contender:
+    """What locks and elections have in common."""
+
+    def __init__(self, session: Session, name: bytes) -> None:
+        self._session = session
+        self._prefix = name + b"/"
+        self._claims = SharedClaims()
+
+    @property
+    def key(self) -> bytes:
+        """The key that holds the lock or the leadership; b"" while it is not held."""
+        claim = self._claims.find_won()
+        return b"" if claim is None else claim.key
+
+    @property
+    def revision(self) -> int:
+        """The create revision of `key` (etcd's Election.Rev); 0 without a key.
+
+        Each new holder has a higher revision, so it is a fencing token for writes to other systems.
+        """
+        claim = self._claims.find_won()
+        return 0 if claim is None else claim.revision
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the session's lease is lost, as in `Session.is_lost`. Work that never awaits can check it."""
+        return self._session.is_lost
+
+    def _compare_holder(self) -> Compare:
+        """Returns a condition that holds as long as the holder's key exists. Without a key, it never holds."""
+        claim = self._claims.find_won()
+        if claim is None:
+            return Compare(self._prefix, "create", "<", 0)  # not `== 0`, which holds for a key that does not exist
+        return Compare(claim.key, "create", "==", claim.revision)
+
+    async def _acquire(self, value: bytes, *, waits: bool = True, is_block: bool = False) -> Claim | None:
+        """Returns a claim that has won, or None. With `is_block`, the loss of the lease goes on interrupting this task."""
+        try:
+            return await self._claim(value, waits, is_block)
+        except LeaseLost as loss:
+            if isinstance(loss, SessionExpired | StoppedError):
+                raise
+            raise SessionExpired(f"{SessionExpired.message}: {loss}") from loss
+
+    async def _claim(self, value: bytes, waits: bool, is_block: bool) -> Claim | None:
+        session = self._session
+        session._check_usable()
+        block = Block(session._keep_alive._blocks)
+        holder = (session._origin and session._origin.holder) or block.task
+        claim = Claim(_own_key(session, self._prefix), holder, block)
+        self._claims.add(claim)
+        try:
+            revision = await _win(session, claim, self._prefix, value, waits=waits)
+            session._keep_alive._check_ttl()
+            if block.reason is not None:
+                raise type(block.reason)(str(block.reason))
+        except BaseException as error:
+            await self._give_up(claim, block, error)
+            raise
+        if not revision:
+            await self._give_up(claim, block, None)
+            return None
+
+        claim.revision = revision
+        claim.move_to(State.HELD)
+        self._claims.record_result(claim)
+        _held.setdefault(holder, {})[claim] = session
+        if not is_block:
+            block.close()
+            claim.block = None
+        return claim
+
+    def _give_up(self, claim: Claim, block: Block, error: BaseException | None) -> Awaitable[None]:
+        claim.block = None
+        self._claims.record_result(claim)
+        return block.end(error, partial(_abandon, self._session, claim))
+
+    async def _release_won(self) -> bool:
+        """Releases what the calling task means by "the lock". Returns False if that is not held."""
+        claim = self._claims.find_won()
+        if claim is None:
+            return False
+        self._claims.record_release(claim)
+        await _release(self._session, claim)
+        return True
+
+
+class Lock(_Contender):
+    """A distributed mutex, compatible with `etcdctl lock`. `client.lock` is the short form, with a session of its own.
+
+    Use it with `async with`: the loss of the lease then interrupts the block, which raises LeaseLost. Between `acquire` and
+    `release`, nothing is interrupted except the block of the session.
+
+    Tasks exclude each other, also if they share a session or this object. Locks are not reentrant.
 
     Args:
         session: The session whose lease holds the lock.
-        name: The name of the lock, which is the prefix of its keys.
+        name: The name of the lock. Any key that begins with the name and a slash counts as a contender.
 
     Example:
 
@@ -315,89 +685,82 @@ class Lock:
 
     @checked
     def __init__(self, session: Session, name: bytes) -> None:
-        self._session = session
-        self._prefix = name + b"/"
-        self.key = b""
-        """The key that holds the lock; b"" while it is not held."""
-        self.revision = 0
-        """The create revision of `key`; 0 while the lock is not held.
-
-        Each new holder has a higher revision, so it is a fencing token for writes to other systems.
-        """
+        super().__init__(session, name)
+        self._entered: list[tuple[object, Claim]] = []
+        """The open blocks, each with its task."""
 
     def compare_owner(self) -> Compare:
-        """Returns a condition for `txn` that holds only while this session still holds the lock (etcd's Mutex.IsOwner).
+        """Returns a condition for `txn` that holds only while the lock is still held (etcd's Mutex.IsOwner).
 
         The condition belongs to the current acquisition: it stays false after a release, even if the session acquires
         the lock again. If the lock is not held, it never holds. With `Namespaced`, use it in the session's namespace.
         """
-        return _compare_holder(self._prefix, self.key, self.revision)
+        return self._compare_holder()
 
     async def acquire(self) -> None:
-        """Waits until this session holds the lock.
+        """Waits until the calling task holds the lock.
 
         Raises:
-            SessionExpired: The session's lease expired while waiting.
+            SessionExpired: The session's lease is lost.
+            RuntimeError: The task still holds this lock through the same session, or the session has no lease.
         """
-        client = self._session.client
-        key = _own_key(self._session, self._prefix)
-        try:
-            revision = await _enter_queue(self._session, key, b"")
-            revision = await _wait_first_in_queue(client, self._prefix, key, revision)
-        except BaseException:
-            await _abandon_queue(self._session, key)
-            raise
-        self.key, self.revision = key, revision
+        await self._acquire(b"")
 
     async def try_acquire(self) -> bool:
         """Takes the lock if it is free, without waiting.
 
         Returns:
-            False if another session holds the lock, or if this session's lease has just expired.
+            False if the lock is held or awaited, also by the calling task, or if the session's lease has just expired.
+
+        Raises:
+            SessionExpired: The session's lease is lost.
+            RuntimeError: The session has no lease.
         """
-        client = self._session.client
-        key = _own_key(self._session, self._prefix)
-        try:
-            await _enter_queue(self._session, key, b"")
-            first = await _read_oldest_contender(client, self._prefix)
-        except BaseException:
-            await _abandon_queue(self._session, key)
-            raise
-        if not first.kvs or first.kvs[0].key != key:
-            await _abandon_queue(self._session, key)
-            return False
-        self.key, self.revision = key, first.kvs[0].create_revision
-        return True
+        return await self._acquire(b"", waits=False) is not None
 
     async def release(self) -> None:
-        """Releases the lock. Does nothing if it is not held.
+        """Releases the lock. Does nothing if it is not held. A cancellation does not stop it.
 
-        If it raises an error, the lock may still be held. Call it again, or end the session.
+        A task may release what another task has acquired, unless it has used this object for a turn of its own. So a second
+        call never frees the next holder.
+
+        If it raises an error, the lock may still be held. The session goes on trying, and you can call it again.
         """
-        if self.key:
-            await _leave_queue(self._session, self.key)
-            self.key, self.revision = b"", 0
+        await self._release_won()
 
     async def __aenter__(self) -> Lock:
-        await self.acquire()
+        claim = await self._acquire(b"", is_block=True)
+        assert claim is not None
+        self._entered.append((current_task(), claim))
         return self
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
         """Releases the lock. If the store is unavailable, it returns after 5 s, and the session goes on trying."""
-        if self.key:
-            key = self.key
-            self.key, self.revision = b"", 0
-            await _abandon_queue(self._session, key)
+        if self._entered:
+            use = choose_exiting(self._entered, current_task())
+            self._entered.remove(use)
+            claim: Claim | None = use[1]
+        else:  # as after `acquire` and `AsyncExitStack.push_async_exit`
+            claim = self._claims.find_won()
+        if claim is None:
+            return
+        self._session._keep_alive._check_ttl()
+        block, claim.block = claim.block or Block({}), None
+        self._claims.forget(claim)
+        await block.end(exc, partial(_abandon, self._session, claim))
 
 
-class Election:
-    """Leader election among sessions, compatible with `etcdctl elect`.
+class Election(_Contender):
+    """Leader election, compatible with `etcdctl elect`. `client.lead` is the short form, with a session of its own.
 
-    Use it to keep one of several replicas active. A session can run one campaign at a time.
+    Use it to keep one of several replicas active. Tasks that share a session or this object lead one after the other.
+    `leader` and `observe` need no lease, so their session need not be entered.
 
     Args:
         session: The session whose lease holds the candidacy.
-        name: The name of the election, which is the prefix of its keys.
+        name: The name of the election. Any key that begins with the name and a slash counts as a candidate.
 
     Example:
 
@@ -409,48 +772,33 @@ class Election:
 
     @checked
     def __init__(self, session: Session, name: bytes) -> None:
-        self._session = session
-        self._prefix = name + b"/"
-        self._key = b""
-        """The candidate's key, which exists also while the campaign waits."""
-        self._revision = 0
-        self.key = b""
-        """The key that holds the leadership; b"" before a campaign is won, and after `resign`."""
-        self.revision = 0
-        """The create revision of `key` (etcd's Election.Rev); 0 without a key.
-
-        Each new leader has a higher revision, so it is a fencing token for writes to other systems.
-        """
+        super().__init__(session, name)
 
     def compare_leader(self) -> Compare:
-        """Returns a condition for `txn` that holds only while this session is still the leader.
+        """Returns a condition for `txn` that holds only while this candidate is still the leader.
 
         The condition belongs to the campaign that was won last: it stays false after `resign`, even if the session wins
         again. Before a campaign is won, it never holds. With `Namespaced`, use it in the session's namespace.
         """
-        return _compare_holder(self._prefix, self.key, self.revision)
+        return self._compare_holder()
 
+    @checked
     async def campaign(self, value: bytes) -> None:
-        """Waits until this session is the leader.
+        """Waits until the calling task is the leader. If it leads through this object already, only the value changes.
 
         Args:
-            value: The value that observers see while this session leads.
+            value: The value that observers see while this candidate leads.
 
         Raises:
-            SessionExpired: The candidacy ended while waiting: the session's lease expired, or `resign` was called.
+            SessionExpired: The candidacy ended while waiting: the session's lease is lost, or `resign` was called.
+            RuntimeError: The task still leads through another object of the session, or the session has no lease.
         """
-        client = self._session.client
-        key = _own_key(self._session, self._prefix)
-        try:
-            self._revision = await _enter_queue(self._session, key, value)
-            self._key = key
-            revision = await _wait_first_in_queue(client, self._prefix, key, self._revision)
-        except BaseException:
-            self._key = b""
-            self.key, self.revision = b"", 0
-            await _abandon_queue(self._session, key)
-            raise
-        self.key, self.revision = key, revision
+        claim = self._claims.find_won()
+        if claim is not None and claim.task() is current_task():
+            with suppress(NotLeader):
+                await self.proclaim(value)
+                return
+        await self._acquire(value)
 
     async def proclaim(self, value: bytes) -> None:
         """Replaces the leader's value without a new election.
@@ -461,28 +809,32 @@ class Election:
             value: The new value.
 
         Raises:
-            NotLeader: This session is not the leader.
+            NotLeader: This candidate is not the leader. That includes one whose campaign is still waiting.
         """
-        if not self._key:
-            raise NotLeader
-        client, key, create_revision = self._session.client, self._key, self._revision
-        while True:
-            kv = (await client.get(key)).kv
-            if kv is None or kv.create_revision != create_revision:
-                raise NotLeader
-            is_unchanged = Compare(key, "mod", "==", kv.mod_revision)
-            if (await client.txn([is_unchanged], [PutOp(key, value, self._session.lease)])).succeeded:
+        claim, client = self._claims.find_won(), self._session.client
+        while claim is not None and claim.state is State.HELD:
+            kv = (await client.get(claim.key)).kv
+            if kv is None or kv.create_revision != claim.revision:
+                break
+            is_unchanged = Compare(claim.key, "mod", "==", kv.mod_revision)
+            if (await client.txn([is_unchanged], [PutOp(claim.key, value, self._session.lease)])).succeeded:
                 return
+        raise NotLeader
 
     async def resign(self) -> None:
-        """Gives up leadership, or withdraws from a campaign that is still waiting.
+        """Gives up leadership, or withdraws a campaign that is still waiting. Otherwise, it works like `Lock.release`.
 
-        If it raises an error, this session may still be the leader. Call it again, or end the session.
+        If it raises an error, this candidate may still be the leader. The session goes on trying, and you can call it again.
         """
-        if self._key:
-            await _leave_queue(self._session, self._key)
-            self._key = b""
-            self.key, self.revision = b"", 0
+        if await self._release_won():
+            return
+        waiting = self._claims.list_waiting()
+        for claim in waiting:
+            assert claim.block is not None
+            claim.block.interrupt(SessionExpired())
+        for claim in waiting:
+            await claim.has_stopped_waiting.wait()
+            await _release(self._session, claim)
 
     async def leader(self) -> KeyValue:
         """Returns the current leader's key and value.

@@ -10,10 +10,14 @@ Upstream: the KV, Watcher and Lease interfaces of client/v3.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, Protocol, Self, TypedDict, Unpack
+from typing import Any, Literal, NamedTuple, Protocol, Self, TypedDict, Unpack
 
 from kvcluster.client.opening import Opening
+
+DEFAULT_TTL_S = 60
+"""defaultSessionTTL of etcd's clientv3/concurrency. The locks of a crashed client are released after it."""
 
 
 class KeyValue(NamedTuple):
@@ -568,6 +572,44 @@ class Client(Protocol):
 
     async def leases(self) -> list[int]:
         """Returns the IDs of all leases."""
+
+    # -- locks and elections ------------------------------------------------------------------------------------------
+
+    def lock(self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Any]:
+        """Holds a distributed lock during an `async with` block. Entering waits until the lock is free.
+
+        Each use has a lease of its own, so it excludes other tasks, threads and processes, and `etcdctl lock`. If the lease
+        is lost, the block is cancelled and raises LeaseLost. The end of the block releases the lock even if it is cancelled.
+
+        Args:
+            name: The name of the lock. Any key that begins with the name and a slash counts as a contender.
+            ttl_s: The TTL of the lease in seconds. If the holder crashes, the lock is free after at most this time.
+
+        Returns:
+            An async context manager, which gives the `Lock`. Use its `compare_owner` to fence writes.
+
+        Raises:
+            LeaseLost: The lease was lost while waiting or inside the block.
+            RuntimeError: The task still holds this lock through the same client, and would wait for itself.
+            ValueError: `ttl_s` is not above 0.
+        """
+
+    def lead(self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Any]:
+        """Is the leader of an election during an `async with` block. It works like `lock`, and excludes `etcdctl elect`.
+
+        Args:
+            name: The name of the election. Any key that begins with the name and a slash counts as a candidate.
+            value: The value that observers see while this candidate leads.
+            ttl_s: The TTL of the lease in seconds. If the leader crashes, the next one leads after at most this time.
+
+        Returns:
+            An async context manager, which gives the `Election`. Use its `compare_leader` to fence writes.
+
+        Raises:
+            LeaseLost: The lease was lost while waiting or inside the block.
+            RuntimeError: The task still leads through the same client, and would wait for itself.
+            ValueError: `ttl_s` is not above 0.
+        """
 
     # -- the cluster and the connection -------------------------------------------------------------------------------
 

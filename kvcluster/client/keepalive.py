@@ -28,8 +28,10 @@ from typing import Protocol, runtime_checkable
 
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Client, LeaseInfo
+from kvcluster.client.interruption import Block
 from kvcluster.errors import KvClusterError, LeaseNotFoundError, StoppedError
 from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.lifecycle import finish
 from kvcluster.support.process.tasks import Tasks
 
 
@@ -42,6 +44,11 @@ class LeaseLost(KvClusterError):
 
 class _LeaseLostAtStop(LeaseLost, StoppedError):
     """The client's own server has stopped, so the lease cannot be renewed any more."""
+
+
+def build_gone_error(lease: int) -> LeaseLost:
+    """Returns the error for a lease that the store no longer has."""
+    return LeaseLost(f"lease {lease:x} is gone: it expired or was revoked")
 
 
 @runtime_checkable
@@ -97,11 +104,15 @@ class KeepAlive:
         self._client = client
         self._ttl_s = float(ttl_s)
         self._interrupt = interrupt
-        self._body: asyncio.Task[object] | None = None
+        self._body: Block | None = None
+        self._blocks: dict[Block, None] = {}
+        """What the loss interrupts: the body, and for a Session the tasks that hold or await its locks."""
         self._tasks = Tasks(on_failure=self._give_up)
-        self._lost: asyncio.Future[LeaseLost] | None = None
-        self._interrupted = False
-        self._cancelling = 0
+        self._loop: asyncio.AbstractEventLoop | None = None
+        """Set while the lease is renewed."""
+        self._loss: LeaseLost | None = None
+        self._has_ended = asyncio.Event()
+        """Set at the loss, and at the end of the block."""
         self._renewed_s = 0.0
         """When the newest successful renewal started."""
         self._failure = ""
@@ -110,50 +121,62 @@ class KeepAlive:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease was lost while the block ran."""
-        return self._lost is not None and self._lost.done() and not self._lost.cancelled()
+        """Whether the lease was lost while the block ran. That includes a TTL that passed while the event loop was blocked."""
+        return self._loss is not None or self._is_overdue()
 
     async def lost(self) -> LeaseLost:
         """Waits until the lease is lost and returns the reason. Use it with interrupt=False."""
-        assert self._lost is not None, "outside of the async with block"
-        return await asyncio.shield(self._lost)
+        assert self._body is not None, "outside of the async with block"
+        await self._has_ended.wait()
+        if self._loss is None:
+            raise asyncio.CancelledError
+        return self._loss
 
     async def __aenter__(self) -> KeepAlive:
-        loop = asyncio.get_running_loop()
-        self._body = asyncio.current_task()
-        self._cancelling = self._body.cancelling() if self._body is not None else 0
-        self._lost = loop.create_future()
-        self._tasks.start(self._run(), f"keep lease {self.id:x}")
-        self._tasks.start(self._lose_at_stop(), f"server of lease {self.id:x}")
+        self._start(asyncio.get_running_loop().time())
         return self
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        assert self._lost is not None
-        try:
-            await self._tasks.stop()
-        except asyncio.CancelledError:
-            if not self._interrupted:
-                raise
-            exc_type = asyncio.CancelledError  # the lease was lost after the block's last await
-        if not self._interrupted or self._body is None:
-            self._lost.cancel()
-            return
-        # As in asyncio.timeout, the cancellation made here becomes LeaseLost, and any other propagates.
-        if self._body.uncancel() <= self._cancelling and exc_type is asyncio.CancelledError:
-            reason = self._lost.result()
-            raise reason from reason.__cause__ or error
+        assert self._body is not None
+        self._stop_renewing()
+        await self._body.end(error, lambda: finish(self._tasks.wait()))
+
+    def _start(self, renewed_s: float) -> None:
+        """Begins the block. The TTL counts from `renewed_s`, a time of the event loop."""
+        self._loop = asyncio.get_running_loop()
+        self._renewed_s = renewed_s
+        self._body = Block(self._blocks if self._interrupt else {})
+        self._tasks.start(self._run(), f"keep lease {self.id:x}")
+        self._tasks.start(self._lose_at_stop(), f"server of lease {self.id:x}")
+
+    def _stop_renewing(self) -> None:
+        self._check_ttl()
+        self._loop = None
+        self._tasks.cancel()
+        self._has_ended.set()
+
+    def _is_overdue(self) -> bool:
+        loop = self._loop  # the thread of a blocking client's caller reads it too
+        return loop is not None and loop.time() >= self._renewed_s + self._ttl_s
+
+    def _check_ttl(self) -> None:
+        """Notices a TTL that has passed while the event loop was blocked, so that `_run` has had no turn."""
+        if self._is_overdue():
+            self._set_overdue()
+
+    def _set_overdue(self) -> None:
+        reason = self._failure or "no response"
+        self._set_lost(LeaseLost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}"))
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
-        self._renewed_s = loop.time()
         while True:
             started_s = loop.time()
             self._tasks.start(self._renew(started_s), f"renewal of lease {self.id:x}")
             if not await self._wait_until_due(started_s):
-                reason = self._failure or "no response"
-                self._set_lost(LeaseLost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}"))
+                self._set_overdue()
                 return
 
     async def _wait_until_due(self, started_s: float) -> bool:
@@ -174,7 +197,7 @@ class KeepAlive:
             async with asyncio.timeout(self._ttl_s):  # a later response would prove nothing
                 info = await self._client.keep_alive_once(self.id)
         except LeaseNotFoundError:
-            self._set_lost(LeaseLost(f"lease {self.id:x} is gone: it expired or was revoked"))
+            self._set_lost(build_gone_error(self.id))
         except ClientClosedError as cause:
             self._set_lost(LeaseLost(f"lease {self.id:x} cannot be kept alive: {cause}"))
         except STORE_ERRORS as cause:
@@ -198,11 +221,10 @@ class KeepAlive:
         self._set_lost(reason)
 
     def _set_lost(self, reason: LeaseLost) -> None:
-        assert self._lost is not None
         self._tasks.cancel()
-        if self._lost.done():  # it was lost before, or the block has ended
+        if self._loss is not None:
             return
-        self._lost.set_result(reason)
-        if self._interrupt and self._body is not None:
-            self._interrupted = True
-            self._body.cancel()
+        self._loss = reason
+        self._has_ended.set()
+        for block in list(self._blocks):
+            block.interrupt(reason)

@@ -11,9 +11,13 @@ Upstream: client/v3/namespace.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from typing import Any, Unpack
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Unpack, cast
 
+from kvcluster.client.concurrency import Election, Lock, Origin
+from kvcluster.client.holding import hold_leadership, hold_lock
 from kvcluster.client.interface import (
+    DEFAULT_TTL_S,
     Client,
     Compare,
     DeleteResult,
@@ -41,12 +45,13 @@ from kvcluster.client.interface import (
 from kvcluster.client.keepalive import wait_stopped
 from kvcluster.client.opening import opening
 from kvcluster.errors import EmptyKeyError
+from kvcluster.support.configuration.argument_types import checked
 
 _END_OF_KEYS = b"\x00"
 
 
 class Namespaced:
-    """Has the key, watch and lease methods of interface.Client, for the keys under `prefix`.
+    """Has the key, watch, lease and lock methods of interface.Client, for the keys under `prefix`.
 
     Example:
 
@@ -70,6 +75,11 @@ class Namespaced:
         if range_end == _END_OF_KEYS:
             return self._prefix + (b"" if key == _END_OF_KEYS else key), prefix_end(self._prefix)
         return self._prefix + key, self._prefix + range_end if range_end else b""
+
+    def _find_origin(self) -> Origin:
+        """All namespaces of a client are one family, so a deadlock is found however each lock was named."""
+        inner = self._client._find_origin() if isinstance(self._client, Namespaced) else Origin(self._client)
+        return Origin(inner.family, lambda key: inner.resolve(self._add_prefix(key, b"")[0]))
 
     def _strip_kv(self, kv: KeyValue) -> KeyValue:
         return kv._replace(key=kv.key[len(self._prefix) :])
@@ -207,6 +217,16 @@ class Namespaced:
         info = await self._client.time_to_live(id, keys=keys)
         own = [key[len(self._prefix) :] for key in info.keys if key.startswith(self._prefix)]
         return info._replace(keys=own)
+
+    @checked
+    def lock(self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Lock]:
+        """Holds a lock of the namespace during an `async with` block, like `Client.lock`."""
+        return hold_lock(cast(Client, self), self._find_origin(), name, ttl_s)
+
+    @checked
+    def lead(self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Election]:
+        """Is the leader of an election of the namespace during an `async with` block, like `Client.lead`."""
+        return hold_leadership(cast(Client, self), self._find_origin(), name, value, ttl_s)
 
     async def wait_stopped(self) -> None:
         """Waits like `EmbeddedClient.wait_stopped`. With a remote client it never returns."""

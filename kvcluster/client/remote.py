@@ -32,6 +32,7 @@ from kvcluster.client.retry import call_hedged, call_with_retry
 from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError, ConnectionLostError
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.process.lifecycle import finish
 
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 
@@ -118,7 +119,10 @@ class RemoteClient(UnaryCalls):
         await self.close()
 
     async def close(self) -> None:
-        """Closes all watches and connections; calls in flight fail. Idempotent."""
+        """Closes all watches and connections; calls in flight fail. Idempotent. A cancellation does not stop it."""
+        await finish(self._close())
+
+    async def _close(self) -> None:
         await self._watches.close()
         await self._pool.close()
 

@@ -18,20 +18,23 @@ import asyncio
 import inspect
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from kvcluster.client.errors import ClientClosedError
-from kvcluster.client.interface import WatchBatch, Watcher
+from kvcluster.client.interface import DEFAULT_TTL_S, WatchBatch, Watcher
 from kvcluster.client.remote import RemoteClient
 from kvcluster.client.remote import connect as connect_async
+from kvcluster.client.sync_holding import SyncElection, SyncHolding, SyncLock
 from kvcluster.client.watch import RemoteWatcher
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.process.loop_thread import LoopThread
 
 __all__ = [
     "SyncClient",
+    "SyncElection",
+    "SyncLock",
     "SyncWatcher",
     "connect",
 ]
@@ -172,6 +175,40 @@ class SyncClient:
         """
         options = {"start_revision": start_revision, "prev_kv": prev_kv, "progress_notify": progress_notify}
         return SyncWatcher(self._thread, self._thread.run(self._inner.watch, key, range_end, prefix=prefix, **options))
+
+    @checked
+    def lock(self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractContextManager[SyncLock]:
+        """Holds a distributed lock during a `with` block, like `Client.lock`. The lease is renewed in the background.
+
+        A thread cannot be interrupted. So long work checks `is_lost`, and the end of the block raises LeaseLost.
+
+        Args:
+            name: The name of the lock. Any key that begins with the name and a slash counts as a contender.
+            ttl_s: The TTL of the lease in seconds. If the holder crashes, the lock is free after at most this time.
+
+        Returns:
+            A context manager, which gives a `SyncLock`.
+
+        Raises:
+            LeaseLost: The lease was lost while waiting or inside the block.
+            RuntimeError: The thread still holds this lock through the same client, and would wait for itself.
+            ValueError: `ttl_s` is not above 0.
+        """
+        return SyncHolding(self._thread, self._inner.lock(name, ttl_s=ttl_s), SyncLock)
+
+    @checked
+    def lead(self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractContextManager[SyncElection]:
+        """Is the leader of an election during a `with` block. It works like `lock`, and raises the same errors.
+
+        Args:
+            name: The name of the election. Any key that begins with the name and a slash counts as a candidate.
+            value: The value that observers see while this candidate leads.
+            ttl_s: The TTL of the lease in seconds. If the leader crashes, the next one leads after at most this time.
+
+        Returns:
+            A context manager, which gives a `SyncElection`.
+        """
+        return SyncHolding(self._thread, self._inner.lead(name, value, ttl_s=ttl_s), SyncElection)
 
     get = blocking(RemoteClient.get)
     range = blocking(RemoteClient.range)

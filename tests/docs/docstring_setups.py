@@ -115,11 +115,16 @@ data = peer.take_output()
     "kvcluster": ETCD,
     "kvcluster.client": ETCD,
     "kvcluster.client.concurrency": STORE_CLIENT,
+    "kvcluster.client.holding": STORE_CLIENT,
     "kvcluster.client.interface": ETCD + STORE_CLIENT,
     "kvcluster.client.keepalive": STORE_CLIENT + "lease = await client.grant(60)",
     "kvcluster.client.namespace": STORE_CLIENT,
+    "kvcluster.client.opening": STORE_CLIENT,
     "kvcluster.client.remote": ETCD,
+    "kvcluster.client.stm": STORE_CLIENT,
     "kvcluster.client.sync": ETCD,
+    "kvcluster.client.sync_holding": ETCD + "from kvcluster.client.sync import connect",
+    "kvcluster.support.timing.holds": "review = {}\nasync def post(review): ...",
     "kvcluster.cluster.faults": """
 import kvcluster
 cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))

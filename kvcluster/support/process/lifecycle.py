@@ -21,8 +21,10 @@ import asyncio
 import inspect
 import math
 import os
+import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
 from kvcluster.support.process.tasks import StrayCancellationError, cancel_tasks
@@ -189,12 +191,25 @@ async def wait_until(future: asyncio.Future[Any], deadline_s: float | None) -> a
     loop = future.get_loop()
     cancellation = None
     while not future.done():
+        timeout_s = None if deadline_s is None else deadline_s - loop.time()
+        if cancellation is not None and timeout_s is not None and timeout_s <= 0:
+            break
         try:
-            await asyncio.wait([future], timeout=None if deadline_s is None else deadline_s - loop.time())
+            with nullcontext() if cancellation is None else _shield_from_anyio():
+                await asyncio.wait([future], timeout=timeout_s)
             break
         except asyncio.CancelledError as error:
             cancellation = error
     return cancellation
+
+
+def _shield_from_anyio() -> AbstractContextManager[object]:
+    """Keeps a cancel scope of anyio from cancelling the task again in each turn of the loop, which would occupy a core.
+
+    We do not depend on anyio. If the process has not imported it, there is no such scope.
+    """
+    cancel_scope = getattr(sys.modules.get("anyio"), "CancelScope", None)
+    return nullcontext() if cancel_scope is None else cancel_scope(shield=True)
 
 
 async def run_stop_steps(

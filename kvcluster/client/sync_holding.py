@@ -1,0 +1,158 @@
+"""The blocking forms of `lock` and `lead`. The client's thread renews the lease, whatever the holder's thread does."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import AbstractAsyncContextManager, suppress
+from contextvars import ContextVar
+from types import TracebackType
+from typing import Any, Generic, TypeVar
+
+from kvcluster.client.claims import choose_exiting
+from kvcluster.client.concurrency import Election, Lock, Session
+from kvcluster.client.errors import ClientClosedError
+from kvcluster.client.holding import Holding
+from kvcluster.client.interface import Compare, KeyValue
+from kvcluster.client.keepalive import LeaseLost
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.process.loop_thread import LoopThread
+
+
+class _Holder:
+    """Stands for one thread in one context.
+
+    The thread alone is not enough. A web framework may enter a block in a thread of its pool, and give that thread to the
+    next request before the block ends. Each request has a context of its own.
+    """
+
+    def __init__(self) -> None:
+        self.thread = threading.current_thread()
+
+
+_holder: ContextVar[_Holder] = ContextVar("kvcluster_lock_holder")
+
+
+def _find_holder() -> _Holder:
+    holder = _holder.get(None)
+    if holder is None or holder.thread is not threading.current_thread():
+        holder = _Holder()
+        _holder.set(holder)
+    return holder
+
+
+class _SyncHeld:
+    def __init__(self, thread: LoopThread, held: Lock | Election) -> None:
+        self._thread = thread
+        self._held = held
+
+    @property
+    def key(self) -> bytes:
+        """The key that holds the lock or the leadership; b"" after the block."""
+        return self._held.key
+
+    @property
+    def revision(self) -> int:
+        """The create revision of `key`, which is a fencing token for writes to other systems; 0 after the block."""
+        return self._held.revision
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the lease is known to be gone, its TTL has passed without a renewal, or the client was closed.
+
+        It makes no request, so a loop can check it often.
+        """
+        return self._held.is_lost or (bool(self.key) and not self._thread.is_running)
+
+
+class SyncLock(_SyncHeld):
+    """A lock that a thread holds.
+
+    Example:
+
+        with connect("http://127.0.0.1:2379") as client, client.lock(b"jobs") as lock:
+            assert not lock.is_lost
+    """
+
+    _held: Lock
+
+    def compare_owner(self) -> Compare:
+        """Returns a condition for `txn` that holds only while the lock is still held, like `Lock.compare_owner`."""
+        return self._held.compare_owner()
+
+
+class SyncElection(_SyncHeld):
+    """An election that a thread has won.
+
+    Example:
+
+        with connect("http://127.0.0.1:2379") as client, client.lead(b"scheduler", b"starting") as election:
+            election.proclaim(b"ready")
+    """
+
+    _held: Election
+
+    def compare_leader(self) -> Compare:
+        """Returns a condition for `txn` that holds only while this is the leader, like `Election.compare_leader`."""
+        return self._held.compare_leader()
+
+    @checked
+    def proclaim(self, value: bytes) -> None:
+        """Replaces the leader's value with `value`. Raises NotLeader if the leadership has ended."""
+        self._thread.run(self._held.proclaim, value)
+
+    def leader(self) -> KeyValue:
+        """Returns the current leader's key and value. Raises NoLeader if there is none."""
+        leader: KeyValue = self._thread.run(self._held.leader)
+        return leader
+
+
+SyncHeld = TypeVar("SyncHeld", SyncLock, SyncElection)
+
+
+class SyncHolding(Generic[SyncHeld]):
+    """The context manager of the blocking `lock` and `lead`. It can be entered many times, also by several threads at once."""
+
+    def __init__(
+        self, thread: LoopThread, holding: AbstractAsyncContextManager[Any], held_class: type[SyncHeld]
+    ) -> None:
+        assert isinstance(holding, Holding)
+        self._thread = thread
+        self._holding = holding
+        self._held_class: type[SyncHeld] = held_class
+        self._entered: list[tuple[object, Session]] = []
+        """The open blocks, each with its holder. Only the client's thread uses it."""
+
+    def __enter__(self) -> SyncHeld:
+        holder = _find_holder()
+        begun: list[tuple[object, Session]] = []
+
+        async def begin() -> Lock | Election:
+            session, held = await self._holding.begin(holder)
+            begun.append((holder, session))
+            self._entered.append(begun[0])
+            return held
+
+        async def undo(error: BaseException) -> None:
+            if begun:
+                await self._end(begun[0], error)
+
+        try:
+            return self._held_class(self._thread, self._thread.run(begin))
+        except BaseException as error:
+            with suppress(ClientClosedError):  # Ctrl-C may have discarded the result of a call that succeeded
+                self._thread.run(undo, error)
+            raise
+
+    def __exit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        holder = _holder.get(None)
+        try:
+            self._thread.run(lambda: self._end(choose_exiting(self._entered, holder), exc))
+        except ClientClosedError as cause:
+            if exc is None:
+                raise LeaseLost(f"the lease was not kept alive until the end of the block: {cause}") from cause
+
+    async def _end(self, use: tuple[object, Session], error: BaseException | None) -> None:
+        self._entered.remove(use)
+        await use[1].__aexit__(None if error is None else type(error), error, None)

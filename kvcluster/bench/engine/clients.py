@@ -41,6 +41,8 @@ class Writer(ABC):
         marks: (time in ns, `highest_revision` at that time), by which a stale list is recognized.
         leases: (stamp, *Lease) for each put with a lease.
         is_preload: Whether the writer only prepares the test.
+        checks_revisions: Whether each write is compared with its floor (durability.py). An API server may keep its kinds
+            in several stores, whose revisions cannot be compared.
         on_success: If set, it is called with the highest ticket of writes that have succeeded.
     """
 
@@ -59,6 +61,9 @@ class Writer(ABC):
         self.leases: list[tuple[int, int, int]] = []
         self._tasks = make_tasks(context.interrupt)
         self.is_preload = False
+        self.checks_revisions = False
+        self._floors: list[int] = []
+        """The floor of each write, by its ticket."""
         self.on_success: Callable[[int], object] | None = None
         self.runner = PhaseRunner(
             context, recorder, self._send, rate=settings.rate, clients=settings.clients, offset_s=offset_s
@@ -92,14 +97,19 @@ class Writer(ABC):
         log.keys.extend(keys)
         log.verbs.extend([verb] * len(keys))
         log.stamps.extend(stamps)
+        self._floors.extend([self._context.durability.floor] * len(keys))
         if tickets.stop > MAX_WRITES:
             self._context.interrupt(f"a worker made {MAX_WRITES:,} writes, the most that it can check")
         return tickets, stamps
 
     def _on_success(self, tickets: Sequence[int], revisions: Sequence[int]) -> None:
-        logged, stamps = self.log.revisions, self.log.stamps
+        logged, stamps, floors = self.log.revisions, self.log.stamps, self._floors
         for ticket, revision in zip(tickets, revisions, strict=True):
             logged[ticket] = revision
+            # A loss needs no failed member: a proxy keeps our connections while the store behind it restarts.
+            is_suspect = revision < floors[ticket] and self.checks_revisions
+            if is_suspect and (loss := self._context.durability.check(revision, floors[ticket])):
+                self._context.interrupt(loss)
         self.highest_revision = max(self.highest_revision, *revisions)
         self._context.durability.acknowledge(self.highest_revision)
         now_ns = self._context.now_ns()

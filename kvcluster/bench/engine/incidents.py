@@ -87,13 +87,16 @@ class Conductor:
             is_unconfirmed = self._has_member_failed
         else:
             is_unconfirmed = writer.on_success is not None or self._context.recorder.series(WRITES).final_errors > 0
-        if not is_unconfirmed or self._context.stop.is_set():
+        # Without writes, only a read shows that the store has restarted behind a proxy that kept the connections.
+        may_hide_loss = writer is None and self._model.protocol == "etcd"
+        if not (is_unconfirmed or may_hide_loss) or self._context.stop.is_set():
             return
         acknowledged = self._context.durability.floor
         try:
             revision = await self._driver.revision()
         except LoadError as error:
-            self._context.interrupt(f"the server did not recover: {error}")
+            if is_unconfirmed:
+                self._context.interrupt(f"the server did not recover: {error}")
         else:
             self._check_revision(revision, acknowledged)
 

@@ -117,6 +117,7 @@ class ModelWorkload(BenchWorkload):
             self._writer = _choose_writer(model, role.writers)(
                 context, series, role.writers, role.keys, turn, role.offset_s
             )
+            self._writer.checks_revisions = model.protocol == "etcd"
         self._conductor: Conductor | None = None
         if writer_index == 0:
             self._conductor = Conductor(context, model, self._driver, self._peers, self._writer)

@@ -21,12 +21,14 @@ from kvcluster.bench.driver import (
     Watcher,
     Write,
     WriteDone,
+    make_tasks,
 )
 from kvcluster.bench.etcd.churn import open_and_cancel_watch
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.watchers import EtcdWatchers
 from kvcluster.bench.etcd.writing import LeasePutter, Putter, TransactionWriter
 from kvcluster.bench.model import Readers, Watchers, Writers
+from kvcluster.bench.observer import observe_member
 from kvcluster.bench.ownership import check_compaction, check_overwrites
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.reconnecting import ReconnectingChannel
@@ -54,6 +56,7 @@ class EtcdDriver:
         self._writers: list[Putter | LeasePutter | TransactionWriter] = []
         self._watchers: EtcdWatchers | None = None
         self._read_channels: list[ReconnectingChannel] = []
+        self._observers = make_tasks(context.interrupt)
 
     async def set_up(self) -> None:
         await check_permissions(self._plan)
@@ -94,6 +97,10 @@ class EtcdDriver:
             opened = await open_channels(self._plan, readers.conns)
             channels = [ReconnectingChannel(self._context, channel) for channel in opened]
             self._read_channels += channels
+            if not self._context.model.writers:  # a writer observes all members
+                for endpoint in range(len(opened), len(self._plan.endpoints)):
+                    observing = observe_member(self._context, endpoint, opened[0].tls_context)
+                    self._observers.start(observing, "observer of a member")
 
         def send(ticket: int, request: pb.RangeRequest, items: list[tuple[int, bytes]]) -> None:
             channel = channels[ticket % len(channels)]
@@ -176,6 +183,7 @@ class EtcdDriver:
             await writer.close()
         for channel in self._read_channels:
             channel.close()
+        await self._observers.stop()
 
     async def _read_key(self, key: int) -> pb.RangeResponse:
         """Makes a linearizable read, which waits for the end of an outage. Raises LoadError."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from itertools import cycle
 from typing import Any
 
@@ -36,9 +37,11 @@ class KeepAliveConnection:
     """A UnaryConnection that sends keep-alives over one stream. The next message that it receives is the response.
 
     The stream has the metadata of its first call. If it ends, as when that token expires, the next call opens a new one.
+    `on_closed` is called at that end.
     """
 
-    def __init__(self, connection: ClientConnection) -> None:
+    def __init__(self, connection: ClientConnection, on_closed: Callable[[], object] = lambda: None) -> None:
+        self._on_closed = on_closed
         self._waiting: deque[Any] = deque()
         self._connection = connection
         self._stream: ClientStream | None = None
@@ -72,6 +75,7 @@ class KeepAliveConnection:
 
     def _on_stream_closed(self, outcome: Outcome) -> None:
         self._stream = None
+        self._on_closed()
         outcome = outcome._replace(code=outcome.code or UNAVAILABLE, details=outcome.details or "the stream ended")
         waiting, self._waiting = self._waiting, deque()
         for done in waiting:
@@ -107,8 +111,12 @@ class KeepAlives(Unary):
 
     def _on_connected(self, channel: BenchChannel) -> None:
         super()._on_connected(channel)
-        self._streams[channel] = KeepAliveConnection(channel.channel.connection)
+        self._streams[channel] = KeepAliveConnection(channel.channel.connection, self._on_stream_closed)
         channel.connection = channel.authenticate(self._streams[channel])
+
+    def _on_stream_closed(self) -> None:
+        """If the store restarts behind a proxy, only the stream ends, and the connection stays."""
+        self._has_reconnected = True
 
     def _on_left(self, channel: BenchChannel) -> None:
         self._has_reconnected = True

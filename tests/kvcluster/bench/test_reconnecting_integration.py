@@ -111,6 +111,8 @@ class StubCluster(Stub):
         elif action == "break the watches":
             for call, _ in self._watchers:
                 call.fail(codes.INTERNAL, "the response ended without trailers")
+        elif action == "break the keep-alives":
+            self._keep_alive_call.fail(codes.INTERNAL, "a proxy lost its upstream")
         elif action == "kill":
             self._stopped.add(member)
             for connection in connections:
@@ -139,6 +141,7 @@ class StubCluster(Stub):
 
     def _keep_alive(self, call: ServiceCall, payload: bytes) -> None:
         self.served.append(self.serving)
+        self._keep_alive_call = call
         response = pb.LeaseKeepAliveResponse(ID=1, TTL=600 if self._has_leases else 0)
         self._requests.add(lambda: call.send(response.SerializeToString()))
 
@@ -254,9 +257,25 @@ def test_a_loss_during_the_warm_up_fails_the_run(workload: str):
     assert "the store lost writes" in result.interrupted
 
 
-@pytest.mark.parametrize("workload", ["put", "txn", "mixed", "range", *READING])
+UNWATCHED = {
+    "only writers": replace(PLAN, workload="watch", model=replace(MODEL, readers=(), watchers=())),
+    "only readers": replace(PLAN, workload="watch", model=replace(MODEL, writers=(), watchers=())),
+}
+
+
+@pytest.mark.parametrize("workload", ["put", "txn", "mixed", "range", "watch-latency", *READING, *UNWATCHED])
 def test_responses_show_a_loss_behind_a_proxy_that_keeps_the_connection(workload: str):
-    result = run((WORKLOADS | READING)[workload], Case(1, {3: ("wipe",)}, "failed"))
+    result = run((WORKLOADS | READING | UNWATCHED)[workload], Case(1, {3: ("wipe",)}, "failed"))
+    assert "the store lost writes" in result.interrupted
+
+
+@pytest.mark.parametrize("workload", UNWATCHED)
+def test_a_model_without_watchers_notices_the_crash_of_a_member_without_clients(workload: str):
+    run(UNWATCHED[workload], CASES["a member without clients killed"])
+
+
+def test_a_lease_that_is_gone_after_its_stream_broke_is_a_loss():
+    result = run(WORKLOADS["lease"], Case(1, {3: ("break the keep-alives",), 3.001: ("wipe",)}, "failed"))
     assert "the store lost writes" in result.interrupted
 
 

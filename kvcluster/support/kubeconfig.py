@@ -264,13 +264,15 @@ def _entry(file: Path, document: dict[str, Any], section: str, field: str, name:
 
 
 def _token(file: Path, location: str, user: dict[str, Any]) -> str:
-    if user.get("token"):
-        return str(user["token"])
+    """As in client-go, a tokenFile overrides a token, because only the file can be renewed."""
+    token = str(user.get("token") or "")
     if not user.get("tokenFile"):
-        return ""
+        return token
     try:
-        return read_text_file(file.parent / user["tokenFile"]).strip()
+        return read_text_file(file.parent / user["tokenFile"]).strip() or token
     except OSError as error:
+        if token:
+            return token
         raise KubeconfigError(f"{location}: tokenFile {user['tokenFile']}: {error.strerror or error}") from error
 
 

@@ -102,6 +102,17 @@ async def test_a_token_file_is_read_again_and_may_be_missing_meanwhile(serve, tm
     await client.close()
 
 
+async def test_a_token_file_overrides_a_token_as_long_as_it_has_one(serve, tmp_path, real_time):
+    url, path = await serve(echo, "https"), tmp_path / "token"
+    user = {"token": "inline", "tokenFile": "token"}
+    client = open_client(tmp_path, {"server": url, "insecure-skip-tls-verify": True}, user)
+    assert (await client({"url": url}, {}, WAIT_S))["token"] == "Bearer inline"
+    path.write_text("new")
+    real_time.now_s += webhook_credentials.RELOAD_S
+    assert (await client({"url": url}, {}, WAIT_S))["token"] == "Bearer new"
+    await client.close()
+
+
 async def test_a_plugin_runs_again_until_its_credentials_are_valid(serve, tmp_path, real_time):
     url, output = await serve(echo, "https"), tmp_path / "output"
 

@@ -26,7 +26,7 @@ from apiserver.objects.meta.codec import decode_yaml
 from apiserver.objects.meta.offloading import offload, yaml_weight
 from apiserver.server.admission.webhooks import CallError
 from apiserver.server.configuration.webhook_credentials import WebhookCredentials
-from apiserver.server.upstreams import Egress, ServiceAddresses, Upstream, open_session, tls_context
+from apiserver.server.upstreams import Egress, ServiceAddresses, Upstream, open_session, tls_context, tls_context_of
 from apiserver.server.upstreams.responses import (
     MAX_REDIRECTS,
     find_media_type_error,
@@ -175,7 +175,7 @@ class WebhookClient:
         proxy = "" if is_service else self._egress.find_proxy(url)
         if self._credentials is not None:
             kubeconfig = await self._credentials.get()
-            tls, proxy = kubeconfig.ssl_context, kubeconfig.proxy_url or proxy
+            tls, proxy = tls_context_of(kubeconfig), kubeconfig.proxy_url or proxy
             # client-go has no token for an http:// server, and prefers a password in the URL.
             if kubeconfig.token and tls and urlsplit(url).username is None:
                 headers["Authorization"] = f"Bearer {kubeconfig.token}"

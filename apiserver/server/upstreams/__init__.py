@@ -9,6 +9,6 @@ responses    redirects and compression, for webhooks and OIDC issuers
 Upstream: apiserver/pkg/util/webhook and apiserver/pkg/util/proxy.
 """
 
-from apiserver.server.upstreams.connecting import Upgrade, connect, open_session, tls_context, upgrade
+from apiserver.server.upstreams.connecting import Upgrade, connect, open_session, tls_context, tls_context_of, upgrade
 from apiserver.server.upstreams.egress import Egress
 from apiserver.server.upstreams.services import ServiceAddresses, Upstream

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
     import aiohttp
 
+    from kvcluster.support.kubeconfig import Kubeconfig
+
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 CONNECT_S = 5.0
@@ -46,10 +48,11 @@ _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 
 
 class _TlsSources(NamedTuple):
-    """The CA bundle and the client certificate of a TLS context, in PEM."""
+    """The CA bundle and the client certificate of a TLS context, in PEM, and the name that it verifies instead of the host."""
 
     ca_bundle: bytes
     certificate: bytes
+    server_name: str = ""
 
 
 _sources: WeakKeyDictionary[ssl.SSLContext, _TlsSources] = WeakKeyDictionary()
@@ -75,6 +78,15 @@ def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: byte
         load_certificate(context, certificate)
     if certificates:
         _sources[context] = _TlsSources(certificates, certificate)
+    return context
+
+
+def tls_context_of(kubeconfig: Kubeconfig) -> ssl.SSLContext | None:
+    """Returns the TLS context of a kubeconfig, with which `connect` then accepts what it accepts with `tls_context`."""
+    context = kubeconfig.ssl_context
+    if context is not None and kubeconfig.authority and context not in _sources:
+        pair = kubeconfig.certificate + b"\n" + kubeconfig.key if kubeconfig.certificate else b""
+        _sources[context] = _TlsSources(kubeconfig.authority, pair, kubeconfig.server_name)
     return context
 
 
@@ -168,14 +180,14 @@ async def _connect_self_issued(
     from kvcluster.support.security.self_issued import is_issued_by_bundle  # noqa: PLC0415 - cryptography is slow to load
 
     # This connection only fetches the certificate. It has no client certificate, and carries no data.
-    probe, _ = await dial(tls_context(verifies=False), asyncio.Protocol)
+    probe, _ = await dial(build_client_context(verifies=False, server_name=sources.server_name), asyncio.Protocol)
     leaf = _peer_certificate(probe)
     probe.abort()
     if not is_issued_by_bundle(leaf, sources.ca_bundle):
         raise rejection
 
     # With the certificate as its only trust anchor, OpenSSL still checks its names, dates and purpose, and the server's key.
-    pinned = build_client_context(ssl.DER_cert_to_PEM_cert(leaf).encode())
+    pinned = build_client_context(ssl.DER_cert_to_PEM_cert(leaf).encode(), server_name=sources.server_name)
     if sources.certificate:
         load_certificate(pinned, sources.certificate)
     transport, protocol = await dial(pinned, factory)

@@ -4,21 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import json
 import ssl
 from collections.abc import Sequence
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from apiserver.server.upstreams import Upstream, tls_context
+from apiserver.server.admission.webhooks import CallError
+from apiserver.server.configuration.webhook_calls import WebhookClient
+from apiserver.server.upstreams import Egress, Upstream, tls_context
 from apiserver.server.upstreams.connecting import connect
+from kvcluster.support.kubeconfig import load_kubeconfig
 from kvcluster.support.security.trust import load_certificate
+from tests.helpers.waiting import WAIT_S
 
 NAME = "hook.shop.svc"
 CA_KEY, SERVER_KEY, OTHER_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(3))
@@ -62,6 +70,31 @@ async def call(
 
 async def test_a_certificate_that_the_ca_has_signed_is_accepted():
     await call()
+
+
+@pytest.mark.parametrize(
+    ("signer", "server_name", "error"), [(CA_KEY, NAME, ""), (CA_KEY, "other", "not valid"), (OTHER_KEY, NAME, UNKNOWN)]
+)
+async def test_the_kubeconfig_of_a_webhook_has_the_same_rule(tmp_path, signer: Any, server_name: str, error: str):
+    async def respond(request: web.BaseRequest) -> web.Response:
+        return web.json_response({})
+
+    serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    key = SERVER_KEY.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    load_certificate(serving, issue(SERVER_KEY, signer, [HAS_NAME], 1) + key)
+    server = RawTestServer(respond)
+    await server.start_server(ssl=serving)
+    url = f"https://127.0.0.1:{server.port}"
+    (tmp_path / "ca.crt").write_bytes(issue(CA_KEY, CA_KEY, [IS_CA], 1))
+    cluster = {"server": url, "certificate-authority": "ca.crt", "tls-server-name": server_name}
+    (tmp_path / "config").write_text(json.dumps({"clusters": [{"cluster": cluster}], "users": [{"user": {}}]}))
+    client = WebhookClient(Egress(), kubeconfig=load_kubeconfig(tmp_path / "config"))
+    try:
+        with pytest.raises(CallError, match=error) if error else nullcontext():
+            assert await client({"url": url}, {}, WAIT_S) == {}
+    finally:
+        await client.close()
+        await server.close()
 
 
 @pytest.mark.integration

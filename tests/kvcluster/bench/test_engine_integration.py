@@ -161,7 +161,7 @@ def test_events_of_failed_puts_are_expected_only_if_they_were_applied():
 def test_a_wrong_response_is_an_error_and_its_caller_continues():
     class Empty(FaultyStub):
         def _range(self, call: Any, payload: bytes) -> None:
-            self._respond(pb.RangeResponse(header={"revision": 1}), call, payload)
+            self._respond(pb.RangeResponse(header={"revision": self._revision}), call, payload)
 
     result = run(Empty(), workload="range", total=7, key_space_size=1)
     assert result.error_messages == {"the response does not contain the key": 7}

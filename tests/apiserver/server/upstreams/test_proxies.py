@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import shutil
 from collections.abc import Awaitable, Callable
@@ -63,6 +64,8 @@ async def _echo(request: web.BaseRequest) -> web.StreamResponse:
         return socket
     if request.path == "/large":
         return web.Response(body=bytes(10_000_000))
+    if request.path == "/compressed":
+        return web.Response(body=gzip.compress(b"text"), headers={"Content-Encoding": "gzip"})
     if request.path == "/old":
         return web.Response(status=302, headers={"Location": "/new?a=1"})
     if request.path == "/invalid":
@@ -160,6 +163,13 @@ async def test_links_and_redirects_are_rewritten_to_the_proxy(send: Send):
     assert (await send(f"{prefix}/invalid"))[1]["Location"] == "http://["
     page = (await send(f"{prefix}/page"))[2].decode()
     assert page == f'<a href="{prefix}/next">next</a> <a href="//other/x">other</a>'
+
+
+async def test_responses_keep_their_compression_and_ignore_the_proxy_variables(send: Send, monkeypatch):
+    monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
+    for where in (PODS, SERVICES):
+        _, headers, body = await send(f"{where}/web/proxy/compressed", **{"accept-encoding": "gzip"})
+        assert (headers["Content-Encoding"], gzip.decompress(body)) == ("gzip", b"text")
 
 
 async def test_a_response_changes_nothing_for_other_responses(send: Send):

@@ -17,6 +17,8 @@ NOT_IMPLEMENTED = (
 """The plugins of kube-apiserver that are not implemented. All are off by default. They can be disabled, but not enabled."""
 _WITHOUT_EFFECT = ("JobValidation", "PodGroupProtection", "PodGroupWorkloadExists")
 """The plugins that are on by default, but act only on pod groups, which are not served."""
+_ACCESS_CHECKS = ("RoleEscalation", "PolicyParameters")
+"""Plugins here, but part of the registry in kube-apiserver. So no flag knows them, and they cannot be disabled."""
 
 
 def select_plugins(
@@ -31,7 +33,7 @@ def select_plugins(
     Raises:
         ValueError: A name is unknown or both enabled and disabled, or an enabled plugin is not implemented.
     """
-    known = {*NOT_IMPLEMENTED, *_WITHOUT_EFFECT, *(plugin.name for plugin in plugins)}
+    known = {*NOT_IMPLEMENTED, *_WITHOUT_EFFECT, *(plugin.name for plugin in plugins)} - {*_ACCESS_CHECKS}
     for flag, names in (("enable-admission-plugins", enabled), ("disable-admission-plugins", disabled)):
         for name in names:
             if name not in known or not has_plugin(version, name):

@@ -85,6 +85,8 @@ async def test_servers_with_different_prefixes_share_a_store():
     ("enabled", "disabled", "error"),
     [
         (("Nonsense",), (), 'enable-admission-plugins plugin "Nonsense" is unknown'),
+        ((), ("RoleEscalation",), 'disable-admission-plugins plugin "RoleEscalation" is unknown'),
+        ((), ("PolicyParameters",), 'disable-admission-plugins plugin "PolicyParameters" is unknown'),
         ((), ("Nonsense",), 'disable-admission-plugins plugin "Nonsense" is unknown'),
         (
             ("Priority",),

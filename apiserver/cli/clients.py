@@ -82,13 +82,15 @@ class LostLeadershipError(Exception):
     """Another process has become the leader. This process exits, as kube-controller-manager does."""
 
 
-async def run_with_leader_election(client: Client, name: str, elect: bool, run: Callable[[], Awaitable[None]]) -> None:
-    """Runs a component; with `elect`, only while it holds the Lease kube-system/NAME.
+async def run_with_leader_election(
+    client: Client, name: str, elect: bool, run: Callable[[], Awaitable[None]], namespace: str = "kube-system"
+) -> None:
+    """Runs a component; with `elect`, only while it holds the Lease NAMESPACE/NAME.
 
     The upstream component uses the same Lease, so either can take over from the other.
     """
     if not elect:
         await run()
         return
-    await LeaderElector(client, name, f"{socket.gethostname()}_{uuid4()}").run(run)
+    await LeaderElector(client, name, f"{socket.gethostname()}_{uuid4()}", namespace=namespace).run(run)
     raise LostLeadershipError(f"{name}: leader election lost")

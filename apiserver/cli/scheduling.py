@@ -71,7 +71,7 @@ def run_scheduler(
         config = load_scheduler_config(options, min(RELEASES))
         features = await read_server_features(client, feature_gates)
         scheduler = Scheduler(client, config, version=features.version, feature_gates=features.overrides)
-        await run_with_leader_election(client, "kube-scheduler", leader_elect, scheduler.run)
+        await run_with_leader_election(client, config.lease_name, leader_elect, scheduler.run, config.lease_namespace)
 
     return run_client(kubeconfig, log_level, "kube-scheduler/kvcluster", start, PluginError, LostLeadershipError)
 

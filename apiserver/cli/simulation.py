@@ -54,8 +54,8 @@ def run_simulation(
         raise UsageError(str(cause)) from cause
     except (AttributeError, KeyError, TypeError, ValueError) as cause:
         raise UsageError(f"an object is not valid: {type(cause).__name__}: {cause}") from cause
-    given.note("ignored, because the scheduler does not read them", simulation.ignored)
     placements = simulation.run()
+    given.note("ignored, because the scheduler does not read them", simulation.ignored)
     console = new_console()
     _print_placements(console, placements, with_scores)
     _print_nodes(console, simulation.nodes)

@@ -70,7 +70,7 @@ class LeaderElector:
         self._client = client
         self._name = name
         self._namespace = namespace
-        self._reported_error = ""
+        self._reported_error = self._reported_holder = ""
         self._identity = identity
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self._observed_record: tuple[str, str] | None = None
@@ -196,6 +196,9 @@ class LeaderElector:
             self._observed_at_s = self._clock.monotonic_s()
         duration_s = spec.get("leaseDurationSeconds") or LEASE_DURATION_S
         if holder and holder != self._identity and self._clock.monotonic_s() - self._observed_at_s < duration_s:
+            if holder != self._reported_holder:
+                self._reported_holder = holder
+                log.warning("waiting for the Lease %s/%s, which %s holds", self._namespace, self._name, holder)
             return False
         if holder != self._identity:
             spec["acquireTime"] = now

@@ -37,6 +37,7 @@ from apiserver.features import using_features
 from apiserver.nodes.reports.assumptions import AssumptionRecord, Assumptions
 from apiserver.nodes.simulated import DeviceSource, NodeSpec
 from apiserver.nodes.simulated.node.node_specs import idle_after_start_s
+from apiserver.objects.meta import Object
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server.auth import LOOPBACK_USER
@@ -167,6 +168,7 @@ class BuiltinComponents:
     gate: ObserverGate | None = field(default=None, init=False)
     """With `delays="observed"`, it makes the components wait for the client under test."""
     _manager: ControllerManager | None = field(default=None, init=False)
+    _scheduler: Scheduler | None = field(default=None, init=False)
     _skipper: Skipper = field(default_factory=Skipper, init=False)
     _state: ComponentState = field(default=ComponentState(), init=False)
     _prepared_s: float = field(default=0.0, init=False)
@@ -356,6 +358,14 @@ class BuiltinComponents:
         """Returns a message for each resource of the user's own controllers that is not served."""
         return [] if self._manager is None else self._manager.describe_not_served()
 
+    def explain_held_pod(self, pod: Object) -> str:
+        """Says which third-party plugin keeps a pod out of the scheduler's queue, or returns ""."""
+        if self._scheduler is None:
+            return ""
+        from apiserver.scheduler import PodInfo
+
+        return self._scheduler.explain_hold(PodInfo(pod).key)
+
     def _connect(self, name: str, user_agent: str, *, shares_objects: bool = True) -> Client:
         """Returns a client for a component. With `shares_objects`, it gets the server's objects and must not mutate them."""
         running = self.supervisor.running[name]
@@ -408,9 +418,10 @@ class BuiltinComponents:
         adds_plugins = bool(config.plugins) or any(profile.enabled or profile.enabled_at for profile in config.profiles)
         client = self._connect(SCHEDULER, SCHEDULER_AGENT, shares_objects=not adds_plugins)
         features = self.server.registry.features
-        return Scheduler(
+        self._scheduler = Scheduler(
             client, config, clock=self.clock, version=features.version, feature_gates=features.overrides, gate=self.gate
         )
+        return self._scheduler
 
     def _build_fleet(self) -> Fleet:
         from apiserver.nodes.simulated import Fleet

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from apiserver.client import Client, Object, ServedResource, discover, is_deleting, resource_name
+from apiserver.client import Client, Object, ServedResource, discover, is_deleting, is_finished, resource_name
 from apiserver.diagnosis.checks import CHECKED_KINDS
 from apiserver.diagnosis.crash_logs import add_log_lines
 from apiserver.diagnosis.kinds import (
@@ -52,7 +52,7 @@ async def diagnose(client: Client, namespace: str | None = None, uids: Collectio
     """Diagnoses the objects of a cluster or of one namespace. `uids` is as for `ReadinessExplainer.diagnose`."""
     others = await load_other_objects(client, namespace)
     explainer, unlisted = await _load_explainer(client, namespace, others.objects)
-    problems = [await _add_devices(client, problem) for problem in explainer.diagnose(uids).problems]
+    problems = [await _add_scheduler_details(client, problem) for problem in explainer.diagnose(uids).problems]
     return Diagnosis(await add_log_lines(client, problems), [*unlisted, *others.unlisted])
 
 
@@ -64,7 +64,7 @@ async def diagnose_object(client: Client, kind: str, obj: KubeObject) -> Diagnos
     namespace = metadata.get("namespace") or (metadata["name"] if kind == "Namespace" else None)
     others = OtherObjects() if has_own_rules and not is_deleting(obj) else await load_other_objects(client, namespace)
     explainer, _ = await _load_explainer(client, namespace, others.objects, (kind, obj))
-    problems = [await _add_devices(client, problem) for problem in explainer.examine(kind, obj)]
+    problems = [await _add_scheduler_details(client, problem) for problem in explainer.examine(kind, obj)]
     return Diagnosis(await add_log_lines(client, problems))
 
 
@@ -136,9 +136,12 @@ async def _load_explainer(
     return ReadinessExplainer(objects, others, targets), sorted(forbidden)
 
 
-async def _add_devices(client: Client, problem: Problem) -> Problem:
+async def _add_scheduler_details(client: Client, problem: Problem) -> Problem:
     obstacle = problem.obstacle
     pod = next((pod for pod in obstacle.pods if pod is obstacle.source), None)
+    explain_held_pod = getattr(client.transport, "explain_held_pod", None)  # only the clients of a fake cluster have it
+    if pod is not None and explain_held_pod is not None and (hold := explain_held_pod(pod)):
+        return problem._replace(obstacle=obstacle._replace(explanation=hold))
     devices = "" if pod is None else await _explain_devices(client, pod)
     if not devices or devices in obstacle.explanation:
         return problem
@@ -148,7 +151,7 @@ async def _add_devices(client: Client, problem: Problem) -> Problem:
 async def _explain_devices(client: Client, pod: api.Pod) -> str:
     """Explains why an unscheduled pod's ResourceClaims are missing or cannot be allocated; "" for any other pod."""
     spec = pod.get("spec") or {}
-    if "resourceClaims" not in spec or spec.get("nodeName"):
+    if "resourceClaims" not in spec or spec.get("nodeName") or is_deleting(pod) or is_finished(pod):
         return ""
     try:
         nodes, _ = await client.list_all("nodes")

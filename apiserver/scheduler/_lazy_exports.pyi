@@ -16,7 +16,7 @@ from apiserver.scheduler.extension_points import BindPlugin as BindPlugin
 from apiserver.scheduler.extension_points import ClosablePlugin as ClosablePlugin
 from apiserver.scheduler.extension_points import EnqueueExtensions as EnqueueExtensions
 from apiserver.scheduler.extension_points import FilterPlugin as FilterPlugin
-from apiserver.scheduler.extension_points import InformerPlugin as InformerPlugin
+from apiserver.scheduler.extension_points import HandlePlugin as HandlePlugin
 from apiserver.scheduler.extension_points import NamedPlugin as NamedPlugin
 from apiserver.scheduler.extension_points import NormalizeScorePlugin as NormalizeScorePlugin
 from apiserver.scheduler.extension_points import PermitPlugin as PermitPlugin
@@ -51,6 +51,7 @@ from apiserver.scheduler.framework import normalize_to_max as normalize_to_max
 from apiserver.scheduler.framework import unresolvable as unresolvable
 from apiserver.scheduler.framework import unschedulable as unschedulable
 from apiserver.scheduler.framework import wait as wait
+from apiserver.scheduler.handle import Handle as Handle
 from apiserver.scheduler.node_to_status import Candidate as Candidate
 from apiserver.scheduler.node_to_status import NodeToStatus as NodeToStatus
 from apiserver.scheduler.node_to_status import Nomination as Nomination

@@ -15,10 +15,10 @@ from abc import abstractmethod
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from typing import Any, Protocol
 
-from apiserver.client import InformerFactory
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import CycleState, Status, Tracker
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination
 
 
@@ -46,8 +46,8 @@ class PreEnqueuePlugin(NamedPlugin, Protocol):
             pod: A pod without a node.
 
         Returns:
-            `SUCCESS` admits the pod. `unschedulable(reason)` keeps it out until it is updated. `unresolvable(reason, *events)`
-            keeps it out until it is updated or one of the events occurs.
+            `SUCCESS` admits the pod. `unschedulable(reason)` keeps it out until it is updated, or one of the plugin's
+            `events` occurs. `unresolvable(reason, *events)` names other events.
         """
 
 
@@ -63,7 +63,8 @@ class QueueSortPlugin(NamedPlugin, Protocol):
             added_s: When the pod was added, in seconds of a monotonic clock.
 
         Returns:
-            A key. Pods with smaller keys are scheduled first. If the method fails, the pod comes first.
+            A key. Pods with smaller keys are scheduled first. If the method fails, the pod comes first. If two
+            keys cannot be compared, a warning is logged, and None comes last.
         """
 
 
@@ -209,8 +210,8 @@ class ScorePlugin(NamedPlugin, Protocol):
             node: A node on which the pod can run.
 
         Returns:
-            An integer from 0 (worst) to `MAX_NODE_SCORE` (best); a `NormalizeScorePlugin` may use any scale. A float, or a
-            final score outside the range, fails the attempt.
+            An integer, also one of numpy, from 0 (worst) to `MAX_NODE_SCORE` (best); a `NormalizeScorePlugin` may use
+            any scale. A float, or a final score outside the range, fails the attempt.
         """
 
 
@@ -275,9 +276,9 @@ class PermitPlugin(NamedPlugin, Protocol):
             node_name: The chosen node.
 
         Returns:
-            `SUCCESS` approves. `allow(pods)` approves this pod and the waiting `pods`. `unschedulable(reason)` denies: every
-            `unreserve` is called, and the pod returns to the queue. `wait(timeout_s)` holds the pod on its node until it is
-            allowed, and denies after the timeout.
+            `SUCCESS` approves. `allow(pods)` also ends this plugin's wait for `pods`. `unschedulable(reason)` denies: every
+            `unreserve` is called, and the pod returns to the queue. `wait(timeout_s)` holds the pod on its node until this
+            plugin allows it, and denies after the timeout. Each plugin has its own wait and timeout.
         """
 
 
@@ -340,11 +341,11 @@ class PostBindPlugin(NamedPlugin, Protocol):
 
 
 class EnqueueExtensions(NamedPlugin, Protocol):
-    """Limits when a pod that this plugin has rejected is retried. Without it, the pod is retried after each backoff.
+    """Limits when a pod that this plugin has rejected is retried. Without it, any change of a node, pod or volume does.
 
     Attributes:
         events: The events that may make such a pod schedulable, such as "Node/Add", "Pod/Delete" or
-            "storage.k8s.io/v1/storageclasses/Update".
+            "storage.k8s.io/v1/storageclasses/Update". With "*", the pod is also polled: it is retried after each backoff.
     """
 
     events: Sequence[str]
@@ -367,15 +368,15 @@ class QueueingHintPlugin(EnqueueExtensions, Protocol):
         """
 
 
-class InformerPlugin(NamedPlugin, Protocol):
-    """Reads objects other than nodes and pods (upstream: SharedInformerFactory of the framework's Handle)."""
+class HandlePlugin(NamedPlugin, Protocol):
+    """Needs the scheduler's clock, client, informers, queue or waiting pods (upstream: the plugin's factory)."""
 
     @abstractmethod
-    def use(self, informers: InformerFactory, /) -> None:
-        """Requests informers, once. They are synced before the first pod is scheduled. An exception stops the scheduler.
+    def start(self, handle: Handle, /) -> None:
+        """Runs in the event loop before the first decision, and again if the scheduler restarts. An exception stops it.
 
         Args:
-            informers: The scheduler's shared informers.
+            handle: The plugin's own access to the scheduler.
         """
 
 
@@ -415,10 +416,7 @@ class StaleNodesPlugin(SignPlugin, Protocol):
 
 
 class RuleCountPlugin(SignPlugin, Protocol):
-    """Declares the cost of an expensive `filter`, so that the scheduler yields to other tasks between nodes.
-
-    Built-in plugins use this. The scheduler yields only in a profile without third-party plugins.
-    """
+    """Declares the cost of an expensive `filter`, so that the scheduler yields to other tasks between nodes."""
 
     @abstractmethod
     def rules(self, pod: PodInfo, /) -> int:
@@ -471,7 +469,7 @@ Plugin = (
 OptionalExtension = (
     NormalizeScorePlugin
     | QueueingHintPlugin
-    | InformerPlugin
+    | HandlePlugin
     | ClosablePlugin
     | SignPlugin
     | StaleNodesPlugin

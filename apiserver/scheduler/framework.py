@@ -11,6 +11,7 @@ Upstream: pkg/scheduler/framework.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Hashable, Iterable, Mapping
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
@@ -138,16 +139,16 @@ def unresolvable(reason: str, *queueing_hints: str) -> Status:
 
 
 def wait(timeout_s: float) -> Status:
-    """Holds a pod in `permit` until another call of `permit` allows it.
+    """Holds a pod in `permit` until the same plugin allows it, with `allow` or with its `Handle`.
 
     Args:
         timeout_s: After this many seconds, the pod returns to the queue. 0 means no limit.
     """
-    return Status(Code.WAIT, timeout_s=timeout_s)
+    return Status(Code.WAIT, timeout_s=0.0 if timeout_s in (None, math.inf) else timeout_s)
 
 
 def allow(pods: Iterable[PodKey]) -> Status:
-    """Approves a pod in `permit`, together with pods that wait.
+    """Approves a pod in `permit`, and ends this plugin's wait for other pods.
 
     Args:
         pods: The keys of the waiting pods. Keys of other pods are ignored.

@@ -1,4 +1,4 @@
-"""Tracks waiting pods, which a Permit plugin holds on their node until they are allowed or rejected.
+"""Tracks waiting pods, which Permit plugins hold on their nodes until all have allowed them, or one rejects them.
 
 Upstream: pkg/scheduler/framework/runtime/waiting_pods_map.go.
 """
@@ -6,45 +6,78 @@ Upstream: pkg/scheduler/framework/runtime/waiting_pods_map.go.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 
 from apiserver.client import TimerClock
-from apiserver.scheduler.cache.pod_info import PodKey
-from apiserver.scheduler.framework import Code, Status
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
+from apiserver.scheduler.framework import SUCCESS, Code, Status
+
+
+class WaitingPod:
+    """A pod in `permit`.
+
+    Attributes:
+        pod: The pod on its chosen node.
+        timeouts_s: The plugins that still hold it, each with its timeout. 0 means no limit.
+        result: None while it waits.
+    """
+
+    def __init__(self, pod: PodInfo, timeouts_s: Mapping[str, float]) -> None:
+        self.pod = pod
+        self.timeouts_s = dict(timeouts_s)
+        self.result: Status | None = None
+        self.has_result = asyncio.Event()
 
 
 class Permits:
-    """The waiting pods and their pending results. `key in permits` tests whether a pod is waiting."""
+    """The waiting pods. `key in permits` tests whether a pod is still waiting.
+
+    The thread of the plugins may call `allow` and `resolve` too, because the event loop is blocked meanwhile.
+    """
 
     def __init__(self, clock: TimerClock) -> None:
         self._clock = clock
-        self._results: dict[PodKey, asyncio.Future[Status]] = {}
+        self._waiting: dict[PodKey, WaitingPod] = {}
 
     def __contains__(self, key: PodKey) -> bool:
-        return key in self._results
+        return key in self._waiting
 
-    def hold(self, key: PodKey) -> None:
-        """Marks a pod as waiting, from now until `wait` returns."""
-        self._results[key] = asyncio.get_running_loop().create_future()
+    def list_waiting(self) -> list[PodInfo]:
+        return [waiting.pod for waiting in list(self._waiting.values())]
 
-    async def wait(self, key: PodKey, held: Status) -> Status:
-        """Waits for the pod's result, or rejects it after `held.timeout_s` seconds (0 means no limit)."""
-        result = self._results[key]
-        timer = (
-            self._clock.call_later(held.timeout_s, self._on_timeout, result, held.plugin) if held.timeout_s else None
-        )
+    def hold(self, pod: PodInfo, timeouts_s: Mapping[str, float]) -> WaitingPod:
+        """Makes a pod wait for these plugins. The caller must pass the result to `wait`."""
+        waiting = self._waiting[pod.key] = WaitingPod(pod, timeouts_s)
+        return waiting
+
+    async def wait(self, waiting: WaitingPod) -> Status:
+        """Returns the pod's result. It is a rejection if a plugin still holds the pod at that plugin's timeout."""
+        timers = [
+            self._clock.call_later(timeout_s, self._on_timeout, waiting, plugin)
+            for plugin, timeout_s in waiting.timeouts_s.items()
+            if timeout_s
+        ]
         try:
-            return await result
+            await waiting.has_result.wait()
         finally:
-            if timer is not None:
+            for timer in timers:
                 timer.cancel()
-            del self._results[key]
+        assert waiting.result is not None
+        return waiting.result
 
-    def _on_timeout(self, result: asyncio.Future[Status], plugin: str) -> None:
-        if not result.done():
-            result.set_result(Status(Code.UNSCHEDULABLE, "timed out waiting for a permit", plugin))
+    def _on_timeout(self, waiting: WaitingPod, plugin: str) -> None:
+        if waiting.result is None and plugin in waiting.timeouts_s:
+            self.resolve(waiting.pod.key, Status(Code.UNSCHEDULABLE, "timed out waiting for a permit", plugin))
+
+    def allow(self, key: PodKey, plugin: str) -> None:
+        """Ends the wait of one plugin. Does nothing if the pod is not waiting."""
+        if (waiting := self._waiting.get(key)) is not None:
+            waiting.timeouts_s.pop(plugin, None)
+            if not waiting.timeouts_s:
+                self.resolve(key, SUCCESS)
 
     def resolve(self, key: PodKey, status: Status) -> None:
-        """Allows or rejects a waiting pod. Does nothing if the pod is not waiting or already has a result."""
-        result = self._results.get(key)
-        if result is not None and not result.done():
-            result.set_result(status)
+        """Ends the waits of all plugins with this result. Does nothing if the pod is not waiting."""
+        if (waiting := self._waiting.pop(key, None)) is not None:
+            waiting.result = status
+            asyncio.get_running_loop().call_soon_threadsafe(waiting.has_result.set)

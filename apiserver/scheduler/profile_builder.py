@@ -5,6 +5,7 @@ Upstream: pkg/scheduler/scheduler.go.
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Sequence
 from functools import partial
@@ -25,11 +26,14 @@ from apiserver.scheduler.runtime.profile import (
     SchedulingProfile,
     WeightedPlugin,
     create_plugin,
+    is_built_in,
     load_plugin,
     name_of,
     split_weight,
 )
 from kvcluster.support.configuration.argument_types import check_types, checked, find_mismatch
+
+log = logging.getLogger(__name__)
 
 
 @checked
@@ -181,13 +185,32 @@ def _check_names(config: ProfileConfig, registry: _Registry) -> None:
             raise PluginError(f"the args of {name} would be ignored, because the plugin is disabled")
 
 
+def _check_binders(config: ProfileConfig, binders: list[str], plugins: dict[str, Any], added: list[str]) -> None:
+    """Raises PluginError for a `bind` that is never called, because DefaultBinder comes first and skips no pod.
+
+    An order that the profile has chosen stays valid, and so do the plugins of a configuration file, as in kube-scheduler.
+    """
+    if "DefaultBinder" not in binders or not is_built_in(plugins["DefaultBinder"]):
+        return
+    is_ordered = any(entry[0] == "bind" for entry in (*config.enabled_at, *config.disabled_at))
+    for name in binders[binders.index("DefaultBinder") + 1 :]:
+        problem = (
+            f"plugin {name} has a method 'bind', which is never called, because DefaultBinder binds every pod first"
+        )
+        if is_ordered or (config.allows_unknown_names and name not in added):
+            log.warning("profile %s: %s", config.name, problem)
+        else:
+            raise PluginError(f"{problem}; disable DefaultBinder, or enable {name} at the extension point bind")
+
+
 def _build_profile(
     config: ProfileConfig, scheduler_config: SchedulerConfig, defaults: Sequence[WeightedPlugin]
 ) -> SchedulingProfile:
     registry = _Registry(config, defaults)
     kept = [(plugin.name, weight) for plugin, weight in defaults if {plugin.name, "*"}.isdisjoint(config.disabled)]
     everywhere = _merge(kept, [registry.find(*entry) for entry in config.enabled])
-    everywhere = _merge(everywhere, [registry.add(plugin) for plugin in scheduler_config.plugins])
+    scheduler_added = [registry.add(plugin) for plugin in scheduler_config.plugins]
+    everywhere = _merge(everywhere, scheduler_added)
     single = [(point, *registry.find(name, weight)) for point, name, weight in config.enabled_at]
     if not config.allows_unknown_names:
         _check_names(config, registry)
@@ -211,6 +234,7 @@ def _build_profile(
     percentage = config.percentage_of_nodes_to_score
     if not 0 <= percentage <= 100:
         raise PluginError(f"percentage_of_nodes_to_score {percentage} is not between 0 and 100")
+    _check_binders(config, points["bind"], plugins, [name for name, _ in scheduler_added])
     return SchedulingProfile(
         weighted, name=config.name, order=points, first=first, percentage_of_nodes_to_score=percentage
     )

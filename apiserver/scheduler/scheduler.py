@@ -21,7 +21,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
 from apiserver.errors import ORDINARY_ERRORS
@@ -34,24 +34,33 @@ from apiserver.scheduler.cache.pod_info import PodInfo, PodKey, nomination_of
 from apiserver.scheduler.config.config import SchedulerConfig
 from apiserver.scheduler.cycle.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.framework import SUCCESS, Code, Status, error
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.node_to_status import Candidate, Nomination
+from apiserver.scheduler.permits import Permits, WaitingPod
 from apiserver.scheduler.plugins.default_preemption import nominate_best
 from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.queue.event_handlers import EventHandlers
 from apiserver.scheduler.queue.queue import ANY_EVENT, QueuedPod, SchedulingQueue
-from apiserver.scheduler.runtime.permits import Permits
 from apiserver.scheduler.runtime.plugin_calls import (
     PluginFailure,
     await_plugin,
     call_async,
     call_for_status,
     call_plugin,
+    check_candidates,
     describe_exception,
+    rejection_of,
 )
 from apiserver.scheduler.runtime.profile import PluginError, SchedulingProfile
+from apiserver.scheduler.runtime.sort_keys import SortKeys
 from apiserver.scheduler.runtime.watchdog import Watchdog
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.failed_checks import callback_errors, report_bug, report_failed_check
+from kvcluster.support.process.failed_checks import (
+    callback_errors,
+    report_bug,
+    report_failed_check,
+    sync_callback_errors,
+)
 from kvcluster.support.process.tasks import FirstFailure, Nursery, Tasks, finish_all, run_in_task
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.holds import Callees
@@ -70,6 +79,20 @@ PODS_PER_TURN = 32
 
 It is half of the default `max_bindings`. More would delay bindings and events; fewer would batch fewer writes.
 """
+
+
+class Reservation(NamedTuple):
+    """The result of Reserve and Permit.
+
+    Attributes:
+        status: SUCCESS, also if the pod has to wait, or else the rejection.
+        timeouts_s: The plugins for which the pod has to wait, each with its timeout.
+        skip_pre_bind: The plugins that skip PreBind.
+    """
+
+    status: Status
+    timeouts_s: dict[str, float]
+    skip_pre_bind: list[str]
 
 
 class Scheduler:
@@ -115,7 +138,7 @@ class Scheduler:
         self._clock: TimerClock = clock or LoopClock()
         self._features = find_features(version, feature_gates)
         with using_features(self._features):
-            self.profiles = build_profiles(config, client, self._clock)
+            self.profiles = self._build_profiles()
             pops_from_backoff = is_enabled("SchedulerPopFromBackoffQ")
         first = next(iter(self.profiles.values()))
         sort_plugin = first.points["sort_key"][0][0]
@@ -134,10 +157,11 @@ class Scheduler:
             max_unschedulable_s=config.max_unschedulable_s,
             pops_from_backoff=pops_from_backoff,
         )
+        self._sort_keys = SortKeys(sort_plugin)
         self._informers = InformerFactory(client, self._clock)
         self._recorder = scheduler_recorder(client, self._clock)
         self._failure = FirstFailure()  # it ends `run`, because the cache and the queue may then be wrong
-        self._reporter = Reporter(client, self._recorder, self._clock, self._failure.set)
+        self._reporter = self._build_reporter()
         rng = Random(config.seed)
         self._new_cycle = lambda profile: SchedulingCycle(profile, self.cache, rng.randrange)
         self._cycles = {name: self._new_cycle(profile) for name, profile in self.profiles.items()}
@@ -151,9 +175,17 @@ class Scheduler:
         self._recent: dict[PodKey, float] = {}
         self._tasks = Tasks(self._failure.set, expected=ORDINARY_ERRORS)
         self._permits = Permits(self._clock)
+        self._activated: dict[PodKey, None] = {}
+        """The pods that plugins have activated. The queue gets them later, because it calls plugins too."""
         self._handlers = EventHandlers(
             self.cache, self.queue, self._permits, self._reporter, self.profiles, self._wake.set
         )
+
+    def _build_profiles(self) -> dict[str, SchedulingProfile]:
+        return build_profiles(self._config, self._client, self._clock)
+
+    def _build_reporter(self) -> Reporter:
+        return Reporter(self._client, self._recorder, self._clock, self._failure.set)
 
     def _profile(self, info: PodInfo) -> SchedulingProfile:
         return self.profiles[info.scheduler_name]
@@ -164,26 +196,69 @@ class Scheduler:
             return function(*args)
         return self._watchdog.call(info.key, function, *args)
 
+    def _call_one(self, info: PodInfo, call: Callable[..., Any], name: str, *args: Any) -> Any:
+        """Like `_call`, for a method of one plugin. A built-in one is spared the change of threads."""
+        if name in self._profile(info).third_party:
+            return self._watchdog.call(info.key, call, name, *args)
+        return call(name, *args)
+
     def _pre_enqueue(self, info: PodInfo) -> Collection[str] | None:
         """Runs PreEnqueue. If a plugin fails, the pod is admitted: its scheduling cycle reports the error and retries."""
         if self._gate is not None:
             hold_ended = f"{HOLD_ENDED} {info.key.uid}"
             if self._gate("pod", info.pod, partial(self._handlers.on_event, hold_ended)):
                 return (hold_ended,)
+        profile = self._profile(info)
         try:
-            status: Status = self._call(info, self._profile(info).run_pre_enqueue, info)
+            for name, method in profile.points["pre_enqueue"]:
+                status: Status = self._call_one(info, call_for_status, name, method, info)
+                if status.ok:
+                    continue
+                status = rejection_of(name, status, "pre_enqueue")
+                events: Collection[str] = profile.events_of_status(status)
+                # A built-in plugin names its events in the status, or waits only for an update of the pod itself.
+                if not events and name in profile.third_party:
+                    events = profile.events_of([name])
+                if (queued := self.queue.find(info.key)) is not None:
+                    queued.gated_by = name, status.reason
+                return events
         except PluginFailure:
-            return None
-        return None if status.ok else status.queueing_hints
+            pass
+        return None
 
     def _sort_key(self, info: PodInfo, added_s: float) -> tuple[Any, ...]:
         """Runs QueueSort. If the plugin fails, the pod comes first."""
-        name, method = self._profile(info).points["sort_key"][0]
+        profile = self._profile(info)
+        name, method = profile.points["sort_key"][0]
         try:
-            return tuple(self._call(info, call_plugin, name, method, info, added_s))
-        except (PluginFailure, TypeError) as failure:
+            key: tuple[Any, ...] = self._call_one(info, call_plugin, name, method, info, added_s)
+            if name in profile.third_party:
+                if not isinstance(key, Sequence):
+                    raise PluginFailure(
+                        f"plugin {name}: sort_key returned a {type(key).__name__}, but must return a tuple"
+                    )
+                key = self._sort_keys.wrap(call_plugin(name, tuple, key))
+        except PluginFailure as failure:
             log.warning("pod %s: %s", info.name, failure)
             return ()
+        return key
+
+    def explain_hold(self, key: PodKey) -> str:
+        """Says which third-party plugin keeps a pod out of the queue, and why. As upstream, the pod itself does not show it.
+
+        Args:
+            key: The pod.
+
+        Returns:
+            A message, or "" for any other pod.
+        """
+        queued = self.queue.find(key)
+        if queued is None:
+            return ""
+        plugin, reason = queued.gated_by
+        if plugin not in self._profile(queued.info).third_party:
+            return ""
+        return f"the scheduler plugin {plugin} holds it in pre_enqueue: {reason}"
 
     # ---- the loop ----
 
@@ -193,11 +268,9 @@ class Scheduler:
             await self._run()
 
     async def _run(self) -> None:
-        for profile in self.profiles.values():
-            for name, use in profile.points["use"]:
-                call_plugin(name, use, self._informers)
-        self._handlers.register(self._informers)
         try:
+            self._start_plugins()
+            self._handlers.register(self._informers)
             async with self._informers, Nursery() as nursery:
                 nursery.start(self._failure.wait(), "failures of the scheduler")
                 nursery.start(self._informers.wait_failed(), "failures of the scheduler's informers")
@@ -212,6 +285,25 @@ class Scheduler:
             for profile in self.profiles.values():
                 for name, close in profile.points["close"]:
                     await call_async(self._clock.routine, self._callees, name, close)
+
+    def _start_plugins(self) -> None:
+        """Gives each plugin its Handle. An object that several profiles share is started once. Raises PluginFailure."""
+        started: list[Callable[..., Any]] = []
+        for profile in self.profiles.values():
+            for name, start in profile.points["start"]:
+                if start not in started:
+                    started.append(start)
+                    handle = Handle(name, self._clock, self._client, self._informers, self._permits, self._activate)
+                    call_plugin(name, start, handle)
+
+    def _activate(self, keys: list[PodKey]) -> None:
+        self._activated.update(dict.fromkeys(keys))
+        asyncio.get_running_loop().call_soon_threadsafe(self._wake.set)
+
+    def _apply_activations(self) -> None:
+        activated, self._activated = self._activated, {}
+        for key in activated:
+            self.queue.activate(key)
 
     async def _loop(self) -> None:
         decided = 0
@@ -242,11 +334,20 @@ class Scheduler:
             with suppress(PluginFailure):  # the scheduling cycle will report the error
                 for _ in self._cycles[profile.name].prepare(info):
                     await unpatched.sleep(0)
+        elif any(name in profile.third_party for name, _ in profile.points["rules"]):
+            steps = self._cycles[profile.name].prepare(info)
+            try:
+                while self._call(info, next, steps, "done") != "done":
+                    await unpatched.sleep(0)
+            except sync_callback_errors() as failure:
+                self._cycles[profile.name] = self._new_cycle(profile)  # an abandoned thread may still use the old one
+                self._handle_unschedulable(queued, profile, ScheduleResult(None, {}, str(failure), failed=True))
+                return False
         prepared: list[str] = []
         for name, method in profile.points["prepare"]:
             try:
                 nodes = self._call(info, self._cycles[profile.name].feasible, info, prepared)
-            except (PluginFailure, TypeError):  # TypeError: a result that is not hashable
+            except sync_callback_errors():
                 break  # the scheduling cycle will report the error
             if not nodes:
                 break
@@ -263,6 +364,8 @@ class Scheduler:
     async def _next_pod(self) -> QueuedPod:
         while True:
             self._wake.clear()
+            if self._activated:
+                self._apply_activations()
             queued = self.queue.pop()
             if queued is not None:
                 return queued
@@ -289,27 +392,32 @@ class Scheduler:
         was_nominated = bool(self.cache.nominated_node(info.key))  # `assume` clears the nomination
         self.cache.assume(info, decision.node_name)
         self.queue.on_assumed(info.key)
-        status, skip_pre_bind = self._reserve(profile, decision, info)
-        if status.code is Code.WAIT:
-            self._permits.hold(info.key)  # a gang may be larger than `max_bindings`
-        elif status.ok:
-            self._recent[info.key] = self._clock.monotonic_s()
-        else:
-            self._unreserve(queued, profile, decision, status)
+        reservation = self._reserve(profile, decision, info)
+        if not reservation.status.ok:
+            self._unreserve(queued, profile, decision, reservation.status)
             if was_nominated:
                 self._handlers.on_nomination_ended(info, is_just_tried=True)
             return
-        task = self._tasks.start(self._bind(queued, profile, decision, status, skip_pre_bind), "binding of a pod")
+        waiting = None
+        if reservation.timeouts_s:  # it does not count toward `max_bindings`, because a gang may be larger
+            waiting = self._permits.hold(self.cache.pods.all[info.key], reservation.timeouts_s)
+        else:
+            self._recent[info.key] = self._clock.monotonic_s()
+        binding = self._bind(queued, profile, decision, waiting, reservation.skip_pre_bind)
+        task = self._tasks.start(binding, "binding of a pod")
         self._bindings[info.key] = task
         task.add_done_callback(partial(self._bound, info.key))
 
     def _schedule_pod(self, info: PodInfo) -> ScheduleResult:
         try:
-            schedule_result: ScheduleResult = self._call(info, self._cycles[info.scheduler_name].schedule_pod, info)
+            schedule_result: ScheduleResult = self._call(info, self._decide, info)
             return schedule_result
         except PluginFailure as failure:  # the abandoned thread may still use the old cycle
             self._cycles[info.scheduler_name] = self._new_cycle(self._profile(info))
             return ScheduleResult(None, {}, str(failure), failed=True)
+
+    def _decide(self, info: PodInfo) -> ScheduleResult:
+        return self._cycles[info.scheduler_name].schedule_pod(info)
 
     def _bound(self, key: PodKey, task: asyncio.Task[None]) -> None:
         if self._bindings.get(key) is task:
@@ -317,31 +425,34 @@ class Scheduler:
             self._recent.pop(key, None)
         self._wake.set()
 
-    def _reserve(self, profile: SchedulingProfile, decision: ScheduleResult, info: PodInfo) -> tuple[Status, list[str]]:
-        """Runs Reserve and Permit. Returns a rejection, WAIT or SUCCESS, and the plugins that skip PreBind."""
-        waiting, skip_pre_bind = SUCCESS, []
+    def _reserve(self, profile: SchedulingProfile, decision: ScheduleResult, info: PodInfo) -> Reservation:
+        """Runs Reserve and Permit."""
+        timeouts_s: dict[str, float] = {}
+        skip_pre_bind = []
         for point in ("reserve", "permit"):
             for name, method in profile.points[point]:
                 try:
-                    status = self._call(info, call_for_status, name, method, decision.state, info, decision.node_name)
+                    status = self._call_one(
+                        info, call_for_status, name, method, decision.state, info, decision.node_name
+                    )
                 except PluginFailure as cause:
                     status = error(str(cause))
                 if status.code is Code.WAIT:
-                    waiting = status._replace(plugin=name)
+                    timeouts_s[name] = float(status.timeout_s)
                 elif status.code is Code.SKIP and point == "reserve":
                     skip_pre_bind.append(name)
                 elif not status.ok:
-                    return status._replace(plugin=name), skip_pre_bind
+                    return Reservation(status._replace(plugin=name), {}, [])
                 for key in status.allows:
-                    self.allow(key)
-        return waiting, skip_pre_bind
+                    self._permits.allow(key, name)
+        return Reservation(SUCCESS, timeouts_s, skip_pre_bind)
 
     def _unreserve(
         self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult, status: Status
     ) -> None:
         for name, method in reversed(profile.points["unreserve"]):
             try:
-                self._call(queued.info, call_plugin, name, method, decision.state, queued.info, decision.node_name)
+                self._call_one(queued.info, call_plugin, name, method, decision.state, queued.info, decision.node_name)
             except PluginFailure as failure:
                 log.warning("pod %s: %s", queued.info.name, failure)
         self.cache.forget(queued.info.key)
@@ -354,15 +465,14 @@ class Scheduler:
         queued: QueuedPod,
         profile: SchedulingProfile,
         decision: ScheduleResult,
-        status: Status,
+        waiting: WaitingPod | None,
         skip_pre_bind: Collection[str],
     ) -> None:
-        """Runs the binding cycle. `status` is the result of Permit, and `skip_pre_bind` names the plugins that skip PreBind."""
+        """Runs the binding cycle. It begins with the wait of Permit, if any."""
         info, node_name = queued.info, decision.node_name
         assert node_name is not None
         try:
-            if status.code is Code.WAIT:
-                status = await self._permits.wait(info.key, status)
+            status = SUCCESS if waiting is None else await self._permits.wait(waiting)
             if status.ok:
                 await self._reporter.flush(info.key)
                 status = await self._run_binding(profile, decision, info, node_name, skip_pre_bind)
@@ -372,9 +482,13 @@ class Scheduler:
         if not status.ok:
             self._unreserve(queued, profile, decision, status)
             # Other pods may have been rejected while this pod was assumed to be on the node.
-            self._handlers.on_event("Pod/Delete", lambda waiting, rejected_by: waiting.key != info.key)
+            self.queue.on_event("Pod/Delete", lambda other, rejected_by: other.key != info.key, is_from_rejection=True)
+            self._wake.set()
             return
         self.queue.remove(info.key)
+        self._record_binding(info, node_name)
+
+    def _record_binding(self, info: PodInfo, node_name: str) -> None:
         message = f"Successfully assigned {info.name} to {node_name}"
         self._recorder.event(info.pod, "Normal", "Scheduled", message, action="Binding")
 
@@ -409,7 +523,7 @@ class Scheduler:
     # ---- permits ----
 
     def allow(self, key: PodKey) -> None:
-        """Lets a pod that waits in `permit` proceed to binding. Does nothing for other pods.
+        """Lets a pod that waits in `permit` proceed to binding, whichever plugins hold it. Does nothing for other pods.
 
         Args:
             key: The waiting pod.
@@ -428,6 +542,8 @@ class Scheduler:
     # ---- rejections ----
 
     def _handle_unschedulable(self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult) -> None:
+        if self._activated:  # an activation during this attempt must not let the pod skip its backoff
+            self._apply_activations()
         nomination = decision.nomination
         if nomination.candidates and profile.points["preempt"]:
             self._tasks.start(self._run_preempt_plugins(queued, profile, decision), "choice of victims")
@@ -476,7 +592,8 @@ class Scheduler:
             if not candidates:
                 break
             try:
-                candidates = list(await run_in_task(await_plugin(self._callees, name, method, queued.info, candidates)))
+                chosen = await run_in_task(await_plugin(self._callees, name, method, queued.info, list(candidates)))
+                candidates = check_candidates(name, chosen)
             except callback_errors() as cause:
                 report_failed_check(cause)
                 log.warning("pod %s: %s", queued.info.name, describe_exception(name, method, cause))
@@ -492,10 +609,12 @@ class Scheduler:
             if victim.key in self._permits:
                 self.reject(victim.key, "preempted")
             else:
-                context = self._client, self._recorder, self._clock
-                evictions.append(evict(*context, victim, preemptor, nomination.node_name or ""))
+                evictions.append(self._evict(victim, preemptor, nomination.node_name or ""))
         are_all_evicted = False
         with suppress(Exception):  # `finish_all` reports a bug, and one victim must not stop the scheduler
             are_all_evicted = all(await finish_all(*evictions, expected=ORDINARY_ERRORS))
         self.queue.end_preemption(preemptor.key, has_failed=not are_all_evicted)
         self._wake.set()
+
+    async def _evict(self, victim: PodInfo, preemptor: PodInfo, node_name: str) -> bool:
+        return await evict(self._client, self._recorder, self._clock, victim, preemptor, node_name)

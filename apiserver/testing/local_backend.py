@@ -682,8 +682,11 @@ class LocalBackend:
         Returns:
             A client for the cluster's event loop. It keeps working after a restore.
         """
-        transport = InProcessTransport(self._listener.switch, self._loop, user)
+        transport = InProcessTransport(self._listener.switch, self._loop, user, explain_held_pod=self._explain_held_pod)
         return Client(transport, clock=self._clock, user_agent=user_agent)
+
+    def _explain_held_pod(self, pod: Object) -> str:
+        return "" if self._plane is None else self._plane.builtin.explain_held_pod(pod)
 
     @property
     def namespace(self) -> str:

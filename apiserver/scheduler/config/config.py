@@ -67,7 +67,9 @@ class SchedulerConfig(NamedTuple):
         extenders: The scheduler extenders.
         max_bindings: The maximum number of concurrent bindings.
         plugin_limit_s: Seconds that a method of a third-party plugin may block the scheduler before its pod is
-            requeued.
+            requeued. The time at a breakpoint does not count.
+        lease_name: The Lease that `apiserver scheduler --leader-elect` holds (`leaderElection.resourceName`).
+        lease_namespace: The namespace of that Lease (`leaderElection.resourceNamespace`).
 
     Example:
 
@@ -87,6 +89,8 @@ class SchedulerConfig(NamedTuple):
     max_bindings: int = 64
     # Far above the time of a working plugin, even on a busy host. No other pod is scheduled meanwhile.
     plugin_limit_s: float = 5.0
+    lease_name: str = "kube-scheduler"
+    lease_namespace: str = "kube-system"
 
     def __repr__(self) -> str:
         return repr_non_defaults(self)

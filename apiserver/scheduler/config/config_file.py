@@ -78,6 +78,7 @@ def _parse_config(document: Any) -> SchedulerConfig:
     for index, profile in enumerate(profiles):
         _decode_plugin_config(profile, f"profiles[{index}]")
     raise_field_errors(_validate(config))
+    election, defaults = config.get("leaderElection", {}), SchedulerConfig()
     return SchedulerConfig(
         tuple(_to_profile(profile, config.get("percentageOfNodesToScore", 0)) for profile in profiles),
         float(config["podInitialBackoffSeconds"]),
@@ -85,6 +86,8 @@ def _parse_config(document: Any) -> SchedulerConfig:
         extenders=tuple(
             _to_extender(extender, f"extenders[{index}]") for index, extender in enumerate(config.get("extenders", ()))
         ),
+        lease_name=election.get("resourceName") or defaults.lease_name,
+        lease_namespace=election.get("resourceNamespace") or defaults.lease_namespace,
     )
 
 

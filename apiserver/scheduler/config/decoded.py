@@ -67,6 +67,8 @@ class LeaderElection(TypedDict, total=False):
     renewDeadline: str
     retryPeriod: str
     resourceLock: str
+    resourceName: str
+    resourceNamespace: str
 
 
 class ClientConnection(TypedDict, total=False):

@@ -42,6 +42,8 @@ def implements(plugin: Plugin, method: str) -> bool:
     """Returns whether a plugin can be enabled at an extension point."""
     if callable(getattr(plugin, method, None)):
         return True
+    if method == "reserve" and callable(getattr(plugin, "unreserve", None)):  # upstream has one interface for both
+        return True
     if is_built_in(plugin):
         return plugin.name in _ONLY_UPSTREAM.get(method, ())
     return method in ("filter", "score") and (hasattr(plugin, "track") or isinstance(plugin, ClusterPlugin))

@@ -38,7 +38,7 @@ from apiserver.scheduler.cycle.plugin_table import CachedPlugin, FilterSources, 
 from apiserver.scheduler.cycle.uncached_plugins import UncachedFilter, run_pre_filters, run_scores
 from apiserver.scheduler.framework import Code, CycleState, Status
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
-from apiserver.scheduler.runtime.plugin_calls import PluginFailure, call_plugin, rejection_of
+from apiserver.scheduler.runtime.plugin_calls import PluginFailure, call_plugin, check_nomination, rejection_of
 from apiserver.scheduler.runtime.plugin_results import PluginResults
 from apiserver.scheduler.runtime.profile import SchedulingProfile
 from kvcluster.support.process.failed_checks import report_bug, report_failed_check, sync_callback_errors
@@ -177,7 +177,9 @@ class SchedulingCycle:
 
     def prepare(self, pod: PodInfo) -> Iterator[None]:
         """Fills the caches for a pod with many rules before `schedule_pod`, yielding so that other tasks can run."""
-        rules = _count_rules(pod) + sum(call_plugin(name, rules, pod) for name, rules in self._profile.points["rules"])
+        rules = _count_rules(pod)
+        for name, count_rules in self._profile.points["rules"]:
+            rules += call_plugin(name, int, call_plugin(name, count_rules, pod))
         if rules * len(self._cache.nodes) < MANY_COMPARISONS:
             return
         names = self._required_node_names(pod)
@@ -209,7 +211,8 @@ class SchedulingCycle:
         try:
             status = self._profile.run_pre_enqueue(pod)  # checked again, because the plugin may have failed before
             if not status.ok:
-                return ScheduleResult(None, {}, status.reason, (status.plugin,), queueing_hints=status.queueing_hints)
+                events = self._profile.events_of_status(status)
+                return ScheduleResult(None, {}, status.reason, (status.plugin,), queueing_hints=events)
             return self._schedule_pod(pod)
         except PluginFailure as failure:
             return ScheduleResult(None, {}, str(failure), failed=True)
@@ -291,7 +294,7 @@ class SchedulingCycle:
         """Looks up the cached results of each plugin for the pod."""
         cache = self._cache
         for name, method in self._profile.points["stale_nodes"]:
-            for node_name in call_plugin(name, method):
+            for node_name in call_plugin(name, dict.fromkeys, call_plugin(name, method)):
                 cache.invalidate_node(node_name)
 
         # A label of the pod matters only if some pod selects others by it.
@@ -529,7 +532,7 @@ class SchedulingCycle:
             nomination=nomination,
             equivalence_key=key,
             narrow_key=narrow_key,
-            queueing_hints=() if pre_filter_status is None else pre_filter_status.queueing_hints,
+            queueing_hints=() if pre_filter_status is None else self._profile.events_of_status(pre_filter_status),
         )
 
     def _nominate(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> tuple[Nomination, list[str]]:
@@ -540,7 +543,7 @@ class SchedulingCycle:
         reasons: list[str] = []
         kept_or_cleared = Nomination()
         for name, method in self._profile.points["post_filter"]:
-            nomination = call_plugin(name, method, state, pod, rejections) or Nomination()
+            nomination = check_nomination(name, call_plugin(name, method, state, pod, rejections))
             if nomination.node_name:
                 return nomination, [*reasons, nomination.reason] if nomination.reason else []
             if nomination.node_name == "":

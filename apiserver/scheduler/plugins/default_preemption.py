@@ -15,12 +15,13 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any
 
-from apiserver.client import InformerFactory, find_condition
+from apiserver.client import find_condition
 from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.framework import Code, CycleState, Status, unschedulable
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination, fit_message
 
 MIN_CANDIDATES, MIN_CANDIDATES_PERCENT = 100, 10
@@ -121,8 +122,8 @@ class DefaultPreemption:
         # The cached results for this class, by node.
         self._results: dict[str, tuple[NodeInfo, list[PodKey], Candidate | Status]] = {}
 
-    def use(self, informers: InformerFactory) -> None:
-        self._pdbs = informers.informer(api.POD_DISRUPTION_BUDGETS).store.objects
+    def start(self, handle: Handle) -> None:
+        self._pdbs = handle.informers.informer(api.POD_DISRUPTION_BUDGETS).store.objects
 
     def sign_for_queue(self, pod: PodInfo) -> Hashable:
         return pod.spec.get("preemptionPolicy") == "Never"

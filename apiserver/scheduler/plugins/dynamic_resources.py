@@ -21,7 +21,7 @@ from collections.abc import Callable, Coroutine, Hashable
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
-from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, TimerClock, key_of
+from apiserver.client import Client, EventRecorder, LoopClock, TimerClock, key_of
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import is_enabled
 from apiserver.objects import api
@@ -37,6 +37,7 @@ from apiserver.scheduler.dra.device_claims import DeviceClaims, allocation_of
 from apiserver.scheduler.dra.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError
 from apiserver.scheduler.dra.extended_resources import extended_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, normalize_to_max, unresolvable
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.runtime.plugin_results import Reads
 from kvcluster.support.process.tasks import Tasks
@@ -95,10 +96,10 @@ class DynamicResources:
         self._writes: dict[asyncio.Task[None], str] = {}  # the UID of the claim that each task writes
         self._last: DeviceSearch | None = None
 
-    def use(self, informers: InformerFactory) -> None:
+    def start(self, handle: Handle) -> None:
         self._is_used = True
-        self._devices.add_event_handlers(informers)
-        informers.informer(api.RESOURCE_CLAIMS).add_handler(
+        self._devices.add_event_handlers(handle.informers)
+        handle.informers.informer(api.RESOURCE_CLAIMS).add_handler(
             on_change=self._claim_changed, on_delete=self._claim_changed
         )
 

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping
 
-from apiserver.client import InformerFactory
 from apiserver.objects import api
 from apiserver.scheduler.cache.affinity_terms import AffinityTerm, NamespaceLabels
 from apiserver.scheduler.cache.cache import Cache
@@ -26,6 +25,7 @@ from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, unio
 from apiserver.scheduler.cache.pod_index import Pods
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, Status, unresolvable, unschedulable
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.plugins.helpers.pod_counts import DomainSums, PodCounts
 from apiserver.scheduler.runtime.plugin_results import ClusterPlugin
 
@@ -173,9 +173,9 @@ class InterPodAffinity(ClusterPlugin):
         self._namespaces: dict[str, Mapping[str, str]] = {}
         self._relabeled = 0
 
-    def use(self, informers: InformerFactory) -> None:
+    def start(self, handle: Handle) -> None:
         """Watches namespaces, to match their labels against each term's namespaceSelector."""
-        informers.informer(api.NAMESPACES).add_handler(
+        handle.informers.informer(api.NAMESPACES).add_handler(
             on_add=self.set_namespace,
             on_update=lambda old, new: self.set_namespace(new),
             on_delete=self._drop_namespace,

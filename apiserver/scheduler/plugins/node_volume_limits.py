@@ -12,11 +12,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterator
 
-from apiserver.client import Indexer, InformerFactory
+from apiserver.client import Indexer
 from apiserver.objects import api
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unschedulable
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.plugins.helpers.storage import CLAIM_EVENTS, Storage
 
 MAX_VOLUME_COUNT_EXCEEDED = unschedulable("node(s) exceed max volume count")
@@ -35,10 +36,10 @@ class NodeVolumeLimits:
         self._nodes: Indexer[api.CSINode] = Indexer()
         self._attachments: Indexer[api.VolumeAttachment] = Indexer()
 
-    def use(self, informers: InformerFactory) -> None:
-        self._storage = Storage.from_informers(informers)
-        self._nodes = informers.informer(api.CSI_NODES).store
-        self._attachments = informers.informer(api.VOLUME_ATTACHMENTS).store
+    def start(self, handle: Handle) -> None:
+        self._storage = Storage.from_informers(handle.informers)
+        self._nodes = handle.informers.informer(api.CSI_NODES).store
+        self._attachments = handle.informers.informer(api.VOLUME_ATTACHMENTS).store
         self._attachments.add_index(_NODE_INDEX, lambda attachment: [attachment["spec"]["nodeName"]])
 
     def _volumes_of(self, pod: PodInfo) -> Iterator[tuple[str, str]]:

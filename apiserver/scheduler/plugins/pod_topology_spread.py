@@ -20,7 +20,6 @@ from collections import OrderedDict
 from collections.abc import Hashable, Iterator, Mapping
 from typing import NamedTuple
 
-from apiserver.client import InformerFactory
 from apiserver.client.selection import SelectorIndex
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
@@ -33,6 +32,7 @@ from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, spli
 from apiserver.scheduler.cache.pod_index import Pods
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import MAX_NODE_SCORE, Status, unresolvable, unschedulable
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.plugins.helpers.pod_counts import DomainSums, PodCounts
 from apiserver.scheduler.runtime.plugin_results import ClusterPlugin, NodeValues, Reads, remember
 
@@ -340,8 +340,8 @@ class PodTopologySpread(ClusterPlugin):
             return False
         return old is None or new is None or old.labels != new.labels
 
-    def use(self, informers: InformerFactory) -> None:
-        services = informers.informer(api.SERVICES)
+    def start(self, handle: Handle) -> None:
+        services = handle.informers.informer(api.SERVICES)
         self._services.follow(services, _read_service_selector)
         services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
 

@@ -21,7 +21,7 @@ import asyncio
 from collections.abc import Collection, Hashable, Mapping
 from typing import NamedTuple
 
-from apiserver.client import Client, InformerFactory, Object
+from apiserver.client import Client, Object
 from apiserver.errors import StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector
@@ -39,6 +39,7 @@ from apiserver.objects.placement.volumes import (
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.plugins.helpers.storage import (
     CLAIM_EVENTS,
     Storage,
@@ -129,9 +130,9 @@ class VolumeBinding:
         self._reserved: dict[str, VolumeReservation] = {}  # by PVC UID, until the PVC is bound
         self._changed: dict[str, asyncio.Event] = {}  # by PVC key
 
-    def use(self, informers: InformerFactory) -> None:
-        self._storage = Storage.from_informers(informers)
-        informers.informer(api.PERSISTENT_VOLUME_CLAIMS).add_handler(
+    def start(self, handle: Handle) -> None:
+        self._storage = Storage.from_informers(handle.informers)
+        handle.informers.informer(api.PERSISTENT_VOLUME_CLAIMS).add_handler(
             on_change=self._claim_changed, on_delete=self._claim_changed
         )
 

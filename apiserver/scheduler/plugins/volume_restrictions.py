@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable
 
-from apiserver.client import InformerFactory
 from apiserver.objects.meta import AnyObject, Object
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable, unschedulable
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.plugins.helpers.storage import CLAIM_EVENTS, Storage, named_claims, own_claim_events
 
 IN_USE = unschedulable(
@@ -67,8 +67,8 @@ class VolumeRestrictions:
     events = ("Node/Add", "Pod/Delete", *CLAIM_EVENTS)
     _storage: Storage | None = None
 
-    def use(self, informers: InformerFactory) -> None:
-        self._storage = Storage.from_informers(informers)
+    def start(self, handle: Handle) -> None:
+        self._storage = Storage.from_informers(handle.informers)
 
     def sign_for_queue(self, pod: PodInfo) -> Hashable:
         return tuple(named_claims(pod)), repr(_disks_of(pod))

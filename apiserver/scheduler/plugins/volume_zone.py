@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable
 
-from apiserver.client import InformerFactory
 from apiserver.objects.placement.volumes import is_bound_claim
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable
+from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.plugins.helpers.storage import CLAIM_EVENTS, Storage, named_claims
 
 SUCCESSORS = {
@@ -32,8 +32,8 @@ class VolumeZone:
     events = ("Node/Add", "Node/Update", *CLAIM_EVENTS)
     _storage: Storage | None = None
 
-    def use(self, informers: InformerFactory) -> None:
-        self._storage = Storage.from_informers(informers)
+    def start(self, handle: Handle) -> None:
+        self._storage = Storage.from_informers(handle.informers)
 
     def sign_for_queue(self, pod: PodInfo) -> Hashable:
         return tuple(named_claims(pod))

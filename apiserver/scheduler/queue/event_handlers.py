@@ -17,9 +17,10 @@ from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey, key_of, nomination_of, scheduler_of
 from apiserver.scheduler.dra.device_claims import allocation_of
+from apiserver.scheduler.events import ANY_POD_UPDATE
 from apiserver.scheduler.framework import Code, Status
+from apiserver.scheduler.permits import Permits
 from apiserver.scheduler.queue.queue import MayHelp, SchedulingQueue
-from apiserver.scheduler.runtime.permits import Permits
 from apiserver.scheduler.runtime.profile import SchedulingProfile
 
 _CLAIM_INDEX = "ResourceClaim of a pending pod"
@@ -53,6 +54,9 @@ class EventHandlers:
         self._reporter = reporter
         self._profiles = profiles
         self._wake = wake
+        self._sends_any_pod_update = any(
+            profile.third_party or profile.has_event(ANY_POD_UPDATE) for profile in profiles.values()
+        )
 
     def register(self, informers: InformerFactory) -> None:
         """Watches pods, nodes, and the resources that plugins name in their `events`."""
@@ -99,6 +103,8 @@ class EventHandlers:
             self._on_pod_bound(key, old, pod)
         elif not self._cache.refresh(key, pod):
             self._on_assigned_pod("Pod/Update", pod)
+        elif self._sends_any_pod_update:
+            self.on_event(ANY_POD_UPDATE)
 
     def _on_pending_pod(self, pod: api.Pod, old_nomination: str) -> None:
         if scheduler_of(pod) not in self._profiles:
@@ -115,6 +121,8 @@ class EventHandlers:
             elif node_name := self._cache.nominated_node(info.key):
                 self._cache.nominate(info, node_name)
             self._wake()
+        elif info.key in self._queue:  # its binding may still fail, and the next attempt needs this version
+            self._queue.add(info)
 
     def _on_pod_bound(self, key: PodKey, old: api.Pod, pod: api.Pod) -> None:
         self._queue.remove(key)
@@ -124,7 +132,9 @@ class EventHandlers:
             self._cache.set_pod(PodInfo(pod))
         bound = self._cache.pods.all.get(key)
         if bound is not None:
-            self._on_pod_event("Pod/Update", None, bound)
+            self._on_pod_event("Pod/Add", None, bound)
+            if self._sends_any_pod_update:
+                self.on_event(ANY_POD_UPDATE)
         if assumed is not None and (bound is None or bound.node_name != assumed.node_name):
             self._on_pod_event("Pod/Delete", assumed, None)
         if nomination_of(old):
@@ -223,6 +233,12 @@ class EventHandlers:
         self._wake()
 
     def _on_other(self, event: str, *objects: Object) -> None:
-        if any(profile.queueing_hint(event, *objects) for profile in self._profiles.values()):
-            self.on_event(event)
+        helped = {name: profile.find_helped(event, *objects) for name, profile in self._profiles.items()}
+
+        def may_help(waiting: PodInfo, rejected_by: Collection[str]) -> bool:
+            name = waiting.scheduler_name
+            return self._profiles[name].is_helped(rejected_by, event, helped[name])
+
+        if any(helped.values()):
+            self.on_event(event, may_help)
         self.on_event(f"{event} {object_key(objects[-1])}")

@@ -12,8 +12,8 @@
 (`events` of the plugins that rejected it), and then for its backoff: 1 s, doubling up to 10 s. That backoff only gives way to
 other pods: while no pod is active, the pod whose backoff ends first is popped at once. After an error, a pod always waits, and
 only consecutive errors count for its backoff. Events that happen while the pod is in flight count too, so that none is missed.
-An event is a string such as "Node/Add". An event about a single object ends with a space and the object's key:
-"resource.k8s.io/v1/resourceclaims/Add default/gpu".
+A pod that is rejected after it was assumed frees its node, which is an event for the others. Two such pods would wake each
+other without end, so they never skip their backoff for that event.
 
 If a pod does not fit, equivalent pods do not fit either. So they wait together, and only one of them, the probe, is retried after
 an event; the next one follows when the probe has a node or a nomination. The probe is the first of them in the order of `active`,
@@ -34,9 +34,11 @@ from itertools import islice
 from typing import Any
 
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
+from apiserver.scheduler.events import ANY_POD_UPDATE, POLL
 from kvcluster.support.timing.clock import Clock, backoff_s
 
 ANY_EVENT = "*"
+"""Stands for the events of an attempt that has ended with an error. The pod is retried after its backoff."""
 REPORT_EVERY_S = 10.0
 """The minimum interval, in seconds, between reports of a new reason for a group of equivalent unschedulable pods.
 
@@ -59,6 +61,14 @@ def _scheduling_fields(info: PodInfo) -> tuple[Any, ...]:
     return info.spec, info.labels, (info.pod.get("status") or {}).get("resourceClaimStatuses")
 
 
+def _other_fields(info: PodInfo) -> tuple[Any, ...]:
+    """Returns what else a third-party plugin may read of a pod, except what the scheduler's own reports change."""
+    metadata = {**info.pod["metadata"], "resourceVersion": None, "managedFields": None}
+    status = info.pod.get("status") or {}
+    conditions = [condition for condition in status.get("conditions") or () if condition.get("type") != "PodScheduled"]
+    return metadata, {**status, "conditions": conditions, "nominatedNodeName": None}
+
+
 def _discard(index: dict[str, dict[Any, None]], event: str, key: Hashable) -> None:
     """Removes a key from an event's index entry. Empty entries are deleted, because events may name single objects."""
     keys = index.get(event, {})
@@ -78,6 +88,11 @@ class QueuedPod:
         group_rejections: The `rejections` of its group when the pod joined it.
         errors: The number of consecutive errors since the last rejection.
         ungated_by: The events after which a gated pod is checked again.
+        gated_by: The plugin that has gated it last, and that plugin's reason.
+        holds: How often `pre_enqueue` has held the pod.
+        was_assumed: Whether its last attempt ended after a node had been chosen.
+        attempted_info: The version of the pod with which its last attempt began.
+        is_activated: Whether a plugin has asked for a retry during the current attempt.
     """
 
     __slots__ = (
@@ -92,6 +107,11 @@ class QueuedPod:
         "errors",
         "equivalence_key",
         "ungated_by",
+        "gated_by",
+        "holds",
+        "was_assumed",
+        "attempted_info",
+        "is_activated",
     )
 
     def __init__(self, info: PodInfo, now_s: float, arrival: int) -> None:
@@ -103,6 +123,11 @@ class QueuedPod:
         self.attempts = self.rejections = self.group_rejections = self.errors = 0
         self.equivalence_key: Hashable = None
         self.ungated_by: Collection[str] = ()
+        self.gated_by = "", ""
+        self.holds = 0
+        self.was_assumed = False
+        self.attempted_info = info
+        self.is_activated = False
 
 
 class UnschedulableGroup:
@@ -213,6 +238,11 @@ class SchedulingQueue:
         # The pods that may skip their backoff, by the whole second at which it ends, and then by their sort key, as upstream.
         self._skippable: list[tuple[int, Rank, int, PodKey]] = []
         self._skippable_keys: dict[PodKey, int] = {}
+        # The keys in `_backoff_keys` that count for `is_backing_off`.
+        self._urgent_keys: dict[PodKey, None] = {}
+        # When to retry each pod whose plugin has asked to be polled.
+        self._polls: list[tuple[float, int, PodKey]] = []
+        self._poll_keys: dict[PodKey, int] = {}
         # For each pod whose victims are being deleted, whether it is to be retried afterward.
         self._preempting: dict[PodKey, bool] = {}
         self._waiting: OrderedDict[Hashable, UnschedulableGroup] = OrderedDict()  # ordered by tried_s
@@ -241,6 +271,10 @@ class SchedulingQueue:
         }
         return {**by_state, "unschedulable": len(self._pods) - sum(by_state.values())}
 
+    def find(self, key: PodKey) -> QueuedPod | None:
+        """Returns a pod of the queue, in whichever state."""
+        return self._pods.get(key)
+
     # ---- pod changes ----
 
     def add(self, info: PodInfo) -> None:
@@ -254,6 +288,7 @@ class SchedulingQueue:
         self._admit(queued)
 
     def _admit(self, queued: QueuedPod) -> None:
+        queued.gated_by = "", ""
         events = self._pre_enqueue(queued.info)
         if events is None:
             self._activate(queued)
@@ -262,6 +297,14 @@ class SchedulingQueue:
         self._gated[queued.info.key] = queued
         for event in events:
             self._gated_by_event.setdefault(event, {})[queued.info.key] = None
+        queued.holds += 1
+        if POLL in events:
+            self._poll(queued.info.key, queued.holds)
+
+    def _poll(self, key: PodKey, failures: int) -> None:
+        self._sequence += 1
+        self._poll_keys[key] = self._sequence
+        heapq.heappush(self._polls, (self._clock.monotonic_s() + self.backoff_s(failures), self._sequence, key))
 
     def _ungate(self, key: PodKey) -> QueuedPod | None:
         queued = self._gated.pop(key, None)
@@ -270,15 +313,35 @@ class SchedulingQueue:
         return queued
 
     def _update(self, queued: QueuedPod, info: PodInfo) -> None:
-        spec_changed = _scheduling_fields(queued.info) != _scheduling_fields(info)
+        old = queued.info
+        spec_changed = _scheduling_fields(old) != _scheduling_fields(info)
         queued.info = info
         key = info.key
         if self._ungate(key) is not None:
             self._admit(queued)
         elif spec_changed and key in self._in_flight:
             self._in_flight[key] = -1
-        elif spec_changed:
+        elif spec_changed or self._waits_for_any_update(queued) and _other_fields(old) != _other_fields(info):
             self.retry(key)
+
+    def _waits_for_any_update(self, queued: QueuedPod) -> bool:
+        waiting = self._waiting.get(queued.equivalence_key)
+        return waiting is not None and ANY_POD_UPDATE in waiting.queueing_hints
+
+    def activate(self, key: PodKey) -> None:
+        """Retries a pod for a plugin, without its backoff. Upstream: Activate."""
+        queued = self._pods.get(key)
+        if queued is None or key in self._active_keys:
+            return
+        if key in self._in_flight:
+            queued.is_activated = True
+        elif self._ungate(key) is not None:
+            self._admit(queued)
+        else:
+            self.retry(key)
+            self._urgent_keys.pop(key, None)
+            if self._backoff_keys.pop(key, None) is not None or self._skippable_keys.pop(key, None) is not None:
+                self._activate(queued)
 
     def retry(self, key: PodKey) -> None:
         """Retries a waiting pod after a change that may set it apart from its group. Does nothing for other pods."""
@@ -310,7 +373,10 @@ class SchedulingQueue:
     def on_assumed(self, key: PodKey) -> None:
         """Activates the next equivalent pod of a pod that has got a node, before a pod of lower priority can take its room."""
         queued = self._pods.get(key)
-        if queued is not None and self._remove_from_group(queued):
+        if queued is None:
+            return
+        queued.was_assumed = True
+        if self._remove_from_group(queued):
             self._activate_probe(queued.equivalence_key)
 
     def remove(self, key: PodKey) -> None:
@@ -319,6 +385,8 @@ class SchedulingQueue:
         self._active_keys.pop(key, None)
         self._backoff_keys.pop(key, None)
         self._skippable_keys.pop(key, None)
+        self._urgent_keys.pop(key, None)
+        self._poll_keys.pop(key, None)
         self._preempting.pop(key, None)
         self._ungate(key)
         self._in_flight.pop(key, None)
@@ -334,7 +402,7 @@ class SchedulingQueue:
         queued.rank = self._sort_key(queued.info, queued.added_s), queued.arrival
         heapq.heappush(self._active, (queued.rank, self._sequence, key))
 
-    def _activate_after_backoff(self, queued: QueuedPod) -> None:
+    def _activate_after_backoff(self, queued: QueuedPod, *, may_skip: bool = True) -> None:
         """Moves the pod to `active`, or to the backoff queue if its backoff has not expired."""
         key = queued.info.key
         if key in self._preempting:
@@ -345,13 +413,15 @@ class SchedulingQueue:
             self._activate(queued)
             return
         self._sequence += 1
-        if self._pops_from_backoff and not queued.errors:
+        if self._pops_from_backoff and may_skip and not queued.errors:
             self._skippable_keys[key] = self._sequence
             queued.rank = self._sort_key(queued.info, queued.added_s), queued.arrival
             heapq.heappush(self._skippable, (math.ceil(due_s), queued.rank, self._sequence, key))
         else:
             self._backoff_keys[key] = self._sequence
             heapq.heappush(self._backoff, (due_s, self._sequence, key))
+            if may_skip or queued.errors:
+                self._urgent_keys[key] = None
 
     def backoff_s(self, failures: int) -> float:
         """Returns the backoff after this many failed attempts: by default 1, 2, 4, 8, 10, 10 … seconds."""
@@ -375,6 +445,9 @@ class SchedulingQueue:
     def _start_attempt(self, key: PodKey) -> QueuedPod:
         queued = self._pods[key]
         queued.attempts += 1
+        queued.attempted_info = queued.info
+        queued.was_assumed = queued.is_activated = False
+        self._poll_keys.pop(key, None)
         self._in_flight[key] = self._events
         return queued
 
@@ -389,7 +462,15 @@ class SchedulingQueue:
             _, sequence, key = heapq.heappop(self._backoff)
             if self._backoff_keys.get(key) == sequence:
                 del self._backoff_keys[key]
+                self._urgent_keys.pop(key, None)
                 self._activate(self._pods[key])
+        due_polls = []  # collected first, because a pod that is held again gets its next poll at once
+        while self._polls and self._polls[0][0] <= now_s:
+            due_polls.append(heapq.heappop(self._polls))
+        for _, sequence, key in due_polls:
+            if self._poll_keys.get(key) == sequence:
+                del self._poll_keys[key]
+                self.activate(key)
         while self._waiting:
             equivalence_key, waiting = next(iter(self._waiting.items()))
             if now_s < self._retry_s(waiting):
@@ -424,8 +505,10 @@ class SchedulingQueue:
         else:
             queued.rejections, queued.errors = queued.rejections + 1, 0
         missed = popped < 0 or any(self._last_events.get(_event_type(event), 0) > popped for event in queueing_hints)
-        if missed or ANY_EVENT in queueing_hints:
-            self._activate_after_backoff(queued)
+        if ANY_POD_UPDATE in queueing_hints and queued.attempted_info is not queued.info:
+            missed = missed or _other_fields(queued.attempted_info) != _other_fields(queued.info)
+        if missed or queued.is_activated or ANY_EVENT in queueing_hints:
+            self._activate_after_backoff(queued, may_skip=not (queued.was_assumed or queued.is_activated))
             if ANY_EVENT in queueing_hints and self._remove_from_group(queued):
                 self._activate_probe(queued.equivalence_key)  # the error may concern this pod only
             return True
@@ -443,6 +526,8 @@ class SchedulingQueue:
             waiting.rejections += 1
             waiting.rejected_s = queued.unschedulable_since_s
         self._join_group(queued, group_key, queueing_hints, rejected_by)
+        if POLL in queueing_hints:
+            self._poll(key, queued.rejections)
         if was_probe:
             self._recheck_one(self._waiting[group_key])
         return True
@@ -508,15 +593,18 @@ class SchedulingQueue:
         waiting.reported_s = now_s
         return True
 
-    def on_event(self, event: str, may_help: MayHelp | None = None) -> None:
-        """Handles a cluster event such as "Node/Add": retries the pods that wait for it, unless `may_help` returns False."""
+    def on_event(self, event: str, may_help: MayHelp | None = None, *, is_from_rejection: bool = False) -> None:
+        """Handles a cluster event such as "Node/Add": retries the pods that wait for it, unless `may_help` returns False.
+
+        `is_from_rejection` says that nothing has happened, except that the scheduler has taken an assumed pod off its node.
+        """
         self._events += 1
         self._last_events[_event_type(event)] = self._events
         for equivalence_key in list(self._waiting_by_event.get(event, ())):
             waiting = self._waiting[equivalence_key]
             example = next(reversed(waiting.pods.values()), None)
             if example is None or may_help is None or may_help(example.info, waiting.rejected_by):
-                self._activate_probe(equivalence_key)
+                self._activate_probe(equivalence_key, is_from_rejection=is_from_rejection)
         for key in list(self._gated_by_event.get(event, ())):
             gated = self._ungate(key)
             if gated is not None:
@@ -531,7 +619,7 @@ class SchedulingQueue:
             for event in waiting.queueing_hints:
                 self._waiting_by_event.setdefault(event, {})[equivalence_key] = None
 
-    def _activate_probe(self, equivalence_key: Hashable) -> None:
+    def _activate_probe(self, equivalence_key: Hashable, *, is_from_rejection: bool = False) -> None:
         """Activates the first of these equivalent pods."""
         waiting = self._waiting.get(equivalence_key)
         if waiting is None or waiting.probe is not None:
@@ -548,7 +636,7 @@ class SchedulingQueue:
             return
         probe = waiting.pop_first()
         waiting.probe = probe.info.key
-        self._activate_after_backoff(probe)
+        self._activate_after_backoff(probe, may_skip=not (is_from_rejection and probe.was_assumed))
 
     def _remove_from_group(self, queued: QueuedPod) -> bool:
         """Removes the pod from its unschedulable group. Returns True if it was the group's probe."""
@@ -565,14 +653,17 @@ class SchedulingQueue:
 
     @property
     def is_backing_off(self) -> bool:
-        """Whether any pod is waiting for its backoff to expire, and not for an event."""
-        return bool(self._backoff_keys)
+        """Whether any pod is waiting for its backoff to expire, and not for an event.
+
+        Polls, and pods that wake each other, do not count. They can go on forever, so a virtual clock must not skip to them.
+        """
+        return bool(self._urgent_keys)
 
     def next_due_s(self) -> float | None:
         """Returns the seconds until a pod becomes active without an event: 0 if one can be popped, None if none will."""
         if self._active_keys or self._skippable_keys:
             return 0.0
-        due = [due_s for due_s, _, _ in self._backoff[:1]]
+        due = [due_s for due_s, _, _ in (*self._backoff[:1], *self._polls[:1])]
         due += map(self._retry_s, islice(self._waiting.values(), 1))
         return max(min(due) - self._clock.monotonic_s(), 0.0) if due else None
 

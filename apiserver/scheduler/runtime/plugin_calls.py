@@ -8,14 +8,20 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import math
+import operator
+import reprlib
 import traceback
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextvars import Context
+from numbers import Real
 from typing import Any
 
 from apiserver.client import TimerClock
 from apiserver.errors import ORDINARY_ERRORS
-from apiserver.scheduler.framework import MAX_NODE_SCORE, Code, Status, error
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
+from apiserver.scheduler.framework import MAX_NODE_SCORE, SKIP, SUCCESS, Code, Status, error
+from apiserver.scheduler.node_to_status import Candidate, Nomination
 from kvcluster.support.process.failed_checks import (
     callback_errors,
     report_bug,
@@ -80,16 +86,78 @@ def call_plugin(name: str, method: Callable[..., Any], *args: Any) -> Any:
 def call_for_status(name: str, method: Callable[..., Any], *args: Any) -> Status:
     """Calls a method that returns a status. Raises PluginFailure."""
     status = call_plugin(name, method, *args)
+    if status is not SUCCESS and status is not SKIP and (problem := _find_status_problem(status)):
+        raise PluginFailure(f"plugin {name}: {name_method(method)} returned {reprlib.repr(status)}, {problem}")
+    result: Status = status
+    return result
+
+
+def name_method(method: Callable[..., Any]) -> str:
+    """Returns the name of a plugin's method. A `functools.partial` or a mock has none."""
+    return getattr(method, "__name__", "a method")
+
+
+def _find_status_problem(status: object) -> str:
+    """Returns why the scheduler could not use a value as a Status, or ""."""
     if not isinstance(status, Status):
-        raise PluginFailure(f"plugin {name}: {method.__name__} returned {status!r}, which is not a Status")
-    return status
+        return "which is not a Status"
+    if not isinstance(status.code, Code):
+        return "whose code is not a Code"
+    if not isinstance(status.reason, str) or not isinstance(status.plugin, str):
+        return "whose reason is not a string"
+    if status.code is Code.WAIT and not (isinstance(status.timeout_s, Real) and 0 <= status.timeout_s < math.inf):
+        return "whose timeout_s is not a number of seconds"
+    if status.allows != () and not _is_tuple_of(PodKey, status.allows):
+        return "whose pods are not the keys of PodInfos"
+    if status.queueing_hints != () and not _is_tuple_of(str, status.queueing_hints):
+        return "whose events are not strings"
+    return ""
+
+
+def _is_tuple_of(item_type: type, items: object) -> bool:
+    return isinstance(items, tuple) and all(isinstance(item, item_type) for item in items)
+
+
+def check_nomination(name: str, nomination: object) -> Nomination:
+    """Returns the result of a `post_filter`. Raises PluginFailure unless it is a valid Nomination or None."""
+    if nomination is None:
+        return Nomination()
+    if isinstance(nomination, Nomination):
+        has_strings = isinstance(nomination.node_name, str | None) and isinstance(nomination.reason, str)
+        if has_strings and _are_pods(nomination.victims) and _are_candidates(nomination.candidates):
+            return nomination
+    expected = "None, or a Nomination with the name of a node, PodInfos as victims, and a string as its reason"
+    raise PluginFailure(f"plugin {name}: post_filter returned {reprlib.repr(nomination)}; expected {expected}")
+
+
+def check_candidates(name: str, candidates: Iterable[object]) -> list[Candidate]:
+    """Returns the result of a `preempt`. Raises PluginFailure unless it consists of valid Candidates."""
+    checked: list[Candidate] = call_plugin(name, list, candidates)
+    if not _are_candidates(checked):
+        raise PluginFailure(f"plugin {name}: preempt returned {reprlib.repr(checked)}; expected some of its candidates")
+    return checked
+
+
+def _are_pods(pods: object) -> bool:
+    return isinstance(pods, tuple | list) and all(isinstance(pod, PodInfo) for pod in pods)
+
+
+def _are_candidates(candidates: object) -> bool:
+    if not isinstance(candidates, tuple | list):
+        return False
+    for candidate in candidates:
+        if not isinstance(candidate, Candidate) or not _are_pods(candidate.victims):
+            return False
+        if not isinstance(candidate.node_name, str) or not isinstance(candidate.violations, Real):
+            return False
+    return True
 
 
 async def await_plugin(callees: Callees, name: str, method: Callable[..., Awaitable[Any]], *args: Any) -> Any:
     """Awaits a method of a plugin. That of a user's plugin may do real I/O, so it holds a virtual clock."""
     if is_own_object(getattr(method, "__self__", None)):
         return await method(*args)
-    with callees.hold(f"{getattr(method, '__name__', 'a method')} of plugin {name}"):
+    with callees.hold(f"{name_method(method)} of plugin {name}"):
         return await method(*args)
 
 
@@ -108,8 +176,8 @@ async def call_async(
     try:
         return await run_in_task(_call_within_limit(clock, callees, name, method, *args), context)
     except StrayCancellationError as cause:
-        log.exception("plugin %s: %s", name, method.__name__)
-        return error(f"plugin {name}: {method.__name__}: {cause}")
+        log.exception("plugin %s: %s", name, name_method(method))
+        return error(f"plugin {name}: {name_method(method)}: {cause}")
 
 
 async def _call_within_limit(
@@ -131,31 +199,35 @@ async def _call_within_limit(
     except asyncio.CancelledError:
         if not is_timed_out:
             raise
-        return error(f"plugin {name}: {method.__name__} took more than {limit_s:g} s")
+        return error(f"plugin {name}: {name_method(method)} took more than {limit_s:g} s")
     except callback_errors() as cause:
         if _is_bug(method, cause):
             report_bug(f"plugin {name}", cause)
         else:
             report_failed_check(cause)
-            log.exception("plugin %s: %s", name, method.__name__)
+            log.exception("plugin %s: %s", name, name_method(method))
         return error(describe_exception(name, method, cause))
     finally:
         timer.cancel()
-    if isinstance(status, Status):
-        is_error = status.code is Code.ERROR
-        reason = f"{plugin_error_prefix(method.__name__, name)}: {status.reason}" if is_error else status.reason
-        return status._replace(plugin=name, reason=reason)
-    return error(f"plugin {name}: {method.__name__} returned {status!r}, which is not a Status")
+    if problem := _find_status_problem(status):
+        return error(f"plugin {name}: {name_method(method)} returned {reprlib.repr(status)}, {problem}")
+    result: Status = status
+    is_error = result.code is Code.ERROR
+    reason = f"{plugin_error_prefix(name_method(method), name)}: {result.reason}" if is_error else result.reason
+    return result._replace(plugin=name, reason=reason)
 
 
-def check_score(name: str, node_name: object, score: object) -> int:
-    """Returns the score. Raises PluginFailure if it is not an integer between 0 and 100."""
-    if not isinstance(score, int):
+def check_score(name: str, node_name: object, score: Any) -> int:
+    """Returns the score as an int. Raises PluginFailure if it is not an integer between 0 and 100."""
+    try:
+        number = operator.index(score)
+    except sync_callback_errors():
         type_name = type(score).__name__
-        raise PluginFailure(f"plugin {name}: score {score!r} of node {node_name} is a {type_name}, but must be an int")
-    if not 0 <= score <= MAX_NODE_SCORE:
-        raise PluginFailure(f"plugin {name}: score {score} of node {node_name} is not between 0 and 100")
-    return score
+        message = f"plugin {name}: score {reprlib.repr(score)} of node {node_name} is a {type_name}, but must be an int"
+        raise PluginFailure(message) from None
+    if not 0 <= number <= MAX_NODE_SCORE:
+        raise PluginFailure(f"plugin {name}: score {number} of node {node_name} is not between 0 and 100")
+    return number
 
 
 def rejection_of(name: str, status: Status, point: str = "filter") -> Status:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
 from typing import Any, get_args
 
+from apiserver.scheduler.events import NODE_AND_POD_EVENTS
 from apiserver.scheduler.extension_points import OptionalExtension, Plugin
 from apiserver.scheduler.runtime.plugin_results import ClusterPlugin
 from kvcluster.support.configuration.argument_types import find_mismatch
@@ -32,10 +33,6 @@ UPSTREAM_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "nor
 ATTRIBUTES = {"events": Sequence[str], "binding_limit_s": float}
 """The types of the optional attributes of a plugin."""
 
-NODE_AND_POD_EVENTS = (
-    "Node/Add", "Node/Update", "Node/UpdateTaint", "Node/Delete", "Pod/Add", "Pod/Update", "Pod/ScaleDown", "Pod/Delete",
-)  # fmt: skip
-"""The events that event_handlers.py sends for nodes and pods."""
 RESOURCE_EVENT = re.compile(
     r"(((?P<group>[a-z0-9.-]+)/)?(?P<version>[a-z0-9-]+)/)?(?P<plural>[a-z0-9-]+)/(Add|Update|Delete)"
 )
@@ -51,7 +48,11 @@ def find_problems(plugin: object) -> Iterator[str]:
     for name in dir(type(plugin)):
         if name.startswith("_") or name in METHODS or not inspect.isroutine(getattr(type(plugin), name, None)):
             continue
-        meant = _find_similar(name)
+        parameters = _list_parameters(getattr(plugin, name))
+        if name == "use" and len(parameters) == 1:
+            yield "has a method 'use', which is never called; request informers in `start(handle)`, from `handle.informers`"
+        # A name that resembles `start`, such as `restart`, says too little.
+        meant = "start" if parameters == ["handle"] else _find_similar(name)
         if meant is not None and meant not in present:
             yield f"has a method {name!r}, which is never called; did you mean {meant!r}? If it is a helper, name it '_{name}'"
     for name in present:
@@ -68,6 +69,13 @@ def find_problems(plugin: object) -> Iterator[str]:
         for arguments in _list_calls(plugin, name):
             if mismatch := find_parameter_mismatch(getattr(plugin, name), arguments):
                 yield f"has a method {name!r}, which {mismatch}"
+
+
+def _list_parameters(method: Callable[..., Any]) -> list[str]:
+    try:
+        return list(inspect.signature(method).parameters)
+    except ValueError:  # a method that is written in C
+        return []
 
 
 def _list_calls(plugin: object, name: str) -> Iterator[Sequence[str]]:
@@ -119,7 +127,7 @@ def _is_resource_event(event: str) -> bool:
 
 def _find_similar(name: str) -> str | None:
     """Returns the known method that differs from this name only in case, underscores, letter order or a typo."""
-    known = {method.replace("_", ""): method for method in METHODS} | UPSTREAM_NAMES
+    known = {method.replace("_", ""): method for method in METHODS if method != "start"} | UPSTREAM_NAMES
     letters = name.replace("_", "").lower()
     similar = [known_name for known_name in known if sorted(known_name) == sorted(letters)]
     similar = similar or get_close_matches(letters, known, n=1, cutoff=MIN_SIMILARITY)

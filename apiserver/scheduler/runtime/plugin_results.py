@@ -235,7 +235,7 @@ class SignedResults(PluginResults):
         call_plugin(self._name, self._normalize, self._state, pod, normalized)
         by_score: dict[int, NodeSet] = {}
         for raw_score, members in by_raw_score.items():
-            add_nodes(by_score, check_score(self._name, raw_score, normalized[raw_score]), members)
+            add_nodes(by_score, check_score(self._name, raw_score, normalized.get(raw_score)), members)
         return by_score
 
     def _compute_scores(self, pod: PodInfo, nodes: list[NodeInfo]) -> list[Any]:
@@ -246,7 +246,9 @@ class SignedResults(PluginResults):
         for node in nodes:
             score = call_plugin(self._name, self._plugin.score, self._state, pod, node)
             if self._normalize is None:
-                check_score(self._name, node.name, score)
+                score = check_score(self._name, node.name, score)
+            else:
+                call_plugin(self._name, hash, score)  # so that the error for a list names the plugin
             scores.append(score)
         return scores
 
@@ -256,7 +258,9 @@ class TrackedResults(PluginResults):
 
     def __init__(self, name: str, tracker: Tracker, cache: Cache) -> None:
         super().__init__()
-        self.is_local = not tracker.filters
+        self.is_local = not call_plugin(
+            name, getattr, tracker, "filters"
+        )  # the error for another object names the plugin
         self._name = name
         self._tracker = tracker
         self._cache = cache
@@ -300,7 +304,9 @@ class TrackedResults(PluginResults):
             call_plugin(self._name, self._tracker.add_node, node)
 
     def _compute_groups(self, nodes: list[NodeInfo]) -> list[Any]:
-        return [call_plugin(self._name, self._tracker.group, node.name) for node in nodes]
+        groups = [call_plugin(self._name, self._tracker.group, node.name) for node in nodes]
+        call_plugin(self._name, hash, tuple(groups))  # so that the error for a list names the plugin
+        return groups
 
     def filter(self, pod: PodInfo, nodes: NodeSet) -> dict[Status, NodeSet]:
         by_status: dict[Status, NodeSet] = {}
@@ -323,10 +329,11 @@ class TrackedResults(PluginResults):
         groups = self._groups.get(nodes, self._compute_groups)
         sizes = {group: members.bit_count() for group, members in groups.items()}
         scores = call_plugin(self._name, self._tracker.score, sizes)
+        scores = {} if scores is None else call_plugin(self._name, dict, scores)
         by_score: dict[int, NodeSet] = {}
         if scores:
             for group, members in groups.items():
-                add_nodes(by_score, check_score(self._name, group, scores[group]), members)
+                add_nodes(by_score, check_score(self._name, group, scores.get(group)), members)
         return by_score
 
 

@@ -9,15 +9,19 @@ Upstream: pkg/scheduler/profile.
 from __future__ import annotations
 
 import importlib
+import logging
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from apiserver.scheduler.cache.pod_info import PodInfo
+from apiserver.scheduler.events import DEFAULT_EVENTS, expand_events
 from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.framework import SUCCESS, Status
-from apiserver.scheduler.runtime.plugin_calls import call_for_status, call_plugin, rejection_of
+from apiserver.scheduler.runtime.plugin_calls import PluginFailure, call_for_status, call_plugin, rejection_of
 from apiserver.scheduler.runtime.plugin_checks import METHODS, find_problems
+
+log = logging.getLogger(__name__)
 
 BUILT_IN = "apiserver.scheduler.plugins."
 
@@ -68,7 +72,8 @@ class SchedulingProfile:
         points: For each extension point, (plugin name, method) in plugin order.
         uncached: The same for the plugins without `sign`, whose results are not cached.
         order: The names of the plugins at the extension points for which an order is given.
-        is_built_in: Whether there are no third-party plugins.
+        third_party: The names of the third-party plugins.
+        is_built_in: Whether there are none.
         caches_third_party_results: Whether a third-party plugin has `sign`.
     """
 
@@ -91,6 +96,8 @@ class SchedulingProfile:
         self.normalizers: dict[str, Callable[..., None]] = {}
         # For each plugin, the events that it waits for, each with its hint if it has one.
         self._events: dict[str, dict[str, Callable[..., bool] | None]] = {}
+        self._object_hints: dict[str, Callable[..., bool]] = {}
+        self.third_party: set[str] = set()
         self.is_built_in = all(is_built_in(plugin) for plugin, _ in self.plugins)
         self.caches_third_party_results = any(
             hasattr(plugin, "sign") and not is_built_in(plugin) for plugin, _ in self.plugins
@@ -124,7 +131,12 @@ class SchedulingProfile:
             self.points[point].append((name, method))
             if "sign" not in methods:
                 self.uncached[point].append((name, method))
-        events = getattr(plugin, "events", ("*",))
+        events = getattr(plugin, "events", DEFAULT_EVENTS)
+        if not is_built_in(plugin):
+            self.third_party.add(name)
+            events = expand_events(events)
+        if "queueing_hint" in methods:
+            self._object_hints[name] = methods["queueing_hint"]
         self._events[name] = hints = dict.fromkeys(events)
         if is_built_in(plugin):  # a subclass may filter by other rules, so the hints that it inherits are not used
             for event in events:
@@ -154,14 +166,29 @@ class SchedulingProfile:
         events = [event.rpartition("/")[0] for plugin, _ in self.plugins for event in getattr(plugin, "events", ())]
         return [resource for resource in dict.fromkeys(events) if resource not in ("", "Node", "Pod")]
 
-    def queueing_hint(self, event: str, *objects: Any) -> bool:
-        """Returns whether a change of an object other than a node or pod may make a rejected pod schedulable."""
-        for plugin, _ in self.plugins:
-            if event in getattr(plugin, "events", ()):
-                method = getattr(plugin, "queueing_hint", None)
-                if method is None or call_plugin(plugin.name, method, event, *objects):
-                    return True
-        return False
+    def has_event(self, event: str) -> bool:
+        """Returns whether any plugin waits for the event."""
+        return any(event in events for events in self._events.values())
+
+    def find_helped(self, event: str, *objects: Any) -> list[str]:
+        """Returns the plugins whose rejections a change of an object other than a node or pod may have ended."""
+        helped = []
+        for name, events in self._events.items():
+            if event not in events:
+                continue
+            hint = self._object_hints.get(name)
+            try:
+                if hint is None or call_plugin(name, bool, call_plugin(name, hint, event, *objects)):
+                    helped.append(name)
+            except PluginFailure as failure:  # as upstream, a retry too many is better than a pod that waits
+                log.warning("%s", failure)
+                helped.append(name)
+        return helped
+
+    def is_helped(self, rejected_by: Collection[str], event: str, helped: Collection[str]) -> bool:
+        """Returns whether an event may help a pod that waits for it, given the result of `find_helped`."""
+        registered = [name for name in rejected_by if event in self._events.get(name, ())]
+        return not registered or any(name in helped for name in registered)
 
     def may_help(self, pod: PodInfo, rejected_by: Collection[str], event: str, old: object, new: object) -> bool:
         """Returns whether a change of a node or of an assigned pod may help a pod that waits for this event.
@@ -179,8 +206,14 @@ class SchedulingProfile:
         return not is_examined  # the event was not among a plugin's `events`, but in the status that it has returned
 
     def events_of(self, names: Iterable[str]) -> list[str]:
-        """Returns the cluster events that retry a pod rejected by these plugins. A plugin without `events` adds "*"."""
-        return list(dict.fromkeys(event for name in names for event in self._events.get(name, ())))
+        """Returns the cluster events that retry a pod rejected by these plugins, or by the scheduler itself."""
+        return list(dict.fromkeys(event for name in names for event in self._events.get(name, DEFAULT_EVENTS)))
+
+    def events_of_status(self, status: Status) -> tuple[str, ...]:
+        """Returns the events that a rejection names, or none if those of its plugin count."""
+        if status.plugin in self.third_party:
+            return tuple(expand_events(status.queueing_hints))
+        return status.queueing_hints
 
 
 def _in_order(methods: list[tuple[str, Callable[..., Any]]], names: list[str]) -> list[tuple[str, Callable[..., Any]]]:

@@ -15,10 +15,15 @@ from collections.abc import Callable, Hashable
 from contextvars import copy_context
 from queue import Empty, SimpleQueue
 from threading import Thread
+from types import FrameType
 from typing import Any
 
-from apiserver.scheduler.runtime.plugin_calls import PluginFailure, call_plugin
+from apiserver.scheduler.runtime.plugin_calls import PluginFailure, call_plugin, name_method
 from kvcluster.support.process.failed_checks import sync_callback_errors
+from kvcluster.support.process.user_code import is_in_debugger
+
+DEBUGGER_CHECK_S = 0.25
+"""How often a slow call is checked for a debugger. A person stays at a breakpoint for longer."""
 
 
 class _Worker:
@@ -42,13 +47,31 @@ class _Worker:
             except sync_callback_errors() as error:
                 self.results.put((None, error))
 
+    def wait(self, limit_s: float) -> tuple[Any, BaseException | None]:
+        """Returns the next result. Raises Empty after `limit_s`, without the time for which a debugger holds the thread."""
+        remaining_s = limit_s
+        while True:
+            step_s = min(remaining_s, DEBUGGER_CHECK_S)
+            try:
+                return self.results.get(timeout=step_s)
+            except Empty:
+                if is_in_debugger(self._find_frame()):
+                    remaining_s = max(limit_s, DEBUGGER_CHECK_S)
+                elif (remaining_s := remaining_s - step_s) <= 0:
+                    raise
+
+    def _find_frame(self) -> FrameType | None:
+        return sys._current_frames().get(self.thread.ident or 0)
+
     def abandon(self) -> str:
         """Lets the thread exit after its current function. Returns the plugin and method that it is running."""
-        frame = sys._current_frames().get(self.thread.ident or 0)
+        frame = self._find_frame()
         while frame is not None and frame.f_code is not call_plugin.__code__:
             frame = frame.f_back
         self.tasks.put(None)
-        return f"{frame.f_locals['name']}: {frame.f_locals['method'].__name__}" if frame is not None else "(unknown)"
+        return (
+            f"{frame.f_locals['name']}: {name_method(frame.f_locals['method'])}" if frame is not None else "(unknown)"
+        )
 
 
 class Watchdog:
@@ -68,7 +91,7 @@ class Watchdog:
         limit_s = self._limit_s / 2 ** self._hung[pod]
         worker.tasks.put((function, arguments))
         try:
-            result, error = worker.results.get(timeout=limit_s)
+            result, error = worker.wait(limit_s)
         except Empty:
             self._worker = None
             self._hung[pod] += 1

@@ -1,22 +1,20 @@
-"""Offline informers and ResourceClaims for the scheduler simulation, which has no API server or controllers."""
+"""ResourceClaims for the scheduler simulation, which has no API server or controllers."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import count, islice
-from typing import TYPE_CHECKING, Any, cast
+from itertools import islice
+from typing import TYPE_CHECKING, cast
 
-import apiserver.objects.kinds as kinds  # lazy package: a running scheduler does not need the kinds
-from apiserver.client import Client, InformerFactory
 from apiserver.objects import api
-from apiserver.objects.meta import AnyObject, Object
+from apiserver.objects.meta import Object
 from apiserver.objects.placement.resource_claims import claim_names, pod_claims, reservation
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.dra.device_claims import allocation_of
 from apiserver.scheduler.framework import CycleState
 from apiserver.scheduler.plugins import DynamicResources
-from apiserver.scheduler.runtime.profile import SchedulingProfile
+from apiserver.scheduler.simulation.offline import OfflineInformers
 
 if TYPE_CHECKING:
     from apiserver.scheduler.dra.device_search import DeviceSearch
@@ -29,39 +27,6 @@ Each costs a search, and a sample is enough to find the frequent reasons.
 """
 MAX_LINES = 3
 """The reasons shown for a pod. Rarer ones are omitted, so that the message stays readable."""
-
-
-def fill_informers(profile: SchedulingProfile, objects: Iterable[AnyObject]) -> InformerFactory:
-    """Calls the profile's `use` methods, and fills the informers with objects, which need apiVersion and kind.
-
-    Objects that no plugin uses are ignored. `informer(resource).apply("MODIFIED", object)` changes an object later.
-    """
-    informers = InformerFactory(cast(Client, None))  # never run, so they need no server
-    for _, use in profile.points["use"]:
-        use(informers)
-    by_resource: dict[tuple[str, ...], list[Any]] = {}
-    for manifest in objects:
-        by_resource.setdefault(_resource_of(manifest), []).append(manifest)
-    for informer in informers:
-        informer.replace(by_resource.get(informer.resource, []), "")
-    return informers
-
-
-def find_unread(objects: Iterable[Object], factories: Iterable[InformerFactory]) -> list[Object]:
-    """Returns the objects that neither an informer nor `generate_claims` reads."""
-    read: set[tuple[str, ...]] = {informer.resource for informers in factories for informer in informers}
-    return [
-        manifest
-        for manifest in objects
-        if _resource_of(manifest) not in read and manifest.get("kind") != "ResourceClaimTemplate"
-    ]
-
-
-def _resource_of(manifest: AnyObject) -> tuple[str, ...]:
-    """Returns the group, version and plural of a built-in object, or ()."""
-    group, _, version = manifest.get("apiVersion", "v1").rpartition("/")
-    resource = kinds.catalog.find_kind(group, version, manifest.get("kind", ""))
-    return () if resource is None else (group, version, resource.plural)
 
 
 def generate_claims(pods: Iterable[api.Pod], others: Iterable[Object]) -> tuple[list[api.Pod], list[api.ResourceClaim]]:
@@ -121,40 +86,32 @@ def _claim_for(pod: api.Pod, name: str, template: api.ResourceClaimTemplate) -> 
     }
 
 
-class SimulatedClaims:
-    """Updates ResourceClaims in the informer, as the scheduler and the controllers would."""
+def allocate_claims(informers: OfflineInformers, state: CycleState, pod: PodInfo) -> list[str]:
+    """Allocates the devices that DynamicResources reserved for the pod. Returns the devices, as "pool/device"."""
+    search: DeviceSearch | None = state.get(DynamicResources.name)
+    if search is None:
+        return []
+    decided = {claim["metadata"]["uid"]: claim for claim in search.decided}
+    for claim in search.claims:
+        current = informers.find(api.RESOURCE_CLAIMS, pod.key.namespace, claim["metadata"]["name"]) or claim
+        status = decided.get(claim["metadata"]["uid"], current).get("status") or {}
+        reserved_for = [*(status.get("reservedFor") or ()), reservation(pod.pod)]
+        informers.write(api.RESOURCE_CLAIMS, {**claim, "status": {**status, "reservedFor": reserved_for}})
+    allocations = map(
+        allocation_of, {**{claim["metadata"]["uid"]: claim for claim in search.claims}, **decided}.values()
+    )
+    results = [
+        result for allocation in allocations if allocation for result in allocation["devices"].get("results") or ()
+    ]
+    return [f"{result['pool']}/{result['device']}" for result in results]
 
-    def __init__(self, informers: InformerFactory) -> None:
-        self._claims = informers.informer(api.RESOURCE_CLAIMS)
-        self._versions = count(2**60)  # newer than those of a real cluster
 
-    def bind(self, state: CycleState, pod: PodInfo) -> list[str]:
-        """Allocates the devices that DynamicResources reserved for the pod. Returns the devices, as "pool/device"."""
-        search: DeviceSearch | None = state.get(DynamicResources.name)
-        if search is None:
-            return []
-        decided = {claim["metadata"]["uid"]: claim for claim in search.decided}
-        for claim in search.claims:
-            status = decided.get(claim["metadata"]["uid"], claim)["status"]
-            self._write(claim, {**status, "reservedFor": [*(status.get("reservedFor") or ()), reservation(pod.pod)]})
-        allocations = map(
-            allocation_of, {**{claim["metadata"]["uid"]: claim for claim in search.claims}, **decided}.values()
-        )
-        results = [
-            result for allocation in allocations if allocation for result in allocation["devices"].get("results") or ()
-        ]
-        return [f"{result['pool']}/{result['device']}" for result in results]
-
-    def free(self, pod: PodInfo) -> None:
-        """Deallocates the claims of a pod that is rescheduled."""
-        for name in claim_names(pod.pod):
-            claim = self._claims.get(name, pod.key.namespace)
-            if claim is not None:
-                self._write(claim, {})
-
-    def _write(self, claim: api.ResourceClaim, status: api.ResourceClaimStatus) -> None:
-        metadata: api.ObjectMeta = {**claim["metadata"], "resourceVersion": str(next(self._versions))}
-        self._claims.apply("MODIFIED", {**claim, "metadata": metadata, "status": status})
+def free_claims(informers: OfflineInformers, pod: PodInfo) -> None:
+    """Deallocates the claims of a pod that is rescheduled."""
+    for name in claim_names(pod.pod):
+        claim = informers.find(api.RESOURCE_CLAIMS, pod.key.namespace, name)
+        if claim is not None:
+            informers.write(api.RESOURCE_CLAIMS, {**claim, "status": {}})
 
 
 def explain_devices(state: CycleState, nodes: Iterable[NodeInfo]) -> list[str]:

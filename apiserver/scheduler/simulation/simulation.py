@@ -3,37 +3,40 @@
     for placement in simulate(nodes, pods):
         print(placement.pod, placement.node, placement.why)
 
-Pods are placed in the order of their priority, as by the scheduler. Victims of preemption are removed at once, and placed again
-after all other pods.
+It runs the scheduler itself (simulated_scheduler.py) on a virtual clock, with all pods pending at the start. Victims of
+preemption are removed at once, and become pending again when the scheduler is idle.
 """
 
 from __future__ import annotations
 
-from collections import deque
+import asyncio
+from collections import Counter
 from collections.abc import Collection, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from copy import deepcopy
-from random import Random
-from typing import Literal, NamedTuple, cast
+from typing import Any, Literal, NamedTuple, cast
 
+from apiserver.client import resource_name
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects import api
-from apiserver.objects.meta import AnyObject, Object
+from apiserver.objects.meta import Object, format_time
 from apiserver.objects.placement.resources import default_requests, resource_list_of
-from apiserver.scheduler.cache.cache import Cache
+from apiserver.objects.placement.volumes import pvc_name_of
 from apiserver.scheduler.cache.node_info import NodeInfo
-from apiserver.scheduler.cache.pod_info import PodInfo
+from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.config.config import SchedulerConfig
-from apiserver.scheduler.cycle.cycle import SchedulingCycle
 from apiserver.scheduler.plugins import DynamicResources
-from apiserver.scheduler.profile_builder import build_profiles
-from apiserver.scheduler.runtime.plugin_calls import call_plugin
-from apiserver.scheduler.simulation.simulated_claims import (
-    SimulatedClaims,
-    explain_devices,
-    fill_informers,
-    find_unread,
-    generate_claims,
-)
+from apiserver.scheduler.simulation.offline import ResourceKey, find_resources
+from apiserver.scheduler.simulation.simulated_claims import explain_devices, free_claims, generate_claims
+from apiserver.scheduler.simulation.simulated_scheduler import Outcome, SimulatedScheduler, make_pending
+from kvcluster.support.process.tasks import race
+from kvcluster.support.timing.virtual_clock import VirtualClock
+
+STEP_S = 10.0
+"""The virtual seconds after which a simulation checks whether it is over. It is the default maximum backoff."""
+MAX_WAIT_S = 86_400.0
+"""A longer timeout of a Permit plugin counts as no timeout, because a plugin's timers run throughout the wait."""
 
 
 class Placement(NamedTuple):
@@ -62,6 +65,7 @@ class Simulation:
         pods: The Pod objects, both pending and bound.
         config: The profiles and plugins. Defaults to kube-scheduler's default profile.
         others: Other objects that plugins read, such as PVCs, PersistentVolumes, PodDisruptionBudgets or Namespaces.
+            A custom resource needs its CRD among them.
             Without PVCs, the pods' volumes are ignored. Without ResourceSlices, their devices are ignored.
         reschedule: Also reschedules bound pods, except those of DaemonSets.
         version: The Kubernetes version whose rules apply.
@@ -85,96 +89,183 @@ class Simulation:
         reschedule: bool = False,
         version: str = DEFAULT_VERSION,
     ) -> None:
+        self._config = config or SchedulerConfig()
         self._features = find_features(version)
+        self._clock = VirtualClock("manual")
+        self._placements: list[Placement] | None = None
+        self._others = list(zip(find_resources(others), others, strict=True))
+        self._names: dict[str, str] = {}
+        """The given name of each pod that needs another one here, because an earlier pod has that name."""
         with using_features(self._features):
-            self._load(nodes, pods, config or SchedulerConfig(), others, reschedule)
+            self._load(nodes, pods, others, reschedule, version)
 
     def _load(
         self,
         nodes: Iterable[api.Node | Object],
         pods: Iterable[api.Pod | Object],
-        config: SchedulerConfig,
         others: Collection[Object],
         reschedule: bool,
+        version: str,
     ) -> None:
-        self._cache = Cache(adds_topology_labels=self._features.enabled["PodTopologyLabelsAdmission"])
-        rng = Random(config.seed)
-        profiles = build_profiles(config, None)
-        self._cycles = {
-            name: SchedulingCycle(profile, self._cache, rng.randrange) for name, profile in profiles.items()
-        }
         # A user's dicts get their types here.
         given_nodes, given_pods = cast(list[api.Node], list(nodes)), cast(Iterable[api.Pod], pods)
-        defaulted, claims = generate_claims(
-            [_with_defaults(pod, number) for number, pod in enumerate(given_pods)], others
-        )
-        objects: list[AnyObject] = [*({**node, "kind": "Node"} for node in given_nodes), *others, *claims]
-        self._profiles = profiles
-        informers = [fill_informers(profile, objects) for profile in profiles.values()]
-        self._ignored = find_unread(others, informers)
-        self._claims = SimulatedClaims(informers[0])
-        for node in given_nodes:
-            self._cache.set_node(node)
-        infos = [PodInfo(pod) for pod in defaulted]
-        infos = [info for info in infos if not info.is_finished]
+        created = format_time(self._clock.now_s())
+        defaulted = [_with_defaults(pod, number, created) for number, pod in enumerate(given_pods)]
+        self._rename_duplicates(defaulted)
         if not any(manifest.get("kind") == "PersistentVolumeClaim" for manifest in others):
-            for info in infos:
-                info.claims = ()
-        staying = [info for info in infos if info.node_name and not (reschedule and info.owner_kind != "DaemonSet")]
+            defaulted = list(map(_without_pvcs, defaulted))
+        defaulted, claims = generate_claims(defaulted, others)
+
+        # The pods are parsed here, so that an invalid one raises an error. An informer would only log it.
+        loaded_pods, staying, rescheduled = [], [], []
+        self._to_place: dict[PodKey, PodInfo] = {}
+        for pod in defaulted:
+            info = PodInfo(pod)
+            is_active = not info.is_finished and not info.is_terminating
+            if info.node_name and reschedule and is_active and info.owner_kind != "DaemonSet":
+                rescheduled.append(info)
+                pod = make_pending(pod)
+            elif info.node_name:
+                staying.append(info)
+            if is_active:
+                self._to_place[info.key] = info
+            loaded_pods.append(pod)
+
+        objects: dict[ResourceKey, list[Any]] = {
+            resource_name(api.NODES): given_nodes,
+            resource_name(api.PODS): loaded_pods,
+            resource_name(api.RESOURCE_CLAIMS): list(claims),
+        }
+        for resource, manifest in self._others:
+            if resource and resource not in (resource_name(api.NODES), resource_name(api.PODS)):
+                objects.setdefault(resource, []).append(manifest)
+        self._scheduler = SimulatedScheduler(self._config, self._clock, version, objects)
+        for info in rescheduled:
+            free_claims(self._scheduler.informers, info)
+        for node in given_nodes:
+            self._scheduler.cache.set_node(node)
         for info in staying:
-            self._cache.set_pod(info)
-        stays = {info.key for info in staying}
-        free = [info.without_node() for info in infos if info.key not in stays]
-        for info in free if reschedule else ():
-            self._claims.free(info)
-        self._waiting = deque(sorted(free, key=lambda info: -info.priority))
+            self._scheduler.cache.set_pod(info)
+
+    def _rename_duplicates(self, pods: list[api.Pod]) -> None:
+        """Lets a caller pass one manifest many times. The pods' metadata is our own copy."""
+        uses: Counter[str] = Counter()
+        for pod in pods:
+            metadata = pod["metadata"]
+            name = f"{metadata['namespace']}/{metadata['name']}"
+            uses[name] += 1
+            if uses[name] > 1:
+                metadata["name"] += f"~{uses[name]}"
+                metadata["uid"] += f"~{uses[name]}"
+                self._names[f"{metadata['namespace']}/{metadata['name']}"] = name
 
     @property
     def nodes(self) -> list[NodeInfo]:
         """The nodes with their current pods."""
-        return list(self._cache.nodes.values())
+        return list(self._scheduler.cache.nodes.values())
 
     @property
     def ignored(self) -> list[Object]:
-        """The objects among `others` that no plugin reads, such as ConfigMaps and Deployments."""
-        return list(self._ignored)
+        """The objects among `others` that no plugin reads, such as ConfigMaps and Deployments. It runs the simulation."""
+        self.run()
+        return [
+            manifest
+            for resource, manifest in self._others
+            if not self._scheduler.informers.is_read(resource) and manifest.get("kind") != "ResourceClaimTemplate"
+        ]
 
     def run(self) -> list[Placement]:
-        """Schedules all pending pods, and returns their placements in order. A preempted pod is scheduled again."""
-        placements = []
-        with using_features(self._features):
-            while self._waiting:
-                placements.append(self._place(self._waiting.popleft()))
-        return placements
+        """Schedules all pending pods, and returns their placements in order. A preempted pod is scheduled again.
 
-    def _place(self, pod: PodInfo) -> Placement:
-        cycle = self._cycles.get(pod.scheduler_name)
-        if cycle is None:
-            return Placement(pod.name, "", f"no profile is named {pod.scheduler_name}", {})
-        if pod.gates:
-            return Placement(pod.name, "", "blocked by scheduling gates", {})
-        decision = cycle.schedule_pod(pod)
-        why = decision.reason
-        if decision.nomination.victims:
-            victims = decision.nomination.victims
-            for victim in victims:
-                self._cache.remove_pod(victim.key)
-                self._claims.free(victim)
-                self._waiting.append(victim.without_node())
-            decision = cycle.schedule_pod(pod)
-            why = f"preempted {', '.join(victim.name for victim in victims)}"
-        if decision.node_name is None:
-            if DynamicResources.name in decision.rejected_by:
-                why = "\n".join([why, *explain_devices(decision.state, self.nodes)])
-            return Placement(pod.name, "", why, {})
-        scores = cycle.explain(pod, decision.node_name)
-        chosen = scores.pop(decision.node_name)
-        self._cache.assume(pod, decision.node_name)
-        for name, method in self._profiles[pod.scheduler_name].points["reserve"]:
-            call_plugin(name, method, decision.state, pod, decision.node_name)
-        devices = tuple(self._claims.bind(decision.state, pod))
-        all_scores = {decision.node_name: chosen, **scores}
-        return Placement(pod.name, decision.node_name, why or _compare(chosen, scores), all_scores, devices)
+        It blocks, also inside a running event loop. A second call returns the same placements.
+        """
+        if self._placements is None:
+            try:
+                asyncio.get_running_loop()
+            except RuntimeError:
+                has_loop = False
+            else:
+                has_loop = True
+            if has_loop:  # a thread can run only one
+                with ThreadPoolExecutor(1, "simulation") as pool:
+                    self._placements = pool.submit(copy_context().run, self._run_in_own_loop).result()
+            else:
+                self._placements = self._run_in_own_loop()
+        return list(self._placements)
+
+    def _run_in_own_loop(self) -> list[Placement]:
+        async def simulate() -> list[Placement]:
+            placements = await race(self._scheduler.run(), self._drive(), expected=(Exception,))
+            assert placements is not None, "the scheduler runs until it is cancelled"
+            return placements
+
+        with using_features(self._features), asyncio.Runner(loop_factory=self._clock.new_event_loop) as runner:
+            return runner.run(simulate())
+
+    async def _drive(self) -> list[Placement]:
+        """Lets the virtual time pass until no further pod can be expected to get a node."""
+        scheduler, clock = self._scheduler, self._clock
+        await scheduler.is_watching.wait()
+        progress, progress_s = scheduler.progress, clock.monotonic_s()
+        while True:
+            await clock.advance(0)
+            if scheduler.recreate_victims():
+                continue
+            if scheduler.progress != progress:
+                progress, progress_s = scheduler.progress, clock.monotonic_s()
+            is_quiet = clock.monotonic_s() - progress_s >= self._find_patience_s()
+            if not len(scheduler.queue) or (is_quiet and not scheduler.calls_in_progress):
+                return self._list_placements()
+            await clock.advance(STEP_S)
+
+    def _find_patience_s(self) -> float:
+        """Returns for how long after the last binding or eviction a pending pod may still get a node."""
+        scheduler, config = self._scheduler, self._config
+        if all(profile.is_built_in for profile in scheduler.profiles.values()):
+            return 2 * config.max_backoff_s if scheduler.queue.counts()["backoff"] else 0.0
+        # A plugin may depend on the time. So each pod gets its retry without an event, and each wait in `permit` can end.
+        retry_s = config.max_unschedulable_s + 2 * config.max_backoff_s
+        return min(retry_s + 2 * scheduler.longest_wait_s, MAX_WAIT_S)
+
+    def _list_placements(self) -> list[Placement]:
+        scheduler = self._scheduler
+        for key in self._to_place:  # such as the pods that never entered the queue
+            pod = scheduler.informers.find(api.PODS, key.namespace, key.name)
+            if pod is not None and not pod["spec"].get("nodeName"):
+                scheduler.find_outcome(key)
+        return [self._build_placement(outcome) for outcome in scheduler.outcomes]
+
+    def _name(self, key: PodKey) -> str:
+        name = f"{key.namespace}/{key.name}"
+        return self._names.get(name, name)
+
+    def _build_placement(self, outcome: Outcome) -> Placement:
+        if not outcome.node_name:
+            return Placement(self._name(outcome.key), "", self._explain_pending(outcome), {})
+        if outcome.victims:
+            why = f"preempted {', '.join(map(self._name, outcome.victims))}"
+        else:
+            others = dict(outcome.scores)
+            why = _compare(others.pop(outcome.node_name), others)
+        return Placement(self._name(outcome.key), outcome.node_name, why, outcome.scores, outcome.devices)
+
+    def _explain_pending(self, outcome: Outcome) -> str:
+        scheduler, pod = self._scheduler, self._to_place[outcome.key]
+        if pod.scheduler_name not in scheduler.profiles:
+            return f"no profile is named {pod.scheduler_name}"
+        queued = scheduler.queue.find(outcome.key)
+        if queued is not None and queued.gated_by[0]:
+            if queued.gated_by[0] == "SchedulingGates":
+                return "blocked by scheduling gates"
+            return scheduler.explain_hold(outcome.key) or queued.gated_by[1]
+        if scheduler.is_waiting(outcome.key):
+            return f"still waiting for a permit of {', '.join(outcome.waits_for)}"
+        rejection = outcome.rejection
+        if rejection is None:
+            return "the simulation ended before its first attempt"
+        if DynamicResources.name in rejection.rejected_by:
+            return "\n".join([rejection.reason, *explain_devices(rejection.state, self.nodes)])
+        return rejection.reason
 
 
 def simulate(
@@ -185,6 +276,9 @@ def simulate(
     version: str = DEFAULT_VERSION,
 ) -> list[Placement]:
     """Schedules pods offline, with the decisions of the real scheduler. Use it to test a plugin or plan capacity.
+
+    Pods never finish, and backoffs and timeouts take no real time. It contacts extenders, but calls no `pre_bind`, `bind` or
+    `post_bind` of a plugin, and no `bind` of an extender.
 
     Args:
         nodes: The Node objects.
@@ -214,9 +308,21 @@ def _compare(chosen: dict[str, int], others: dict[str, dict[str, int]]) -> str:
     return f"better than {name}: {', '.join(changes)}"
 
 
-def _with_defaults(pod: api.Pod, number: int) -> api.Pod:
-    """Applies the server's defaults: namespace, UID, name, and the requests of containers with limits."""
-    metadata: api.ObjectMeta = {"namespace": "default", "uid": f"pod-{number}", **pod["metadata"]}
+def _without_pvcs(pod: api.Pod) -> api.Pod:
+    if not pod["spec"].get("volumes"):
+        return pod
+    volumes = [volume for volume in pod["spec"]["volumes"] if not pvc_name_of(volume, pod["metadata"]["name"])]
+    return {**pod, "spec": {**pod["spec"], "volumes": volumes}}
+
+
+def _with_defaults(pod: api.Pod, number: int, created: str) -> api.Pod:
+    """Applies the server's defaults: namespace, UID, name, time of creation, and the requests of containers with limits."""
+    metadata: api.ObjectMeta = {
+        "namespace": "default",
+        "uid": f"pod-{number}",
+        "creationTimestamp": created,
+        **pod["metadata"],
+    }
     metadata.setdefault("name", metadata.get("generateName", "pod-") + str(number))
     spec: api.PodSpec = {**(pod.get("spec") or {})}
     fields: tuple[Literal["initContainers", "containers"], ...] = ("initContainers", "containers")

@@ -144,6 +144,8 @@ class InProcessTransport:
             client must not change them. This saves time and memory for clients that cache everything.
         running: While this event is not set, new requests and watch events wait, as if SIGSTOP had stopped the client.
             Only the cluster's own components have one.
+        explain_held_pod: Says which plugin of the cluster's scheduler keeps a pod out of its queue, or returns "".
+            The API does not show that, so the diagnosis asks here.
     """
 
     pipeline: Pipeline | PipelineSwitch
@@ -152,6 +154,7 @@ class InProcessTransport:
     _: KW_ONLY
     shares_objects: bool = False
     running: asyncio.Event | None = None
+    explain_held_pod: Callable[[Any], str] | None = None
     _deadlines: _Deadlines = field(default_factory=_Deadlines, init=False)
 
     async def _handle(

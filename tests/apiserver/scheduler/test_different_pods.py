@@ -109,14 +109,14 @@ def test_pods_share_the_results_of_a_plugin_that_does_not_read_their_differences
 
 
 def test_an_error_of_a_plugin_is_not_cached():
-    statuses = iter([error("not yet"), SUCCESS])
+    statuses = iter([error("not yet"), SUCCESS, SUCCESS])
 
     class Flaky(Recording):
         def filter(self, state, pod, node):
             return next(statuses)
 
-    first, second = simulate(make_nodes(1), [make_pod("a"), make_pod("b")], SchedulerConfig(plugins=[Flaky()]))
-    assert (first.why, second.node) == ('running "Recording" filter plugin: not yet', "n0")
+    placements = simulate(make_nodes(1), [make_pod("a"), make_pod("b")], SchedulerConfig(plugins=[Flaky()]))
+    assert [(placement.pod, placement.node) for placement in placements] == [("default/b", "n0"), ("default/a", "n0")]
 
 
 class ZoneTracker:

@@ -25,7 +25,7 @@ from apiserver.scheduler.plugins import (
     TaintToleration,
 )
 from apiserver.scheduler.runtime.profile import SchedulingProfile
-from apiserver.scheduler.simulation.simulated_claims import fill_informers
+from tests.apiserver.scheduler.informers import fill_informers
 from tests.helpers import builders
 from tests.helpers.call_counter import CountedCalls
 

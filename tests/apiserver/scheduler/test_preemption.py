@@ -11,7 +11,7 @@ from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cycle.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.runtime.profile import SchedulingProfile
-from apiserver.scheduler.simulation.simulated_claims import fill_informers
+from tests.apiserver.scheduler.informers import fill_informers
 from tests.helpers import builders
 
 

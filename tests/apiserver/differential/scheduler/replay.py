@@ -17,8 +17,8 @@ from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.pod_info import nomination_of
 from apiserver.scheduler.cycle.cycle import SchedulingCycle
 from apiserver.scheduler.profile_builder import build_profiles
-from apiserver.scheduler.simulation.simulated_claims import fill_informers
 from tests.apiserver.differential.scheduler.decisions import Decision, compare
+from tests.apiserver.scheduler.informers import fill_informers
 
 VERSION = "1.34"
 

@@ -110,11 +110,12 @@ class LeaderElector:
         leading = work.start(run_leader(), f"leader of {self._name}")
         renewing = renewals.start(self._renew(), f"leadership of {self._name}")
         try:
-            await asyncio.wait([leading, renewing], return_when=asyncio.FIRST_COMPLETED)
-            has_finished = leading.done()
-            if not has_finished:
-                leading.cancel()
-                await work.wait()  # the caller may run the work again, and the two must not overlap
+            try:
+                await asyncio.wait([leading, renewing], return_when=asyncio.FIRST_COMPLETED)
+                has_finished = leading.done()
+            finally:
+                leading.cancel()  # only here, because a second cancellation would interrupt its cleanup
+            await work.wait()  # the caller may run the work again, and the two must not overlap
         except asyncio.CancelledError:
             on_error = partial(log.warning, "the leader of %s failed after its cancellation: %r", self._name)
             raise
@@ -125,11 +126,9 @@ class LeaderElector:
         return has_finished
 
     async def _step_down(self, leading: asyncio.Task[None], renewing: asyncio.Task[None]) -> None:
-        """Stops the work, then the renewals, and releases the Lease unless it was lost or the work goes on."""
+        """Waits for the work, stops the renewals, and releases the Lease unless it was lost or the work goes on."""
         try:
             if not leading.done():
-                if not leading.cancelling():
-                    leading.cancel()
                 await race(asyncio.wait([leading]), self._clock.sleep(STOP_TIMEOUT_S))
         finally:
             is_lost = renewing.done() and not renewing.cancelled()

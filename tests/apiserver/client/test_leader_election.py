@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import anyio
 import pytest
@@ -103,6 +104,24 @@ async def test_a_cancelled_leader_keeps_its_lease_while_its_work_stops(
     renewed_at = read_lease()["renewTime"]
     await eventually(has_stopped.is_set, step_s=0.5)
     assert read_lease()["renewTime"] == renewed_at and not elector.is_leader
+
+
+async def test_a_cancellation_reaches_work_that_has_suppressed_an_earlier_one(client, api, clock, eventually):
+    has_started = asyncio.Event()
+
+    async def lead() -> None:
+        # Before Python 3.13, a TaskGroup whose child has failed leaves its task in the same state.
+        asyncio.current_task().cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        has_started.set()
+        await clock.sleep(60)
+
+    task = asyncio.create_task(LeaderElector(client, "boss", "a", clock=clock).run(lead))
+    await eventually(has_started.is_set, step_s=0.5)
+    task.cancel()
+    await eventually(task.done, step_s=0.5)
+    assert api.one("leases", "boss", "kube-system")["spec"]["holderIdentity"] == ""
 
 
 @pytest.mark.parametrize(("code", "warnings"), [(403, 1), (409, 0)])

@@ -35,6 +35,7 @@ from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import report_bug, report_failed_check, sync_callback_errors
 from kvcluster.support.process.tasks import FirstFailure, Tasks
 from kvcluster.support.process.user_code import is_called_by_user, is_raised_by_own_code, running_user_code
+from kvcluster.support.timing.holds import copy_context_without_call, waiting_for_clock
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
@@ -272,7 +273,8 @@ class Informer(Generic[ObjectT]):
 
     async def synced(self) -> None:
         """Waits until the initial list is in the cache and the handlers have seen it."""
-        await self._synced.wait()
+        with waiting_for_clock():  # the list may lag
+            await self._synced.wait()
         self._check()
 
     def _check(self) -> None:
@@ -522,7 +524,8 @@ class InformerFactory:
         await self.stop()
 
     def _start(self, key: tuple[Any, ...], informer: Informer) -> None:
-        self._tasks[key] = self._owner.keep_running(informer.run, f"informer {informer.resource}", clock=self._clock)
+        start = partial(self._owner.keep_running, informer.run, f"informer {informer.resource}", clock=self._clock)
+        self._tasks[key] = copy_context_without_call().run(start)  # a reconcile may request an informer
 
 
 def _fail_informers(informers: Iterable[Informer], failure: FirstFailure, error: Exception) -> None:

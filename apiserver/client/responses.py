@@ -13,6 +13,7 @@ from apiserver.client.transport import LineStream, TransportResponse
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.timing.holds import copy_context_without_call, waiting_for_clock
 
 
 class WatchEvent(NamedTuple):
@@ -67,8 +68,10 @@ class WatchStream:
         # A cancellation would end the generators of the transport. So a task reads, and keeps its event for the next call.
         while self._reading is None or not self._reading.done():
             if self._reading is None:
-                self._reading = self._tasks.start(_read_next(self._events), "read of a watch")
-            await asyncio.wait([self._reading])
+                context = copy_context_without_call()
+                self._reading = self._tasks.start(_read_next(self._events), "read of a watch", context=context)
+            with waiting_for_clock():
+                await asyncio.wait([self._reading])
         reading, self._reading = self._reading, None
         event = None if reading.cancelled() else reading.result()
         if event is None:

@@ -14,7 +14,7 @@ import logging
 import math
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass
 
 log = logging.getLogger(__name__)
@@ -182,6 +182,13 @@ class Callees:
 
     def _build_call(self, callee: str) -> Call:
         return Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get())
+
+
+def copy_context_without_call() -> Context:
+    """Returns the context for a task that goes on while the current call does other work, so that its waits suspend nothing."""
+    context = copy_context()
+    context.run(_current_call.set, None)
+    return context
 
 
 def waiting_for_clock() -> AbstractContextManager[None]:

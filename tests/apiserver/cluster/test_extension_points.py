@@ -19,6 +19,7 @@ from aiohttp.test_utils import RawTestServer
 
 from apiserver import AsyncLocalCluster
 from apiserver.client import wait_for
+from apiserver.cluster import dormancy
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.controllers import Controller, ControllerManager
 from apiserver.controllers.clouds import Cloud, cloud_controllers
@@ -310,6 +311,49 @@ def test_a_reconcile_that_waits_for_the_cluster_holds_nothing(wait: str, monkeyp
             assert not finished
             await kube.advance(20)
             assert finished
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(test())
+
+
+@pytest.mark.parametrize("wait", ["a dormant component", "a new informer", "a watch that times out"])
+def test_a_reconcile_holds_the_clock_only_after_its_wait_for_the_cluster(wait: str, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(holds, "MAX_HOLD_S", 2 * WAIT_S)
+    monkeypatch.setattr(dormancy, "LISTING_S", 2 * WAIT_S)
+    clock = VirtualClock("manual")
+    has_waited = asyncio.Event()
+
+    class Waiting(Controller):
+        def __init__(self, context):
+            super().__init__(context)
+            self.context = context
+            context.informers.informer("secrets").add_handler(on_add=self.enqueue)
+
+        async def reconcile(self, key):
+            async with AsyncExitStack() as stack:
+                match wait:
+                    case "a dormant component":
+                        await self.context.client.create("services", builders.service("web"), "default")
+                    case "a new informer":
+                        for resource in ("pods", "configmaps"):  # only an informer with objects opens a watch
+                            await self.context.informers.informer(resource).synced()
+                    case "a watch that times out":
+                        stream = await stack.enter_async_context(await self.context.client.watch("pods"))
+                        with suppress(TimeoutError):
+                            async with asyncio.timeout(0):
+                                await anext(stream)
+                has_waited.set()
+                await asyncio.Event().wait()
+
+    async def test() -> None:
+        server = ApiServerConfig(delays="realistic")  # informers then need the clock to sync
+        cluster = AsyncLocalCluster(nodes=1, time=clock, controllers=["*", Waiting], server=server)
+        async with cluster as kube, asyncio.timeout(WAIT_S):
+            await kube.create({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a"}})
+            await has_waited.wait()
+            await clock.wait_at_rest()
+            with pytest.raises(TimeoutError, match="it is waiting for controller Waiting"):
+                await kube.settle(timeout_s=0)
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(test())

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from contextlib import AsyncExitStack, nullcontext
 from functools import partial
 from typing import Any, NamedTuple
@@ -213,8 +213,8 @@ class ControllerManager:
         is_built_in = is_own_object(controller) and is_own_object(getattr(controller, "cloud", controller))
         callees = Callees()
 
-        async def reconcile_holding_clock(key: object) -> None:
-            with callees.hold(f"controller {name}"):
+        async def reconcile_holding_clock(key: Hashable) -> None:
+            with callees.hold(f"controller {name}", key=key):
                 await controller.reconcile(key)
 
         reconcile = controller.reconcile if is_built_in else reconcile_holding_clock

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass
@@ -36,6 +36,8 @@ class Call:
         callee: What is called, as messages name it.
         slow_callees: The callees of the same component that do not hold the clock at present.
         is_for_outsider: Whether it serves the request of a client outside the cluster.
+        key: What the call is about, if the callee can cause the next call about it, as a reconcile can.
+        earlier_s: The time used by the calls about this key that came right before it. They share one MAX_HOLD_S.
         used_s: The time for which it ran before `resumed_s`, without its suspensions.
         suspensions: The number of its waits for the clock, which several of its tasks may be in.
     """
@@ -43,6 +45,8 @@ class Call:
     callee: str
     slow_callees: set[str]
     is_for_outsider: bool = False
+    key: Hashable = None
+    earlier_s: float = 0.0
     used_s: float = 0.0
     resumed_s: float = 0.0
     suspensions: int = 0
@@ -59,8 +63,11 @@ class Holds:
         self._outside_ended_s = -math.inf
         self._burst_deadline_s = 0.0
         """A burst of calls for outside clients shares one MAX_HOLD_S. Otherwise a busy client would stop the clock for good."""
+        self._just_used_s: dict[tuple[str, Hashable], float] = {}
+        """By callee and key, the time used by the calls that have ended since the loop was last idle."""
 
     def begin(self, call: Call, now_s: float) -> None:
+        call.earlier_s = self._just_used_s.pop((call.callee, call.key), 0.0)
         if call.is_for_outsider:
             if not self._outside_calls and now_s - self._outside_ended_s > BURST_GAP_S:
                 self._burst_deadline_s = now_s + MAX_HOLD_S
@@ -69,6 +76,7 @@ class Holds:
 
     def suspend(self, call: Call, now_s: float) -> None:
         call.suspensions += 1
+        call.earlier_s = 0.0  # the clock can move now
         self._pause(call, now_s)
 
     def resume(self, call: Call, now_s: float) -> None:
@@ -82,6 +90,8 @@ class Holds:
             return
         self._pause(call, now_s)
         call.is_over = True
+        if call.key is not None:
+            self._just_used_s[call.callee, call.key] = call.earlier_s + call.used_s
         if call.is_for_outsider:
             self._outside_calls -= 1
             self._outside_ended_s = now_s
@@ -102,7 +112,11 @@ class Holds:
             call.used_s += now_s - call.resumed_s
 
     def find_holders(self, now_s: float) -> dict[Call, float]:
-        """Ends the holds that have reached their bound. Returns the calls that hold the clock, each with its deadline."""
+        """Ends the holds that have reached their bound. Returns the calls that hold the clock, each with its deadline.
+
+        Call it whenever the loop is idle.
+        """
+        self._just_used_s.clear()
         if not self._running:
             return {}
         deadlines = {call: call.resumed_s + MAX_HOLD_S - call.used_s for call in self._running}
@@ -112,7 +126,9 @@ class Holds:
 
         holders = {}
         for call in self._running:
-            deadline_s = min(deadlines[call], self._burst_deadline_s) if call.is_for_outsider else deadlines[call]
+            deadline_s = deadlines[call] - call.earlier_s
+            if call.is_for_outsider:
+                deadline_s = min(deadline_s, self._burst_deadline_s)
             if now_s < deadline_s and call.callee not in call.slow_callees:
                 holders[call] = deadline_s
         return holders
@@ -139,12 +155,13 @@ class Callees:
         self._slow: set[str] = set()
 
     @contextmanager
-    def hold(self, callee: str, timeout_s: float = math.inf) -> Iterator[None]:
+    def hold(self, callee: str, timeout_s: float = math.inf, *, key: Hashable = None) -> Iterator[None]:
         """Holds the running loop's virtual clock during the block. It does nothing in a loop without one.
 
         Args:
             callee: What the block calls, as messages name it.
             timeout_s: The call's own timeout, if the block does not raise TimeoutError when that has passed.
+            key: See `Call`.
         """
         loop = asyncio.get_running_loop()
         holds = _find_holds(loop)
@@ -152,7 +169,7 @@ class Callees:
             yield
             return
 
-        call = self._build_call(callee)
+        call = self._build_call(callee, key)
         deadline_s = loop.time() + timeout_s
         is_in_time = None
         outer_call = _current_call.get()
@@ -180,8 +197,8 @@ class Callees:
         holds.begin(call, loop.time())
         return lambda: holds.end(call, loop.time(), is_in_time=True)
 
-    def _build_call(self, callee: str) -> Call:
-        return Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get())
+    def _build_call(self, callee: str, key: Hashable = None) -> Call:
+        return Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get(), key)
 
 
 def copy_context_without_call() -> Context:

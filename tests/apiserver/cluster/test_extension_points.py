@@ -357,3 +357,26 @@ def test_a_reconcile_holds_the_clock_only_after_its_wait_for_the_cluster(wait: s
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(test())
+
+
+@pytest.mark.integration
+def test_a_controller_that_requeues_its_key_forever_cannot_stop_the_clock(monkeypatch: pytest.MonkeyPatch):
+    clock = VirtualClock("manual")
+
+    class Restless(Controller):
+        def __init__(self, context):
+            super().__init__(context)
+            context.informers.informer("secrets").add_handler(on_add=self.enqueue)
+
+        async def reconcile(self, key):
+            await asyncio.sleep(0.005)  # stands for real I/O; no single call reaches the bound
+            self.queue.add(key)
+
+    async def test() -> None:
+        async with AsyncLocalCluster(nodes=0, time=clock, controllers=[Restless]) as kube, asyncio.timeout(WAIT_S):
+            await kube.create({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a"}})
+            await kube.advance(60)
+
+    monkeypatch.setattr(holds, "MAX_HOLD_S", 0.2)
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(test())

@@ -54,6 +54,24 @@ def test_a_busy_outside_client_cannot_stop_the_clock(is_for_outsider: bool):
     assert unheld == ([5, 6] if is_for_outsider else [])
 
 
+@pytest.mark.parametrize("between", ["nothing", "an idle loop", "a suspension", "another key"])
+def test_calls_about_one_key_share_their_bound_if_the_clock_cannot_move_between_them(between: str):
+    holds = Holds()
+    unheld = []
+    for second in range(7):
+        call = Call("a", set(), key=second if between == "another key" else "key")
+        holds.begin(call, second)
+        if between == "a suspension":
+            holds.suspend(call, second)
+            holds.resume(call, second)
+        if not holds.find_holders(second):
+            unheld.append(second)
+        holds.end(call, second + 1, is_in_time=True)
+        if between == "an idle loop":
+            holds.find_holders(second + 1)
+    assert unheld == ([5, 6] if between == "nothing" else [])
+
+
 @pytest.mark.parametrize(
     ("error", "timeout_s", "expected"), [(TimeoutError, 1000, []), (OSError, 0, []), (OSError, 1000, ["webhook"])]
 )

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import ContextVar
 from types import TracebackType
@@ -13,9 +15,11 @@ from kvcluster.client.concurrency import Election, Lock, Session
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.holding import Holding
 from kvcluster.client.interface import Compare, KeyValue
+from kvcluster.client.interruption import current_task
 from kvcluster.client.keepalive import LeaseLost
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.process.tasks import cancel_tasks
 
 
 class _Holder:
@@ -137,7 +141,7 @@ class SyncHolding(Generic[SyncHeld]):
                 await self._end(begun[0], error)
 
         try:
-            return self._held_class(self._thread, self._thread.run(begin))
+            return self._held_class(self._thread, self._run(begin))
         except BaseException as error:
             with suppress(ClientClosedError):  # Ctrl-C may have discarded the result of a call that succeeded
                 self._thread.run(undo, error)
@@ -148,10 +152,25 @@ class SyncHolding(Generic[SyncHeld]):
     ) -> None:
         holder = _holder.get(None)
         try:
-            self._thread.run(lambda: self._end(choose_exiting(self._entered, holder), exc))
+            self._run(lambda: self._end(choose_exiting(self._entered, holder), exc))
         except ClientClosedError as cause:
             if exc is None:
                 raise LeaseLost(f"the lease was not kept alive until the end of the block: {cause}") from cause
+
+    def _run(self, function: Callable[[], Awaitable[Any]]) -> Any:
+        """Calls a function in the client's thread. After Ctrl-C, it waits for its cleanup, because the client may close next."""
+        started: list[asyncio.Task[object]] = []
+
+        async def call() -> Any:
+            started.append(current_task())
+            return await function()
+
+        try:
+            return self._thread.run(call)
+        except BaseException:
+            with suppress(ClientClosedError):
+                self._thread.run(cancel_tasks, started)
+            raise
 
     async def _end(self, use: tuple[object, Session], error: BaseException | None) -> None:
         self._entered.remove(use)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import shutil
+import signal
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -569,3 +570,23 @@ def test_a_thread_keeps_its_lease_and_can_ask_for_its_loss(etcd_url: str, key: K
         with pytest.raises(LeaseLost, match="closed"), client.lock(key("lock")) as lock:
             client.close()
             assert lock.is_lost
+
+
+@pytest.mark.parametrize("moment", ["waiting", "leaving"])
+def test_ctrl_c_leaves_no_key_although_the_client_closes_next(etcd_url: str, key: Key, moment: str):
+    def press_ctrl_c_at_next(method: str) -> None:
+        async def interrupted(*arguments: Any, **options: Any) -> Any:
+            delattr(client._inner, method)
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            return await getattr(client._inner, method)(*arguments, **options)
+
+        setattr(client._inner, method, interrupted)
+
+    with sync.connect(etcd_url) as other, other.lock(key("taken")) as taken:
+        with pytest.raises(KeyboardInterrupt), sync.connect(etcd_url) as client:
+            if moment == "waiting":
+                press_ctrl_c_at_next("watch")
+            with client.lock(key("taken" if moment == "waiting" else "free")):
+                press_ctrl_c_at_next("get")
+        assert [kv.key for kv in other.range(prefix=key("taken")).kvs] == [taken.key]
+        assert not other.range(prefix=key("free"))

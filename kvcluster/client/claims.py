@@ -128,6 +128,13 @@ class SharedClaims:
         # Of several, the oldest is the safe choice: its fencing condition is false, and its release frees nobody.
         return claims[0] if claims else None
 
+    def find_acquired_after(self, claim: Claim) -> Claim | None:
+        """Returns what the calling task has won with `acquire` since it made `claim`, if it has not released that."""
+        own = self._find_own()
+        if own in self._won and own.began_at > claim.began_at and own.block is None and own.state is not State.ENDED:
+            return own
+        return None
+
     def _find_own(self) -> Claim | None:
         """Returns the calling task's newest claim that has won or given up."""
         with suppress(RuntimeError):  # no event loop runs in this thread

@@ -749,6 +749,9 @@ class Lock(_Contender):
         self._session._keep_alive._check_ttl()
         block, claim.block = claim.block or Block({}), None
         self._claims.forget(claim)
+        if (again := self._claims.find_acquired_after(claim)) is not None:  # the block called `release` and `acquire`
+            self._claims.forget(again)
+            claim = again
         await block.end(exc, partial(_abandon, self._session, claim))
 
 

@@ -295,6 +295,15 @@ async def test_one_task_may_acquire_and_another_release(store: Any):
         assert not await list_queue(store)
 
 
+@with_virtual_store
+async def test_the_end_of_a_block_releases_a_lock_that_the_block_acquired_again(store: Any):
+    async with Session(store) as session:
+        async with Lock(session, NAME) as lock:
+            await lock.release()
+            await lock.acquire()
+        assert not await list_queue(store)
+
+
 @pytest.mark.parametrize("recipe", [Lock, Election])
 @pytest.mark.parametrize("delay_s", [0, 1])
 @with_virtual_store

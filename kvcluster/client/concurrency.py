@@ -283,6 +283,11 @@ class Session:
         self._keep_alive._give_up(error)
 
     @property
+    def _is_lease_ending(self) -> bool:
+        """Whether the session's keys need no cleanup, because they end with its lease."""
+        return self._owns_lease and not self._is_open
+
+    @property
     def _cleanup_timeout_s(self) -> float:
         return SHORT_CLEANUP_TIMEOUT_S if self._overdue else CLEANUP_TIMEOUT_S
 
@@ -424,8 +429,10 @@ async def _reject_deadlock(session: Session, prefix: bytes, holder: object) -> N
         other = other_session._origin or Origin(other_session)
         if other.family is not origin.family or not other.resolve(claim.key).startswith(origin.resolve(prefix)):
             continue
-        await unpatched.sleep(0)  # a task that was just created for the release begins now
-        if await _has_key(other_session, claim) and claim.state is State.HELD:
+        # A release that is already scheduled begins now. The closing of a dropped async generator needs two turns of the loop.
+        await unpatched.sleep(0)
+        await unpatched.sleep(0)
+        if await _has_key(other_session, claim) and claim.state is State.HELD and not other_session._is_lease_ending:
             who = "task" if origin.holder is None else "thread"
             name = claim.key.rpartition(b"/")[0]
             raise RuntimeError(f"this {who} would wait for itself, because it holds {name!r}; locks are not reentrant")
@@ -503,8 +510,7 @@ def _start_cleanup(session: Session, claim: Claim) -> asyncio.Task[Exception | N
         return claim.cleanup
     if claim.state is State.ENDED:
         return None
-    is_lease_ending = session._owns_lease and not session._is_open
-    if is_lease_ending or not (claim.revision or session._has_turn(claim)):
+    if session._is_lease_ending or not (claim.revision or session._has_turn(claim)):
         session._end_claim(claim)
         return None
 

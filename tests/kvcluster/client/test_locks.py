@@ -237,6 +237,19 @@ async def test_a_task_cannot_wait_for_itself_but_its_child_can_wait(store: Any, 
         await child
 
 
+@pytest.mark.parametrize("style", STYLES)
+@with_virtual_store
+async def test_a_task_may_wait_for_the_lock_of_a_generator_that_it_dropped(store: Any, style: str):
+    async def stream() -> AsyncIterator[None]:
+        async with hold():
+            yield
+
+    async with open_style(store, style) as hold:
+        async for _ in stream():
+            break
+        await hold_for(hold, 0)
+
+
 @with_virtual_store
 async def test_only_a_wait_that_cannot_end_is_rejected(store: Any):
     async with Namespaced(store, b"app/").lock(b"a/b"):

@@ -34,7 +34,7 @@ from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import NamedTuple
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from kvcluster.client.claims import Claim, SharedClaims, State, Turns, choose_exiting
 from kvcluster.client.errors import is_endpoint_failure, is_retryable
@@ -103,8 +103,8 @@ class Origin(NamedTuple):
     holder: object = None
 
 
-_held: WeakKeyDictionary[object, dict[Claim, Session]] = WeakKeyDictionary()
-"""What each task or thread holds, so that it does not wait for itself."""
+_held: WeakKeyDictionary[object, WeakValueDictionary[Claim, Session]] = WeakKeyDictionary()
+"""What each task or thread holds, so that it does not wait for itself. The sessions are weak, because they refer to tasks."""
 
 
 class Session:
@@ -439,8 +439,8 @@ async def _reject_deadlock(session: Session, prefix: bytes, holder: object) -> N
 
 
 def _forget_held(claim: Claim) -> None:
-    if (holder := claim.holder()) is not None:
-        _held.get(holder, {}).pop(claim, None)
+    if (holder := claim.holder()) in _held:
+        _held[holder].pop(claim, None)
 
 
 async def _take_turn(session: Session, claim: Claim, prefix: bytes, *, waits: bool) -> bool:
@@ -465,6 +465,7 @@ async def _take_turn(session: Session, claim: Claim, prefix: bytes, *, waits: bo
                         return False
                     if current.state is State.HELD:
                         current.move_to(State.DISPLACED)
+                        _forget_held(current)
                         turns.current = None
                 elif current.cleanup is not None and not current.cleanup.done():
                     if not waits:
@@ -649,7 +650,7 @@ class _Contender:
         claim.revision = revision
         claim.move_to(State.HELD)
         self._claims.record_result(claim)
-        _held.setdefault(holder, {})[claim] = session
+        _held.setdefault(holder, WeakValueDictionary())[claim] = session
         if not is_block:
             block.close()
             claim.block = None

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import gc
 import shutil
 import signal
 import threading
+import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -407,6 +409,16 @@ async def test_a_session_resumes_a_lease_with_its_ttl_and_its_key(store: Any, ag
             await asyncio.sleep(7)
             assert not session.is_lost
             await asyncio.sleep(3)
+
+
+@with_virtual_store
+async def test_a_session_that_leaves_its_key_to_a_given_lease_is_freed(store: Any):
+    async with Session(store, lease=(await store.grant(60)).id) as session:
+        await Lock(session, NAME).acquire()
+    reference = weakref.ref(session)
+    del session
+    gc.collect()
+    assert reference() is None
 
 
 @pytest.mark.parametrize("style", STYLES)

@@ -7,12 +7,15 @@ cancellation propagates. If several nested blocks of one task are interrupted, t
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from weakref import WeakKeyDictionary
 
 from kvcluster.errors import KvClusterError
 from kvcluster.support.timing import unpatched
+
+log = logging.getLogger(__name__)
 
 _postponed: WeakKeyDictionary[asyncio.Task[object], list[Block]] = WeakKeyDictionary()
 """The tasks that are cleaning up after a block, each with the outer blocks that were interrupted meanwhile."""
@@ -78,7 +81,13 @@ class Block:
             is_own_cancellation = is_only_request and isinstance(error, asyncio.CancelledError)
 
         with _postponing_interruptions() as outer_blocks:
-            loss = await clean_up()
+            try:
+                loss = await clean_up()
+            except asyncio.CancelledError:
+                # Whoever has cancelled the task would discard a bug of the block without a trace.
+                if isinstance(error, Exception) and not isinstance(error, KvClusterError):
+                    log.warning("a block failed, and its task was cancelled during the cleanup", exc_info=error)
+                raise
 
         reason = self.reason or loss
         if reason is not None and (error is None or is_own_cancellation):

@@ -544,6 +544,18 @@ async def test_cleanup_in_a_cancel_scope_has_a_deadline_and_does_not_spin(store:
     assert round(loop.time() - started_s) == CLEANUP_TIMEOUT_S + (SHORT_CLEANUP_TIMEOUT_S if leave == "release" else 0)
 
 
+def test_an_error_that_a_cancellation_replaces_is_logged(caplog: pytest.LogCaptureFixture):
+    @with_virtual_store
+    async def fail(store: Any) -> None:
+        with anyio.CancelScope() as scope:
+            async with store.lock(NAME):
+                scope.cancel()
+                raise KeyError("of the block")
+
+    fail()
+    assert "KeyError: 'of the block'" in caplog.text
+
+
 # ---- the blocking client ----
 
 

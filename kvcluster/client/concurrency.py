@@ -677,7 +677,8 @@ class Lock(_Contender):
     Use it with `async with`: the loss of the lease then interrupts the block, which raises LeaseLost. Between `acquire` and
     `release`, nothing is interrupted except the block of the session.
 
-    Tasks exclude each other, also if they share a session or this object. Locks are not reentrant.
+    Tasks exclude each other, also if they share a session or this object. Locks are not reentrant. If you call `acquire` in a
+    helper task, as `asyncio.wait_for` does in Python 3.11, do not share this object: it cannot tell whom that task acted for.
 
     Args:
         session: The session whose lease holds the lock.

@@ -10,7 +10,7 @@ import keyword
 import re
 import textwrap
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 
 from schemas import package_of
@@ -38,19 +38,34 @@ OWN_DESCRIPTIONS = {
     "meta.v1.AnyCondition": "A condition of any kind. Kubernetes has no such type.",
     "meta.v1.PartialObjectMetadata": "The fields that the objects of all kinds have.",
 }
+STORED_FIELDS = {
+    "meta.v1.AnyCondition": {"status", "type"},
+    "meta.v1.ObjectMeta": {"creationTimestamp", "name", "namespace", "resourceVersion", "uid"},
+    "meta.v1.PartialObjectMetadata": {"metadata"},
+}
+"""The fields that stored objects have, beyond what the schemas say. All kinds share ObjectMeta, so all get `namespace`."""
 
 DOCSTRING = '''"""The types of Kubernetes objects, for annotations. At run time, objects are plain dicts.
 
 Each type is a TypedDict with the name that it has in the Kubernetes API reference, such as `Pod` or `PodSpec`. It has the
 fields of all served versions, and each field is optional. An ambiguous name has a prefix, as in `EventsV1Event`.
 `PartialObjectMetadata` accepts an object of any kind, and `AnyCondition` has the fields of the conditions of all kinds.
+For pyright, the fields that a server always returns are required, so that it accepts `pod["metadata"]["name"]`.
 
 Each resource has a constant. For example, `REPLICA_SETS` is the string "apps/v1/replicasets". For such a constant, `Client`
 and `Informer` return typed objects. For any other string, they return `dict[str, Any]`.
 """
 '''
 STUB_HEAD = '''
-from typing import Any, Generic, TypedDict, TypeVar
+from typing import Any, Generic, Literal, TypedDict, TypeVar
+
+# _Stored marks a field that a server always returns. pyright lets code index only required fields. mypy lets it index all
+# fields, so there they stay optional, for objects that are built in steps. mypy takes the name MYPY as true, whatever its type.
+MYPY: Literal[False]
+if MYPY:
+    from typing import NotRequired as _Stored
+else:
+    from typing import Required as _Stored
 
 _Kind = TypeVar("_Kind")
 
@@ -76,10 +91,11 @@ class Constant(NamedTuple):
     value: str
 
 
-def build(schemas: Iterable[Table], resources: Iterable[Table]) -> tuple[str, str]:
+def build(schemas: Collection[Table], resources: Iterable[Table]) -> tuple[str, str]:
     """Returns the sources of the module and of its stub. Both arguments have one table for each version, newest first."""
     fields_by_type = merge_versions(schemas)
     add_types_for_any_kind(fields_by_type)
+    stored_fields = find_stored_fields(schemas)
     class_names = name_classes(fields_by_type)
     constants = list_constants(resources, class_names)
 
@@ -94,6 +110,8 @@ def build(schemas: Iterable[Table], resources: Iterable[Table]) -> tuple[str, st
     module.append("")
     for type_name, class_name in sorted(class_names.items()):
         annotations = {field: annotate(type_, class_names) for field, type_ in fields_by_type[type_name].items()}
+        for field in stored_fields[type_name]:
+            annotations[field] = f"_Stored[{annotations[field]}]"
         module.append(f"{class_name} = _Object")
         stub.append("\n" + format_class(class_name, describe(type_name), annotations))
 
@@ -114,6 +132,16 @@ def merge_versions(schemas: Iterable[Table]) -> dict[str, Fields]:
                 has_options = isinstance(declaration, list)
                 fields.setdefault(field, declaration[0] if has_options else declaration)
     return fields_by_type
+
+
+def find_stored_fields(schemas: Iterable[Table]) -> dict[str, set[str]]:
+    """Returns the fields of each type that the servers of all versions always return."""
+    stored_fields: dict[str, set[str]] = {}
+    for table in schemas:
+        for type_name, schema in table.items():
+            always_present = set(schema.get("p", ()))
+            stored_fields[type_name] = stored_fields.get(type_name, always_present) & always_present
+    return stored_fields | STORED_FIELDS
 
 
 def add_types_for_any_kind(fields_by_type: dict[str, Fields]) -> None:

@@ -184,6 +184,20 @@ async def name_a_resource_with_a_constant(client: Client, informers: InformerFac
     (find_condition(job, "Failed") or {}).get("mesage")  # type: ignore[typeddict-item]
 
 
+async def build_objects_in_steps(client: Client, info: PodInfo) -> None:
+    template: api.PodTemplateSpec = {"metadata": {"labels": {"app": "web"}}}
+    pod: api.Pod = {}
+    pod["metadata"] = {"generateName": "web-"}
+    pod["spec"] = template["spec"] = {}
+    pod["spec"]["containers"] = [{"name": "web"}]
+    del pod["metadata"]["name"]
+    await client.create(api.PODS, pod)
+    copy: dict[str, Any] = dict(info.pod)
+
+    copy["name"] = pod["metadata"]["nmae"]  # type: ignore[typeddict-item]
+    pod["metadata"] = {"generatename": "web-"}  # type: ignore[typeddict-unknown-key]
+
+
 async def keep_plain_dicts(kube: KubeCluster, client: Client, informers: InformerFactory, pod: dict[str, Any]) -> None:
     kube.apply(pod)
     is_finished(pod)

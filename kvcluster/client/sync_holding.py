@@ -151,6 +151,9 @@ class SyncHolding(Generic[SyncHeld]):
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
         holder = _holder.get(None)
+        if self._thread.is_current:  # the garbage collector is closing a generator that was dropped inside the block
+            self._thread.submit(lambda: self._end(self._entered[0], exc))
+            return
         try:
             self._run(lambda: self._end(choose_exiting(self._entered, holder), exc))
         except ClientClosedError as cause:

@@ -636,3 +636,16 @@ def test_ctrl_c_leaves_no_key_although_the_client_closes_next(etcd_url: str, key
                 press_ctrl_c_at_next("get")
         assert [kv.key for kv in other.range(prefix=key("taken")).kvs] == [taken.key]
         assert not other.range(prefix=key("free"))
+
+
+def test_a_generator_that_is_collected_in_the_clients_thread_frees_its_lock(etcd_url: str, key: Key):
+    with sync.connect(etcd_url) as client:
+
+        def stream() -> Any:
+            with client.lock(key("lock"), ttl_s=600) as lock:
+                yield lock.key
+
+        generator = stream()
+        with client.watch(next(generator)) as watcher:
+            client._thread.run(generator.close)
+            assert watcher.next(WAIT_S).events[0].is_delete

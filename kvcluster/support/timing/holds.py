@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 
 MAX_HOLD_S = 5.0
 """How long one call can hold the clock. It is the default timeout of a scheduler extender; a call that hangs costs it once."""
+MIN_TIMEOUT_S = 0.05
+"""An earlier TimeoutError, such as that of a mock, is an ordinary error. The 100 retries of a long advance then cost 5 s."""
 BURST_GAP_S = 0.25
 """Calls for outside clients are one burst while they are at most this far apart. It is the default `reaction_time_s`."""
 
@@ -170,7 +172,8 @@ class Callees:
             return
 
         call = self._build_call(callee, key)
-        deadline_s = loop.time() + timeout_s
+        started_s = loop.time()
+        deadline_s = started_s + timeout_s
         is_in_time = None
         outer_call = _current_call.get()
         # If a reconcile waits for a webhook, the webhook decides: one that hangs must not hold the clock through its caller.
@@ -181,7 +184,8 @@ class Callees:
                 yield
                 is_in_time = loop.time() < deadline_s
             except Exception as error:
-                is_in_time = loop.time() < deadline_s and not isinstance(error, TimeoutError)
+                has_timed_out = isinstance(error, TimeoutError) and loop.time() - started_s >= MIN_TIMEOUT_S
+                is_in_time = loop.time() < deadline_s and not has_timed_out
                 raise
             finally:
                 holds.end(call, loop.time(), is_in_time=is_in_time)

@@ -73,9 +73,18 @@ def test_calls_about_one_key_share_their_bound_if_the_clock_cannot_move_between_
 
 
 @pytest.mark.parametrize(
-    ("error", "timeout_s", "expected"), [(TimeoutError, 1000, []), (OSError, 0, []), (OSError, 1000, ["webhook"])]
+    ("error", "timeout_s", "min_timeout_s", "expected"),
+    [
+        (TimeoutError, 1000, 0, []),
+        (TimeoutError, 1000, 500, ["webhook"]),
+        (OSError, 0, 500, []),
+        (OSError, 1000, 0, ["webhook"]),
+    ],
 )
-def test_after_its_own_timeout_a_callee_holds_nothing_even_through_its_caller(error, timeout_s, expected):
+def test_after_its_own_timeout_a_callee_holds_nothing_even_through_its_caller(
+    error, timeout_s, min_timeout_s, expected, monkeypatch
+):
+    monkeypatch.setattr("kvcluster.support.timing.holds.MIN_TIMEOUT_S", min_timeout_s)
     clock, callees = VirtualClock("manual"), Callees()
 
     async def test() -> None:

@@ -431,6 +431,8 @@ async def test_simulate_places_the_same_pods_as_a_cluster(run, client, api, cloc
         fate = random.choice(["pre_enqueue", "prepare", "filter", "reserve", "permit", *["none"] * 8])
         pod["metadata"]["labels"] = {"fate": fate, "rank": str(rank)}
         if random.random() < 0.25:
+            # Its retry races with the bindings of later pods, so even two clusters could differ if it competed for CPUs.
+            pod["spec"]["containers"] = builders.requesting(cpu="0")
             term = {"topologyKey": "host", "labelSelector": {"matchLabels": {"rank": str(random.randrange(10))}}}
             pod["spec"]["affinity"] = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
         await client.create("pods", pod, "default")

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.hooks import CreateRealNodes, RealNodes
     from apiserver.cluster.observed.gate import ObserverGate
     from apiserver.controllers import ControllerManager
+    from apiserver.controllers.clouds import Cloud as CloudProvider
     from apiserver.nodes.simulated import Fleet
     from apiserver.nodes.simulated.containers.container_logs import WrittenLines
     from apiserver.scheduler import Scheduler
@@ -83,6 +84,8 @@ class ComponentSettings(NamedTuple):
     allow_host_namespaces: bool = False
     assume_success: bool = True
     """Whether a simulated pod that runs to completion succeeds if its outcome is unknown."""
+    cloud_provider: CloudProvider | None = None
+    """A user's provider, in place of the simulated one."""
 
     def build_node_specs(self) -> list[NodeSpec]:
         """Returns the configuration of each simulated node of a new cluster."""
@@ -219,6 +222,8 @@ class BuiltinComponents:
         """Returns the components that the settings allow to be dormant. Plugins and real nodes may do anything."""
         settings = self.settings
         names = set(self._choose_controllers())
+        if settings.cloud_provider is not None:
+            names.discard(LOAD_BALANCERS)
         if settings.has_default_scheduler:
             names.add(SCHEDULER)
         if settings.nodes and settings.runtime == "simulated":
@@ -377,6 +382,10 @@ class BuiltinComponents:
     def _choose_controllers(self) -> dict[str, Factory]:
         if self.settings.controllers is None:
             return {}
+        if self.settings.cloud_provider is not None:
+            from apiserver.controllers.clouds import cloud_controllers
+
+            return choose_controllers(self.settings.controllers) | cloud_controllers(self.settings.cloud_provider)
         cloud = {LOAD_BALANCERS: _build_load_balancers} if self.settings.has_cloud else {}
         return choose_controllers(self.settings.controllers) | cloud
 

@@ -94,6 +94,7 @@ from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_cloc
 if TYPE_CHECKING:
     from apiserver.cluster.control import LocalControl
     from apiserver.cluster.hooks import CreateDashboard, Dashboard, RealNodes
+    from apiserver.controllers.clouds import Cloud as CloudProvider
     from apiserver.diagnosis.history import History
     from apiserver.nodes.simulated import Fleet
     from apiserver.server import ApiServer
@@ -177,7 +178,7 @@ class LocalBackend:
         etcd_servers: Sequence[str] = (),
         scheduler: SchedulerConfig | None = SchedulerConfig(),
         controllers: Iterable[str | type[Controller[Any]]] | None = ("*",),
-        cloud: Cloud = "simulated",
+        cloud: Cloud | CloudProvider = "simulated",
         tls: bool = False,
         authorization: Literal["", AuthorizationMode, "Node,RBAC"] = "",
         access: AccessConfig = AccessConfig(),
@@ -236,7 +237,7 @@ class LocalBackend:
             controllers: The controllers to run: names, as for kube-controller-manager's --controllers, and subclasses
                 of `Controller`. None disables all controllers.
             cloud: The cloud provider for simulated nodes. With "simulated", Services of type LoadBalancer get an
-                address; with "none", they stay pending.
+                address; with "none", they stay pending. It can also be your own `apiserver.controllers.clouds.Cloud`.
             tls: Whether to serve HTTPS, with a certificate that is generated at startup. A shorthand for `access`.
             authorization: An authorization mode such as "RBAC". A shorthand for `access`. It implies TLS, because
                 kubectl sends no credentials over plain HTTP.
@@ -310,7 +311,8 @@ class LocalBackend:
             extra_mounts=parse_extra_mounts(extra_mounts, runtime),
             allow_host_namespaces=allow_host_namespaces,
             seed=seed,
-            has_cloud=check_cloud(cloud, nodes, runtime),
+            has_cloud=isinstance(cloud, str) and check_cloud(cloud, nodes, runtime),
+            cloud_provider=None if isinstance(cloud, str) else _check_provider(cloud, controllers),
             signs_certificates=not access.tls_cert_file,
         )
         if controllers is not None:
@@ -1147,3 +1149,17 @@ def add_extra_mounts(cluster: LocalBackend, mounts: Sequence[ExtraMount]) -> Non
 def fail_unknown_outcomes(cluster: LocalBackend) -> None:
     """Makes a cluster that has not started fail each pod that runs to completion, if the pod's outcome is unknown."""
     cluster._settings = cluster._settings._replace(assume_success=False)
+
+
+def _check_provider(provider: CloudProvider, controllers: object) -> CloudProvider:
+    """Returns a user's cloud provider. Raises TypeError or ValueError if none of its methods would be called."""
+    from apiserver.controllers.clouds import cloud_controllers  # noqa: PLC0415 - few clusters have their own provider
+
+    if isinstance(provider, type) or not cloud_controllers(provider):
+        expected = '"simulated", "none", or an object with the methods of apiserver.controllers.clouds.Cloud'
+        raise TypeError(f"cloud is {provider!r}; it must be {expected}")
+    if controllers is None:
+        raise ValueError(
+            "controllers=None disables the cloud provider too; use controllers=[] to run only the provider"
+        )
+    return provider

@@ -21,8 +21,8 @@ from apiserver import AsyncLocalCluster
 from apiserver.client import wait_for
 from apiserver.cluster import dormancy
 from apiserver.config import AccessConfig, ApiServerConfig
-from apiserver.controllers import Controller, ControllerManager
-from apiserver.controllers.clouds import Cloud, cloud_controllers
+from apiserver.controllers import Controller
+from apiserver.controllers.clouds import Cloud
 from apiserver.errors import StatusError
 from apiserver.scheduler import SUCCESS, ExtenderConfig, SchedulerConfig
 from kvcluster.support.process.tasks import cancel_tasks
@@ -222,8 +222,7 @@ async def cloud_provider(cell: Cell) -> None:
             await cell.user_code(service)
             return [{"ip": "192.0.2.10"}]
 
-    kube = await cell.start(cloud="none")
-    cell.in_background(ControllerManager(kube.client(), cell.clock, (), others=cloud_controllers(Provider())).run())
+    kube = await cell.start(cloud=Provider())
     await kube.create(builders.service("chosen", type="LoadBalancer"))
 
 

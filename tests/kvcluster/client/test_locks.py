@@ -9,7 +9,7 @@ import shutil
 import signal
 import threading
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import wraps
@@ -618,6 +618,15 @@ def test_a_thread_keeps_its_lease_and_can_ask_for_its_loss(etcd_url: str, key: K
             assert lock.is_lost
 
 
+@pytest.fixture
+def ctrl_c_interrupts() -> Iterator[None]:
+    """A command that an earlier test ran in this process may have left its own handler."""
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, previous)
+
+
+@pytest.mark.usefixtures("ctrl_c_interrupts")
 @pytest.mark.parametrize("moment", ["waiting", "leaving"])
 def test_ctrl_c_leaves_no_key_although_the_client_closes_next(etcd_url: str, key: Key, moment: str):
     def press_ctrl_c_at_next(method: str) -> None:

@@ -76,7 +76,7 @@ class DisruptionController(ObjectController[api.PodDisruptionBudget]):
             lambda owner: (owner["spec"].get("replicas"), controller_of(owner)), self._on_owner_event
         )
         for informer in (*self._owners.values(), self._deployments):
-            informer.add_handler(on_add=self._on_owner_event, on_update=owner_updated)
+            informer.add_handler(on_add=self._on_owner_event, on_update=owner_updated, on_delete=self._on_owner_event)
 
     def _on_pod_event(self, pod: api.Pod) -> None:
         metadata = pod["metadata"]
@@ -146,7 +146,9 @@ class DisruptionController(ObjectController[api.PodDisruptionBudget]):
         if isinstance(min_available, str):
             expected = await self._expected_scale(pods)
             return expected, resolve_int_or_percent(min_available, expected, math.ceil)
-        return len(pods), int(min_available or 0)
+        if min_available is None:  # a PDB without a number expects no pods, and so it allows no eviction
+            return 0, 0
+        return len(pods), int(min_available)
 
     async def _expected_scale(self, pods: list[api.Pod]) -> int:
         """Returns the sum of the desired replicas of the pods' controllers."""
@@ -169,7 +171,7 @@ class DisruptionController(ObjectController[api.PodDisruptionBudget]):
             return reference["uid"], await self._read_scale(reference, pod)
         owner = owner_of(pod, reference["kind"], informer)
         if owner is None:
-            return reference["uid"], 0
+            raise StatusError(500, "InternalError", f'found no controllers for pod "{pod["metadata"]["name"]}"')
         counted = owner_of(owner, "Deployment", self._deployments) or owner
         return counted["metadata"]["uid"], int(counted["spec"].get("replicas", 1))
 

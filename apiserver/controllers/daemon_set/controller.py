@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Never
 
-from apiserver.client import is_deleting, is_ready, key_of
+from apiserver.client import is_deleting, is_finished, is_ready, key_of
 from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.daemon_set.pods import (
     NodeEligibility,
@@ -115,7 +115,8 @@ class DaemonSetController(PodOwnerController[api.DaemonSet, Never]):
         nodes, pods, skipped = steady.split(self._nodes.list(), claimed)
         by_node: dict[str, list[api.Pod]] = {}
         for pod in oldest_first(pods):
-            by_node.setdefault(node_of(pod), []).append(pod)
+            if not (is_deleting(pod) and is_finished(pod)):  # it no longer runs, so its successor need not wait
+                by_node.setdefault(node_of(pod), []).append(pod)
         eligibilities: dict[str, NodeEligibility] = {}
         for node in nodes:
             name = node["metadata"]["name"]
@@ -166,9 +167,9 @@ class DaemonSetController(PodOwnerController[api.DaemonSet, Never]):
             and not to_delete
             and (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete"
         ):
-            wanted = {node: by_node.get(node, []) for node, eligibility in eligibilities.items() if eligibility.run}
+            wanted = [node for node, eligibility in eligibilities.items() if eligibility.run]
             to_delete, nodes_needing_pods = plan_update(
-                owner, wanted, hash_value, len(wanted) + len(skipped), lambda pod: _is_available(owner, pod, now_s)
+                owner, by_node, wanted, hash_value, len(skipped), lambda pod: _is_available(owner, pod, now_s)
             )
         nodes_needing_pods, to_delete = nodes_needing_pods[:BURST], to_delete[:BURST]
         if not nodes_needing_pods and not to_delete:
@@ -211,6 +212,8 @@ class DaemonSetController(PodOwnerController[api.DaemonSet, Never]):
             return [], to_delete + running[1:]
         new = [pod for pod in running if is_updated(owner, pod, hash_value)]
         old = [pod for pod in running if not is_updated(owner, pod, hash_value)]
+        if new and old and (not is_ready(old[0]) or _is_available(owner, new[0], self._clock.now_s())):
+            to_delete.append(old[0])
         return ([node] if not running and not to_delete and eligibility.run else []), to_delete + new[1:] + old[1:]
 
     def _may_replace(self, key: str, owner: api.DaemonSet, node: str) -> bool:

@@ -6,7 +6,7 @@ Upstream: pkg/controller/daemon (daemon_controller.go, update.go) and daemon/uti
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from apiserver.client import is_deleting
@@ -133,19 +133,23 @@ def find_pair(owner: api.DaemonSet, pods: list[api.Pod], hash_value: str) -> Dae
 def plan_update(
     owner: api.DaemonSet,
     by_node: Mapping[str, list[api.Pod]],
+    wanted: Sequence[str],
     hash_value: str,
-    desired: int,
+    steady_count: int,
     is_available: Callable[[api.Pod], bool],
 ) -> tuple[list[api.Pod], list[str]]:
     """Plans one rolling update step. Returns the old pods to delete, and the nodes that get a surge pod.
 
     Without surge, it deletes all old pods that are unavailable, and available ones within maxUnavailable. With surge,
     it starts new pods within maxSurge, and deletes an old pod once the new one is available.
+
+    The update covers the `wanted` nodes, which should have a pod, and all others in `by_node` that still have one, such as
+    a node with a NoSchedule taint. `steady_count` further nodes have one available pod that needs no change.
     """
-    max_surge, max_unavailable = rolling_update_counts(owner, desired)
-    pairs = {node: find_pair(owner, pods, hash_value) for node, pods in by_node.items()}
+    max_surge, max_unavailable = rolling_update_counts(owner, len(wanted) + steady_count)
+    pairs = {node: find_pair(owner, by_node.get(node, []), hash_value) for node in dict.fromkeys([*wanted, *by_node])}
     if max_surge:
-        return _plan_surge(pairs, max_surge, is_available)
+        return _plan_surge(pairs, set(wanted), max_surge, is_available)
     unavailable, replaceable, candidates = 0, [], []
     for pair in pairs.values():
         if pair is None or (pair.new is None) == (pair.old is None):
@@ -161,21 +165,29 @@ def plan_update(
 
 
 def _plan_surge(
-    pairs: Mapping[str, DaemonPodPair | None], max_surge: int, is_available: Callable[[api.Pod], bool]
+    pairs: Mapping[str, DaemonPodPair | None], wanted: Set[str], max_surge: int, is_available: Callable[[api.Pod], bool]
 ) -> tuple[list[api.Pod], list[str]]:
     surging = 0
     replaceable: list[str] = []
     candidates: list[str] = []
     to_delete: list[api.Pod] = []
+    without_successor: list[api.Pod] = []  # available old pods on nodes that get no new one
     for node, pair in pairs.items():
         if pair is None:
             surging += 1
         elif pair.old is None:
             continue
+        elif pair.new is None and node not in wanted:
+            (without_successor if is_available(pair.old) else to_delete).append(pair.old)
         elif pair.new is None:
             (candidates if is_available(pair.old) else replaceable).append(node)
         elif is_available(pair.new):
             to_delete.append(pair.old)
         else:
             surging += 1
+
+    # Such a pod goes only while more nodes have an available pod than should have one.
+    serving = [pair.old or pair.new for pair in pairs.values() if pair is not None]
+    spare = len([pod for pod in serving if pod is not None and is_available(pod)]) - len(wanted)
+    to_delete += without_successor[: max(spare, 0)]
     return to_delete, replaceable + candidates[: max(max_surge - surging, 0)]

@@ -175,6 +175,8 @@ class DeploymentController(ObjectController[api.Deployment]):
     async def _recreate(
         self, deployment: api.Deployment, new: api.ReplicaSet | None, old: list[api.ReplicaSet], now_s: float
     ) -> tuple[api.ReplicaSet | None, list[api.ReplicaSet]]:
+        if new is not None:  # after a rollback, it gets the highest revision before the old pods are gone
+            new = await self._ensure_new(deployment, new, old, now_s)
         busy = [replica_set for replica_set in old if desired(replica_set)]
         if busy:
             return await self._resize_all(deployment, new, old, [Resize(replica_set, 0) for replica_set in busy])

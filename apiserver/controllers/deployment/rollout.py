@@ -179,7 +179,8 @@ def scale(deployment: api.Deployment, new: api.ReplicaSet | None, old: list[api.
     active = [replica_set for replica_set in replica_sets if desired(replica_set) > 0]
     replicas = desired(deployment)
     if len(active) <= 1:
-        chosen = active[0] if active else new
+        # A paused Deployment may have no ReplicaSet of its template. The youngest one then gets the replicas.
+        chosen = active[0] if active else new or next(reversed(oldest_first(old)), None)
         return [Resize(chosen, replicas)] if chosen is not None else []
     if new is not None and _is_saturated(deployment, new):
         return [Resize(replica_set, 0) for replica_set in old if desired(replica_set)]
@@ -197,7 +198,7 @@ def scale(deployment: api.Deployment, new: api.ReplicaSet | None, old: list[api.
     left = missing
     for replica_set in ordered:
         share = _proportion(replica_set, allowed, replicas) if left else 0
-        share = max(min(share, left), 0) if missing > 0 else min(max(share, left), 0)
+        share = min(share, left) if missing > 0 else max(share, left)  # one may shrink although the total grows
         sizes.append(desired(replica_set) + share)
         left -= share
     sizes[0] = max(sizes[0] + left, 0)

@@ -193,6 +193,8 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
             status["startTime"] = format_time(now_s)
         set_outcome_condition(job, state, now_s)
         target, met = find_true_condition(job, "FailureTarget"), find_true_condition(job, "SuccessCriteriaMet")
+        if target and not status.get("startTime"):  # a suspension has cleared it, but a finished Job must have one
+            status["startTime"] = format_time(now_s)
         failure: StatusError | None = None
         pod_plan, active = JobPlan(), len(state.active)
         try:
@@ -201,12 +203,16 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
                 await self._control.change(key, job, delete=state.active)
                 state.count_as_terminating(state.active)
                 state.finish_all(job, fail_running=target is not None)
-            elif self._expectations.satisfied(key) and not is_deleting(job):
+            elif is_deleting(job):
+                state.finish_all(job, fail_running=False)
+            elif self._expectations.satisfied(key):
                 pod_plan = plan(job, state, now_s)
                 active += await self._apply_plan(key, job, pod_plan, state)
         except StatusError as error:
             failure = error
-        if not (target or met):
+        # A Job without `completions` is complete once a pod has succeeded and none is active, even if it is suspended.
+        is_drained = job["spec"].get("completions") is None and state.succeeded > 0 and active == 0
+        if not (target or met or is_drained):
             event = sync_suspended_condition(job, now_s)
             if event is not None:
                 self._recorder.event(job, "Normal", event[0], event[1])

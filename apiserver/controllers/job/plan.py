@@ -131,7 +131,7 @@ def count_pods(
     countable_pods = [pod for pod in state.finished if _is_countable(job, pod)]
     new_pods = [pod for pod in countable_pods if pod["metadata"]["uid"] not in recorded_uids]
     _record_new_pods(job, state, new_pods, backoff)
-    state.fail_message = _find_fail_message(job, state.finished)
+    state.fail_message = _find_fail_message(job, [pod for pod in pods if has_failed(job, pod)])
 
     if is_indexed(job):
         # Each index succeeds once, however many of its pods do.
@@ -216,9 +216,12 @@ def _record_new_pods(job: api.Job, state: JobState, new_pods: list[api.Pod], bac
     state.backoff = backoff.with_finished_pods(succeeded_s, failed_s)
 
 
-def _find_fail_message(job: api.Job, finished_pods: list[api.Pod]) -> str:
-    """Returns the message for the first pod that matches a FailJob rule of podFailurePolicy, or ""."""
-    for pod in finished_pods:
+def _find_fail_message(job: api.Job, failed_pods: list[api.Pod]) -> str:
+    """Returns the message for the first pod that matches a FailJob rule of podFailurePolicy, or "".
+
+    Pods that are not counted match too, such as those that a suspension has stopped, for as long as they exist.
+    """
+    for pod in failed_pods:
         match = match_failure_policy(job, pod)
         if match.action == FAIL_JOB:
             return match.message

@@ -144,7 +144,9 @@ def _conditions(blockers: _Blockers) -> list[tuple[str, str, str, str]]:
     """Returns (type, status, reason, message) of each condition, with upstream's messages and order."""
     failed, rejected = blockers.undiscovered, blockers.rejected
     details = (
-        f"{len(failed)} failing: {'; '.join(failed)}" if failed else "",
+        f"{len(failed)} failing: unable to retrieve the complete list of server APIs: {', '.join(failed)}"
+        if failed
+        else "",
         "",
         f"{len(rejected)} remaining: {', '.join(rejected)}" if rejected else "",
         ", ".join(f"{name} has {count} resource instances" for name, count in blockers.remaining.items()),

@@ -25,6 +25,7 @@ from apiserver.controllers.workload.pod_control import BURST, is_namespace_termi
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import (
     batch_period_s,
+    is_active,
     is_available,
     is_progress_update,
     rank_for_deletion,
@@ -98,7 +99,13 @@ class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
         if cache is None or cache.version != version_of(owner):
             cache = self._replicas[key] = ReplicaCache(owner, self.matcher(owner))
         find = cache.find
-        claimed = await claim(self._client, api.PODS, owner, self._pods, lambda pod: find(pod).is_matching)
+
+        def is_claimed(pod: api.Pod) -> bool:
+            """Only an active pod is adopted or released."""
+            replica = find(pod)
+            return replica.is_matching if replica.is_active else controller_of(pod) is not None
+
+        claimed = await claim(self._client, api.PODS, owner, self._pods, is_claimed)
         replicas = [find(pod) for pod in claimed]
         cache.evict_all_except(replicas)
         counted = [replica for replica in replicas if replica.is_active]
@@ -126,7 +133,19 @@ class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
             pod = pod_from_template(owner["spec"]["template"], owner)  # the server generates each name
             await self._control.change(key, owner, create=[pod] * min(difference, BURST))
         elif difference < 0:
-            await self._control.change(key, owner, delete=rank_for_deletion(active)[: min(-difference, BURST)])
+            # If all pods go, their order does not matter.
+            neighbors = self._list_neighbors(owner) if -difference < len(active) else []
+            ranked = rank_for_deletion(active, neighbors=neighbors)
+            await self._control.change(key, owner, delete=ranked[: min(-difference, BURST)])
+
+    def _list_neighbors(self, owner: ReplicaOwner) -> list[api.Pod]:
+        """Returns the active pods of the other ReplicaSets of the same Deployment."""
+        parent = controller_of(owner)
+        neighbors: list[api.Pod] = []
+        for sibling in self._owners.owned_by(parent["uid"]) if parent is not None else ():
+            if sibling["metadata"]["uid"] != owner["metadata"]["uid"]:
+                neighbors += filter(is_active, self._pods.owned_by(sibling["metadata"]["uid"]))
+        return neighbors
 
     def _write_delay_s(self, key: str) -> float:
         """Returns the seconds until the next progress-only status write is allowed."""

@@ -5,7 +5,8 @@ Each reconcile takes these steps:
 1. Adopt and release pods, and find the revision of the template.
 2. For each ordinal, in order, replace a finished pod, create a missing one, or wait for an unready one.
 3. Delete pods beyond the last ordinal, highest first.
-4. With RollingUpdate, delete outdated pods, highest first, down to the partition and within maxUnavailable.
+4. With RollingUpdate, delete outdated pods, highest first, down to the partition: one at a time, or with the gate
+   MaxUnavailableStatefulSet, within maxUnavailable.
 5. Write the status.
 
 With podManagementPolicy OrderedReady, a reconcile makes one change; with Parallel, it makes all possible changes. An
@@ -19,7 +20,7 @@ Upstream: pkg/controller/statefulset.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Never
 
 from apiserver.client import is_deleting, is_finished
@@ -30,7 +31,9 @@ from apiserver.controllers.stateful_set.pods import (
     build_pod,
     claim_names,
     claim_owners,
+    deletes_claims,
     first_ordinal,
+    has_other_controller,
     identity_labels,
     is_created,
     is_in_range,
@@ -87,12 +90,12 @@ class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
             await sync.run()
         except StatusError as error:
             failure = error
-        status = _status(owner, sync.current_pods(), current, update, history.collisions, now_s)
+        status = _status(owner, sync.current_pods(), sync.replaced, current, update, history.collisions, now_s)
         await self._write_status(owner, status)
+        live = [*map(revision_of, pods), current["metadata"]["name"]]
+        await revisions.truncate(self._client, owner, history, live)  # also while a quota rejects the pods
         if failure is not None and not is_namespace_terminating(failure):
             raise failure
-        live = [*map(revision_of, pods), current["metadata"]["name"]]
-        await revisions.truncate(self._client, owner, history, live)
         self._reconcile_when_available(key, owner, pods, now_s)
 
     async def _write_status(self, owner: api.StatefulSet, status: api.StatefulSetStatus) -> None:
@@ -193,6 +196,12 @@ class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
             pvc = self._claims.get(name, owner["metadata"]["namespace"])
             if pvc is None or is_deleting(pvc):
                 continue
+            if has_other_controller(owner, pvc, pod) and deletes_claims(owner):
+                message = (
+                    f"PersistentVolumeClaim {name} has a conflicting OwnerReference that acts as a manging controller"
+                )
+                message += ", the retention policy is ignored for this claim"
+                self._recorder.event(owner, "Warning", "ConflictingController", message)
             owners = claim_owners(owner, pvc, pod)
             if owners != (pvc["metadata"].get("ownerReferences") or []):
                 await patch_metadata(self._client, api.PERSISTENT_VOLUME_CLAIMS, pvc, {"ownerReferences": owners})
@@ -218,6 +227,8 @@ class _Sync:
         self._current, self._update = current, update
         self._is_ordered = owner["spec"].get("podManagementPolicy") != "Parallel"
         self._now_s = now_s
+        self.replaced: set[str] = set()
+        """The names of the pods that the rolling update has just deleted."""
 
     def current_pods(self) -> list[api.Pod]:
         """Returns the pods after `run`, for the status."""
@@ -229,11 +240,12 @@ class _Sync:
         condemned.sort(key=ordinal_of, reverse=True)
         if is_deleting(self._owner):
             return
-        for pod in condemned:
-            await self._controller.update_claims(self._owner, pod)
         unhealthy = next((pod for pod in [*replicas, *reversed(condemned)] if not self._is_healthy(pod)), None)
         if await self._for_each(replicas, self._process_replica):
             return
+        # Only a scale-down that can proceed hands the PVCs to their pods. Until then, it can be undone without a loss.
+        for pod in condemned:
+            await self._controller.update_claims(self._owner, pod)
         if await self._for_each(condemned, lambda pod: self._process_condemned(pod, unhealthy)):
             return
         await self._rolling_update(replicas)
@@ -260,7 +272,11 @@ class _Sync:
         strategy = self._owner["spec"].get("updateStrategy") or {}
         if strategy.get("type") == "OnDelete":
             return False
-        partition = int((strategy.get("rollingUpdate") or {}).get("partition") or 0)
+        if (rolling := strategy.get("rollingUpdate")) is None:
+            # The server leaves out the block if only the type is given. The pods that were not updated yet are the partition.
+            partition = (self._owner.get("status") or {}).get("currentReplicas") or 0
+        else:
+            partition = int(rolling.get("partition") or 0)
         return ordinal < first_ordinal(self._owner) + partition
 
     def _is_available(self, pod: api.Pod) -> bool:
@@ -268,7 +284,7 @@ class _Sync:
         return is_running_and_ready(pod) and is_available(pod, min_ready_s, self._now_s)
 
     def _is_healthy(self, pod: api.Pod) -> bool:
-        return is_running_and_ready(pod) and not is_deleting(pod)
+        return self._is_available(pod) and not is_deleting(pod)
 
     async def _for_each(self, pods: list[api.Pod], act: Callable[[api.Pod], Coroutine[Any, Any, bool]]) -> bool:
         """Calls `act` for each pod. With OrderedReady, it stops and returns True as soon as `act` returns True."""
@@ -296,8 +312,7 @@ class _Sync:
             await self._controller.update_claims(self._owner, pod)
         if self._is_ordered and (is_deleting(pod) or not self._is_available(pod)):
             return True
-        if not is_deleting(pod):
-            await self._controller.update(self._owner, pod)
+        await self._controller.update(self._owner, pod)  # a terminating pod too: it must not take its PVCs along
         return False
 
     async def _process_condemned(self, pod: api.Pod, unhealthy: api.Pod | None) -> bool:
@@ -308,29 +323,46 @@ class _Sync:
         return True
 
     async def _rolling_update(self, replicas: list[api.Pod]) -> None:
-        """Deletes outdated pods, highest ordinal first: all unavailable ones, and available ones within maxUnavailable."""
+        """Deletes outdated pods, highest ordinal first, down to the partition."""
         strategy = self._owner["spec"].get("updateStrategy") or {}
         if strategy.get("type") == "OnDelete":
             return
         rolling = strategy.get("rollingUpdate") or {}
+        updatable = replicas[int(rolling.get("partition") or 0) :][::-1]
+
+        if not is_enabled("MaxUnavailableStatefulSet"):
+            # One pod at a time, and only higher ordinals are awaited. With Parallel, a lower one may be down meanwhile.
+            for pod in updatable:
+                if self._is_outdated(pod):
+                    await self._replace(pod)
+                    return
+                if not self._is_healthy(pod):
+                    return
+            return
+
+        # All outdated pods that are unavailable go, and available ones within maxUnavailable.
         limit = max(resolve_int_or_percent(rolling.get("maxUnavailable", 1), replicas_of(self._owner), math.floor), 1)
-        available = [not is_deleting(pod) and self._is_available(pod) for pod in replicas]
-        headroom = limit - available.count(False)
-        first = int(rolling.get("partition") or 0)
-        for pod, is_serving in reversed([*zip(replicas, available, strict=True)][first:]):
-            if (
-                revision_of(pod) == self._update["metadata"]["name"]
-                or is_deleting(pod)
-                or (is_serving and headroom <= 0)
-            ):
-                continue
-            headroom -= is_serving
-            await self._controller.delete(self._owner, pod)
+        headroom = limit - len([pod for pod in replicas if not self._is_healthy(pod)])
+        for pod in filter(self._is_outdated, updatable):
+            if self._is_healthy(pod):
+                if headroom <= 0:
+                    continue
+                headroom -= 1
+            await self._replace(pod)
+
+    def _is_outdated(self, pod: api.Pod) -> bool:
+        return revision_of(pod) != self._update["metadata"]["name"] and not is_deleting(pod)
+
+    async def _replace(self, pod: api.Pod) -> None:
+        name = pod["metadata"]["name"]
+        await self._controller.delete(self._owner, self._pods[name])  # `pod` has no UID if it was just created
+        self.replaced.add(name)
 
 
 def _status(
     owner: api.StatefulSet,
     pods: list[api.Pod],
+    replaced: Collection[str],
     current: api.ControllerRevision,
     update: api.ControllerRevision,
     collisions: int,
@@ -350,7 +382,8 @@ def _status(
         if is_running_and_ready(pod):
             counts["readyReplicas"] += 1
             counts["availableReplicas"] += is_available(pod, min_ready_s, now_s)
-        if not is_deleting(pod):
+        # A replaced pod leaves currentReplicas at once. Otherwise its successor could get the old revision again, forever.
+        if not is_deleting(pod) and pod["metadata"]["name"] not in replaced:
             counts["currentReplicas"] += revision_of(pod) == current_name
             counts["updatedReplicas"] += revision_of(pod) == update_name
     wanted = replicas_of(owner)

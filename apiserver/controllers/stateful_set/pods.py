@@ -91,7 +91,7 @@ def claim_names(owner: api.StatefulSet, ordinal: int) -> dict[str, str]:
 
 
 def build_claims(owner: api.StatefulSet, ordinal: int) -> list[api.PersistentVolumeClaim]:
-    """Builds the PVCs of an ordinal, with the labels of their template and of the StatefulSet's selector."""
+    """Builds the PVCs of an ordinal, with the metadata of their template and the labels of the StatefulSet's selector."""
     claims: list[api.PersistentVolumeClaim] = []
     names = claim_names(owner, ordinal)
     for template in owner["spec"].get("volumeClaimTemplates") or ():
@@ -106,6 +106,10 @@ def build_claims(owner: api.StatefulSet, ordinal: int) -> list[api.PersistentVol
         }
         if metadata.get("annotations"):
             claim_metadata["annotations"] = dict(metadata["annotations"])
+        if metadata.get("finalizers"):
+            claim_metadata["finalizers"] = list(metadata["finalizers"])
+        if metadata.get("ownerReferences"):
+            claim_metadata["ownerReferences"] = copy.deepcopy(metadata["ownerReferences"])
         spec = copy.deepcopy(template.get("spec") or {})
         claims.append({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": claim_metadata, "spec": spec})
     return claims
@@ -118,19 +122,40 @@ def claim_owners(
 
     whenDeleted: Delete    the StatefulSet owns the PVC, so that both are deleted together
     whenScaled: Delete     the pod owns the PVC while the pod is removed by scaling down
+
+    The policy does not apply to a PVC that has another controller.
     """
     policy = owner["spec"].get("persistentVolumeClaimRetentionPolicy") or {}
-    uids = {owner["metadata"]["uid"]}
-    if pod is not None and is_created(pod):
-        uids.add(pod["metadata"]["uid"])
-    references = claim["metadata"].get("ownerReferences") or ()
-    kept = [reference for reference in references if reference["uid"] not in uids and not _is_stale(reference, pod)]
+    kept = _list_other_owners(owner, claim, pod)
+    if has_other_controller(owner, claim, pod):
+        return kept
     condemned = pod is not None and not is_in_range(owner, ordinal_of(pod))
     if policy.get("whenScaled") == "Delete" and condemned and pod is not None and is_created(pod):
         return [*kept, controller_reference(pod)]
     if policy.get("whenDeleted") == "Delete" and not (condemned and policy.get("whenScaled") == "Delete"):
         return [*kept, controller_reference(owner)]
     return kept
+
+
+def deletes_claims(owner: api.StatefulSet) -> bool:
+    """Returns whether the retention policy ever deletes a PVC."""
+    policy = owner["spec"].get("persistentVolumeClaimRetentionPolicy") or {}
+    return "Delete" in (policy.get("whenDeleted"), policy.get("whenScaled"))
+
+
+def has_other_controller(owner: api.StatefulSet, claim: api.PersistentVolumeClaim, pod: api.Pod | None) -> bool:
+    return any(reference.get("controller") for reference in _list_other_owners(owner, claim, pod))
+
+
+def _list_other_owners(
+    owner: api.StatefulSet, claim: api.PersistentVolumeClaim, pod: api.Pod | None
+) -> list[api.OwnerReference]:
+    """Returns a PVC's owners other than the StatefulSet and its pod."""
+    uids = {owner["metadata"]["uid"]}
+    if pod is not None and is_created(pod):
+        uids.add(pod["metadata"]["uid"])
+    references = claim["metadata"].get("ownerReferences") or ()
+    return [reference for reference in references if reference["uid"] not in uids and not _is_stale(reference, pod)]
 
 
 def _is_stale(reference: api.OwnerReference, pod: api.Pod | None) -> bool:

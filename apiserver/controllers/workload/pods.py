@@ -7,7 +7,7 @@ pkg/api/v1/pod (IsPodReady, IsPodAvailable).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from typing import Any, TypeVar, cast
 
 from apiserver.client import (
@@ -162,15 +162,18 @@ def _readiness(pod: api.Pod) -> tuple[bool, float]:
     return is_ready(pod), ready_since_s(pod)
 
 
-def rank_for_deletion(pods: list[api.Pod], *, for_job: bool = False) -> list[api.Pod]:
+def rank_for_deletion(
+    pods: list[api.Pod], *, for_job: bool = False, neighbors: Iterable[api.Pod] = ()
+) -> list[api.Pod]:
     """Returns the pods in the order in which to delete them.
 
     The criteria are, in order: unscheduled first; Pending before Unknown before Running; not ready before ready; lower
     deletion cost; more replicas on the same node; ready for a shorter time; more restarts; created later; name.
 
+    `neighbors` also count as replicas on their nodes.
     With `for_job`, deletion cost, nodes and names are ignored, and equal pods keep their order.
     """
-    pods_per_node = Counter(map(node_name_of, pods))
+    pods_per_node = Counter(map(node_name_of, [*pods, *neighbors]))
 
     def rank(pod: api.Pod) -> tuple[Any, ...]:
         node = node_name_of(pod)

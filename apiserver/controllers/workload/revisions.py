@@ -128,5 +128,7 @@ async def truncate(client: Client, owner: RevisionOwner, history: RevisionHistor
     """Deletes the oldest unused revisions beyond revisionHistoryLimit. `live` names the revisions that pods use."""
     kept = {*live, history.current["metadata"]["name"]}
     unused = [revision for revision in sort_revisions(history.revisions) if revision["metadata"]["name"] not in kept]
-    for revision in unused[: max(len(unused) - owner["spec"].get("revisionHistoryLimit", 10), 0)]:
+    # Old revisions that are in use count toward the limit of a DaemonSet, but not toward that of a StatefulSet.
+    counted = len(history.revisions) - 1 if owner["kind"] == "DaemonSet" else len(unused)
+    for revision in unused[: max(counted - owner["spec"].get("revisionHistoryLimit", 10), 0)]:
         await delete_object(client, api.CONTROLLER_REVISIONS, revision)

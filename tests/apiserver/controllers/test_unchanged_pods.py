@@ -242,7 +242,9 @@ def test_a_rolling_update_plans_the_same_without_the_steady_nodes(surge, unavail
         return {name: [pod for pod in some_pods if node_of(pod) == name] for name in names}
 
     def plan_step(by_node: dict[str, list[Object]]) -> object:
-        return plan_update(owner, by_node, "new", len(nodes), lambda pod: is_available(pod, 0, 0))
+        return plan_update(
+            owner, by_node, list(by_node), "new", len(nodes) - len(by_node), lambda pod: is_available(pod, 0, 0)
+        )
 
     skipped_count = 0
     for step in range(200):

@@ -24,6 +24,7 @@ from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.job.backoff import NO_BACKOFF, JobBackoff
 from apiserver.controllers.job.indexes import format_indexes
 from apiserver.controllers.job.plan import TRACKING, JobPlan, JobState, build_pod, count_pods, is_suspended, plan
+from apiserver.controllers.job.policies import FAIL_JOB, match_failure_policy
 from apiserver.controllers.job.status import (
     enact_finished,
     find_true_condition,
@@ -37,6 +38,7 @@ from apiserver.controllers.workload.pod_control import BURST, is_namespace_termi
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import batch_period_s, restarts, without_zeros
 from apiserver.errors import ORDINARY_ERRORS, InvalidNameError, StatusError, ignoring
+from apiserver.features.delays import REALISTIC
 from apiserver.objects import api
 from apiserver.objects.meta import deep_copy, format_time
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
@@ -105,7 +107,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         self._counted.discard(pod["metadata"]["uid"])
         if not _is_tracked(pod):
             self._released.discard(pod["metadata"]["uid"])
-        if self._delays.job_batch_s and is_pod_finished(pod) and not is_pod_finished(old):
+        if is_pod_finished(pod) and not is_pod_finished(old):
             self._begin_batch(pod)
         super()._pod_updated(old, pod)
         self._release_orphan(pod)
@@ -115,10 +117,18 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
 
         The states of a simulated pod last as long as a batch. So the batch of the previous state would often end just
         after the pod, and hide that a Job lags behind.
+
+        Even without delays, the Job waits if a pod that it has stopped itself matches a FailJob rule. The pod fails the Job
+        only if it still exists afterward. With Kubernetes 1.34.3 and a real kubelet, it was gone in 17 of 24 suspensions.
         """
         job = owner_of(finished_pod, "Job", self._owners)
-        if job is not None:
-            self._batch_ends_s.setdefault(key_of(job), self._clock.monotonic_s() + self._delays.job_batch_s)
+        if job is None:
+            return
+        period_s = self._delays.job_batch_s
+        if not _is_tracked(finished_pod) and match_failure_policy(job, finished_pod).action == FAIL_JOB:
+            period_s = REALISTIC.job_batch_s
+        if period_s:
+            self._batch_ends_s.setdefault(key_of(job), self._clock.monotonic_s() + period_s)
 
     def _is_relevant(self, old: api.Pod, pod: api.Pod) -> bool:
         is_counted = _is_tracked(old) != _is_tracked(pod) or restarts(old) != restarts(pod)

@@ -216,3 +216,16 @@ def test_a_fail_job_rule_matches_a_suspended_pod_that_still_exists(kube: LocalCl
     kube.set_status(f"pod/{pod}", {"phase": "Failed", "containerStatuses": [container]})
     kube.advance(4)
     assert "Failed" in [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]]
+
+
+def test_a_simulated_node_removes_a_suspended_pod_before_a_fail_job_rule_can_match():
+    """This is the usual outcome of that race with a real kubelet."""
+    policy = {"rules": [{"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [1]}}]}
+    spec = builders.pod_spec(restartPolicy="Never", containers=[builders.container(command=["sleep", "1000"])])
+    with LocalCluster(nodes=1, time="manual") as kube:
+        kube.create(builders.job(podFailurePolicy=policy, template={"spec": spec}))
+        kube.advance(5)
+        kube.patch("job/work", {"spec": {"suspend": True}})
+        kube.advance(60)
+        assert not kube.list("pods")
+        assert [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]] == ["Suspended"]

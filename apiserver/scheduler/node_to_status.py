@@ -102,6 +102,6 @@ def fit_message(total: int, counts: Mapping[Status, int]) -> str:
         for reason in filter(None, status.reason.split("\n")):
             reasons[reason] += count
     if not reasons:
-        return f"0/{total} nodes are available."
+        return f"0/{total} nodes are available:"  # as upstream, if an extender gives no reasons
     summary = ", ".join(sorted(f"{count} {reason}" for reason, count in reasons.items() if count))
     return f"0/{total} nodes are available: {summary}."

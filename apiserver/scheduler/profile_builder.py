@@ -111,15 +111,17 @@ def _camel_case(name: str) -> str:
 def _create_extenders(configs: Sequence[ExtenderConfig]) -> list[WeightedPlugin]:
     """Creates the plugins that call extenders. As in kube-scheduler, the ignorable ones are called last."""
     created: list[WeightedPlugin] = []
+    chain: list[Any] = []
     for config in sorted(configs, key=lambda extender_config: extender_config.is_ignorable):
         from apiserver.scheduler.plugins.extender import Extender  # noqa: PLC0415 - aiohttp is slow to load
 
         try:
-            extender = Extender(config)
+            extender = Extender(config, chain)
         except (OSError, ValueError) as cause:
             raise PluginError(f"extender {config.url}: {cause}") from cause
         if any(other.plugin.name == extender.name for other in created):
             extender.name += f" ({len(created) + 1})"
+        chain.append(extender)
         created.append(WeightedPlugin(extender, config.weight))
     return created
 

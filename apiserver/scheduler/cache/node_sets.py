@@ -155,7 +155,10 @@ def find_best(nodes: NodeSet, partitions: Iterable[Mapping[int, NodeSet]]) -> No
     rankings = [sorted(partition.items(), reverse=True) for partition in partitions if len(partition) > 1]
     if not rankings:
         return nodes
-    _, best = _search(nodes, rankings, 0)
+    lowest_sum = 0
+    for ranking in rankings:
+        lowest_sum += ranking[-1][0]  # an extender's scores may be negative
+    _, best = _search(nodes, rankings, lowest_sum)
     return best
 
 

@@ -17,6 +17,7 @@ from apiserver.scheduler.runtime.plugin_calls import (
     call_for_status,
     call_plugin,
     check_score,
+    is_of_extender,
     plugin_error_prefix,
     rejection_of,
 )
@@ -67,7 +68,7 @@ def run_pre_filters(
 def run_scores(
     profile: SchedulingProfile, state: CycleState, pod: PodInfo, index: NodeIndex, feasible: NodeSet
 ) -> dict[str, dict[int, NodeSet]]:
-    """Runs PreScore and Score. Returns for each plugin the feasible nodes by their score, from 0 to 100."""
+    """Runs PreScore and Score. Returns for each plugin the feasible nodes by their score. Only an extender's has no range."""
     slots = slots_of(feasible)
     nodes = index.nodes_at(slots)
     skipped = []
@@ -85,7 +86,9 @@ def run_scores(
         if name in profile.normalizers:
             call_plugin(name, profile.normalizers[name], state, pod, scores)
         by_score: dict[int, NodeSet] = {}
+        is_checked = not is_of_extender(method)
         for slot, node in zip(slots, nodes, strict=True):
-            add_nodes(by_score, check_score(name, node.name, scores.get(node.name, 0)), 1 << slot)
+            score = scores.get(node.name, 0)
+            add_nodes(by_score, check_score(name, node.name, score) if is_checked else score, 1 << slot)
         by_plugin[name] = by_score
     return by_plugin

@@ -1,16 +1,14 @@
 """Scheduler extenders: HTTP webhooks that filter, score, preempt and bind, as with kube-scheduler.
 
     filter      ──▶ the allowed nodes among the feasible ones           ┐ called before each decision, which uses the results
-    prioritize  ──▶ a score from 0 to 10 for each of them               ┘
+    prioritize  ──▶ a score for each of them, usually from 0 to 10      ┘
     preempt     ──▶ the allowed preemption candidates and their victims
     bind        ──▶ binds the pod in place of the scheduler
 
 An extender with managedResources is called only for pods that request one of them. If an `ignorable` extender does not respond,
 the decision is made without it; otherwise the pod is retried later.
 
-The wire format is that of k8s.io/kube-scheduler/extender/v1. Field names are case-insensitive, as in Go's encoding/json.
-
-Upstream: pkg/scheduler/extender.go.
+Upstream: pkg/scheduler/extender.go, and findNodesThatPassExtenders and prioritizeNodes in schedule_one.go.
 """
 
 from __future__ import annotations
@@ -18,6 +16,7 @@ from __future__ import annotations
 import json
 import logging
 import ssl
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -29,8 +28,8 @@ from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.config.extender_config import ExtenderConfig
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable, unschedulable
-from apiserver.scheduler.node_to_status import Candidate
-from kvcluster.support.process.user_code import running_user_code
+from apiserver.scheduler.node_to_status import Candidate, NodeToStatus
+from apiserver.scheduler.plugins import extender_responses
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.security.trust import build_client_context, load_certificate
 from kvcluster.support.timing.holds import Callees
@@ -38,16 +37,23 @@ from kvcluster.support.timing.holds import Callees
 log = logging.getLogger(__name__)
 
 POINTS_PER_SCORE = 10
-"""The factor that converts an extender's score (at most 10) to a plugin's score (at most 100)."""
+"""The factor that converts an extender's score to a plugin's score. As upstream, the range is neither checked nor clamped."""
 
 
-class ExtenderResult(NamedTuple):
-    """The extender's rejections and scores for a pod, by node. `sent_nodes` has the nodes in the request."""
+class FilterResult(NamedTuple):
+    """The extender's decision about the nodes for a pod.
+
+    Attributes:
+        pod: The pod.
+        sent_nodes: The nodes in the request.
+        rejections: Those of them that the extender did not return.
+        failures: The statuses that the extender reported. They may name any node, even one that it returned.
+    """
 
     pod: PodKey
     sent_nodes: frozenset[str]
     rejections: dict[str, Status]
-    scores: dict[str, int]
+    failures: dict[str, Status]
 
 
 def _ssl_context(config: ExtenderConfig) -> ssl.SSLContext | None:
@@ -69,32 +75,32 @@ def _ssl_context(config: ExtenderConfig) -> ssl.SSLContext | None:
     return context
 
 
-def _lowercase_keys(response: Any) -> Object:
-    return {key.lower(): value for key, value in response.items()} if isinstance(response, dict) else {}
-
-
 class Extender:
-    """The plugin that calls one extender.
+    """The plugin that calls one extender. `chain` has all extenders of the profile, in the order of their calls.
 
     Raises ValueError for invalid TLS settings, and OSError for unreadable files. As in kube-scheduler, an invalid URL
     only fails the requests.
     """
 
-    def __init__(self, config: ExtenderConfig) -> None:
+    is_extender = True
+
+    def __init__(self, config: ExtenderConfig, chain: Sequence[Extender]) -> None:
         self.name = f"extender {config.url}"
         self._config = config
+        self._chain = chain
         self._callees = Callees()
         self._transport: HttpTransport | None = None
         context = _ssl_context(config)
         with suppress(ValueError):
             self._transport = HttpTransport(config.url, ssl_context=context, request_timeout_s=config.timeout_s)
-        self._result: ExtenderResult | None = None
+        self._result: FilterResult | None = None
+        self._scores: Counter[str] = Counter()
 
     def _is_interested(self, pod: PodInfo) -> bool:
         return not self._config.resources or any(name in pod.requests for name in self._config.resources)
 
-    async def _post(self, verb: str, message: Object) -> Any:
-        """Returns the decoded response. Raises ServerUnreachableError unless the status is 200 and the body is JSON."""
+    async def _post(self, verb: str, message: Object, shape: extender_responses.Shape) -> Any:
+        """Returns the decoded response. Raises ServerUnreachableError unless the status is 200 and the body has the shape."""
         if self._transport is None:
             raise ServerUnreachableError(f'Post "{self._config.url}/{verb}": unsupported protocol scheme or no host')
         headers = [("Content-Type", "application/json")]
@@ -103,30 +109,41 @@ class Extender:
                 "POST", f"/{verb}", headers=headers, body=json.dumps(message).encode()
             )
         if response.status != 200:
-            raise ServerUnreachableError(f"{verb} responded with status {response.status}")
+            url = f"{self._config.url.rstrip('/')}/{verb}"
+            raise ServerUnreachableError(f"failed {verb} with extender at URL {url}, code {response.status}")
         try:
-            return json.loads(response.body)
+            return extender_responses.decode(response.body, shape)
         except ValueError as cause:
-            raise ServerUnreachableError(f"{verb} did not respond with JSON: {cause}") from cause
+            raise ServerUnreachableError(f"{self.name} gave an invalid response to {verb}: {cause}") from cause
 
     # ---- before the decision ----
 
     async def prepare(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> Status:
-        self._result = None
-        if not self._is_interested(pod):
-            return SUCCESS
-        try:
-            with running_user_code():  # the response may have any shape
-                rejections = await self._filter(pod, nodes) if self._config.filter_verb else {}
-        except ServerUnreachableError as failure:
-            if self._config.is_ignorable:
+        if self is self._chain[0]:
+            self._forget_all()
+        if self._config.filter_verb and self._is_interested(pod):
+            try:
+                self._result = result = await self._filter(pod, nodes)
+                nodes = [node for node in nodes if node.name not in result.rejections]
+            except ServerUnreachableError as failure:
+                if not self._config.is_ignorable:
+                    self._forget_all()
+                    return error(str(failure))
                 log.warning("pod %s: %s is ignored: %s", pod.name, self.name, failure)
-                return SUCCESS
-            return error(str(failure))
-        feasible = [node for node in nodes if node.name not in rejections]
-        scores = await self._prioritize(pod, feasible) if self._config.prioritize_verb and feasible else {}
-        self._result = ExtenderResult(pod.key, frozenset(node.name for node in nodes), rejections, scores)
+        # Each extender scores the nodes that all of them have passed. A single node needs no scores.
+        if self is self._chain[-1] and len(nodes) > 1:
+            for extender in self._chain:
+                await extender._prioritize(pod, nodes)
         return SUCCESS
+
+    def _forget(self) -> None:
+        """Drops the responses of an attempt. The next attempt does not call `prepare` if no node is feasible."""
+        self._result = None
+        self._scores = Counter()
+
+    def _forget_all(self) -> None:
+        for extender in self._chain:
+            extender._forget()
 
     def _arguments(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> Object:
         """Builds the ExtenderArgs of a request."""
@@ -134,51 +151,93 @@ class Extender:
             return {"Pod": pod.pod, "Nodes": None, "NodeNames": [node.name for node in nodes]}
         return {"Pod": pod.pod, "Nodes": {"metadata": {}, "items": [node.node for node in nodes]}, "NodeNames": None}
 
-    async def _filter(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> dict[str, Status]:
-        response = _lowercase_keys(await self._post(self._config.filter_verb, self._arguments(pod, nodes)))
-        if response.get("error"):
-            raise ServerUnreachableError(str(response["error"]))
-        if self._config.sends_names:
-            allowed = response.get("nodenames") or []
+    async def _filter(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> FilterResult:
+        arguments = self._arguments(pod, nodes)
+        response = await self._post(self._config.filter_verb, arguments, extender_responses.FILTER_RESULT)
+        if response["Error"]:
+            raise ServerUnreachableError(response["Error"])
+        sent = frozenset(node.name for node in nodes)
+        if self._config.sends_names and response["NodeNames"] is not None:
+            for name in response["NodeNames"]:
+                if name not in sent:
+                    claim = f'extender "{self._config.url}" claims a filtered node "{name}"'
+                    raise ServerUnreachableError(f"{claim} which is not found in the input node list")
+            returned = set(response["NodeNames"])
         else:
-            allowed = [node["metadata"]["name"] for node in (response.get("nodes") or {}).get("items") or ()]
-        rejections = {node.name: unschedulable("") for node in nodes if node.name not in allowed}
-        rejections |= {name: unschedulable(reason) for name, reason in (response.get("failednodes") or {}).items()}
-        unresolvable_nodes = response.get("failedandunresolvablenodes") or {}
-        return rejections | {name: unresolvable(reason) for name, reason in unresolvable_nodes.items()}
+            returned = {node["metadata"]["name"] for node in response["Nodes"]["items"] or ()}
+        failures = {name: unschedulable(reason) for name, reason in response["FailedNodes"].items()}
+        failures |= {name: unresolvable(reason) for name, reason in response["FailedAndUnresolvableNodes"].items()}
+        rejections = {name: failures.get(name, unresolvable("")) for name in sent - returned}
+        return FilterResult(pod.key, sent, rejections, failures)
 
-    async def _prioritize(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> dict[str, int]:
-        """Returns the scores by node, or {} if the extender does not respond."""
+    async def _prioritize(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> None:
+        """Fetches the scores. A failure leaves the nodes without scores, even if the extender is not ignorable."""
+        if not self._config.prioritize_verb or not self._is_interested(pod):
+            return
+        arguments = self._arguments(pod, nodes)
         try:
-            response = await self._post(self._config.prioritize_verb, self._arguments(pod, nodes))
-            return {priority["host"]: int(priority["score"]) for priority in map(_lowercase_keys, response)}
-        except (ServerUnreachableError, KeyError, TypeError, ValueError) as failure:
-            log.warning("pod %s: %s: no scores: %r", pod.name, self.name, failure)
-            return {}
+            priorities = await self._post(self._config.prioritize_verb, arguments, extender_responses.PRIORITIES)
+        except ServerUnreachableError as failure:
+            log.warning("pod %s: %s: no scores: %s", pod.name, self.name, failure)
+            return
+        for priority in priorities or ():
+            self._scores[priority["Host"]] += priority["Score"]  # the scores of a repeated node add up
 
     # ---- the decision ----
 
+    def _result_for(self, pod: PodInfo) -> FilterResult | None:
+        return self._result if self._result is not None and self._result.pod == pod.key else None
+
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: object) -> Status:
-        result = self._result
-        return SUCCESS if result is not None and result.pod == pod.key and result.rejections else SKIP
+        result = self._result_for(pod)
+        if result is None or not result.rejections:
+            return SKIP
+        state[self.name] = result.rejections  # preemption filters again, after `post_filter`
+        return SUCCESS
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
-        assert self._result is not None
-        return self._result.rejections.get(node.name, SUCCESS)
+        rejections: dict[str, Status] = state[self.name]
+        return rejections.get(node.name, SUCCESS)
+
+    def post_filter(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> None:
+        """Replaces the statuses of all nodes that the extender has reported as failed, whichever plugin has rejected them."""
+        result = self._result_for(pod)
+        self._forget()
+        if result is None or rejections.pre_filter_status is not None:
+            return
+        find = rejections.find
+        counts = Counter(rejections.counts)
+        replaced = {}
+        for name, failure in result.failures.items():
+            if (before := find(name)) is None:  # an unknown node appears in the message, but not in that of preemption
+                if not self._is_reported_later(pod, name):
+                    counts[unschedulable(failure.reason)] += 1
+                continue
+            replaced[name] = failure._replace(plugin=self.name)
+            counts[before] -= 1
+            counts[replaced[name]] += 1
+        rejections.counts = +counts
+        rejections.find = lambda name: replaced.get(name) or find(name)
+
+    def _is_reported_later(self, pod: PodInfo, node_name: str) -> bool:
+        """Returns whether an extender whose `post_filter` is yet to run has reported the node as failed."""
+        results = [extender._result_for(pod) for extender in self._chain]
+        return any(result is not None and node_name in result.failures for result in results)
 
     def pre_score(self, state: CycleState, pod: PodInfo, nodes: object) -> Status:
-        result = self._result
-        return SUCCESS if result is not None and result.pod == pod.key and result.scores else SKIP
+        return SUCCESS if self._scores else SKIP
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        assert self._result is not None
-        return self._result.scores.get(node.name, 0) * POINTS_PER_SCORE
+        return self._scores[node.name] * POINTS_PER_SCORE
 
     def reserve(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:
         """Rejects a node that the extender has not seen, because the node was infeasible when the request was sent."""
-        result = self._result
-        is_known = result is None or result.pod != pod.key or node_name in result.sent_nodes
-        return SUCCESS if is_known else unschedulable("the nodes changed after the extender was called")
+        result = self._result_for(pod)
+        if result is not None and node_name not in result.sent_nodes:
+            self._forget_all()
+            return unschedulable("the nodes changed after the extender was called")
+        self._forget()
+        return SUCCESS
 
     # ---- preemption and binding ----
 
@@ -196,22 +255,20 @@ class Extender:
             for candidate in candidates
         }
         field = "NodeNameToMetaVictims" if self._config.sends_names else "NodeNameToVictims"
+        message = {"Pod": pod.pod, field: by_name}
         try:
-            response = _lowercase_keys(await self._post(self._config.preempt_verb, {"Pod": pod.pod, field: by_name}))
+            response = await self._post(self._config.preempt_verb, message, extender_responses.PREEMPTION_RESULT)
         except ServerUnreachableError as failure:
             log.warning("pod %s: %s: preemption: %s", pod.name, self.name, failure)
             return candidates if self._config.is_ignorable else ()
-        allowed = {
-            name: _lowercase_keys(meta_victims)
-            for name, meta_victims in (response.get("nodenametometavictims") or {}).items()
-        }
+        allowed = response["NodeNameToMetaVictims"]
         narrowed = []
         for candidate in candidates:
             if candidate.node_name in allowed:
                 meta_victims = allowed[candidate.node_name]
-                uids = [_lowercase_keys(victim).get("uid") for victim in meta_victims.get("pods") or ()]
+                uids = [victim["UID"] for victim in meta_victims["Pods"] or ()]
                 victims = tuple(victim for victim in candidate.victims if victim.key.uid in uids)
-                narrowed.append(Candidate(candidate.node_name, victims, int(meta_victims.get("numpdbviolations") or 0)))
+                narrowed.append(Candidate(candidate.node_name, victims, meta_victims["NumPDBViolations"]))
         return narrowed
 
     async def bind(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:
@@ -220,10 +277,10 @@ class Extender:
         key = pod.key
         message = {"PodName": key.name, "PodNamespace": key.namespace, "PodUID": key.uid, "Node": node_name}
         try:
-            response = _lowercase_keys(await self._post(self._config.bind_verb, message))
+            response = await self._post(self._config.bind_verb, message, extender_responses.BINDING_RESULT)
         except ServerUnreachableError as failure:
             return error(str(failure))
-        return error(str(response["error"])) if response.get("error") else SUCCESS
+        return error(response["Error"]) if response["Error"] else SUCCESS
 
     async def close(self) -> None:
         if self._transport is not None:

@@ -71,6 +71,12 @@ def _is_bug(method: Callable[..., Any], cause: Exception) -> bool:
     return is_own_object(getattr(method, "__self__", None))
 
 
+def is_of_extender(method: Callable[..., Any]) -> bool:
+    """Returns whether the method calls an extender. As upstream, its errors get no prefix, and its scores have no range."""
+    plugin = getattr(method, "__self__", None)
+    return hasattr(type(plugin), "is_extender") and is_own_object(plugin)
+
+
 def call_plugin(name: str, method: Callable[..., Any], *args: Any) -> Any:
     """Calls a method of a plugin. Raises PluginFailure."""
     try:
@@ -212,8 +218,8 @@ async def _call_within_limit(
     if problem := _find_status_problem(status):
         return error(f"plugin {name}: {name_method(method)} returned {reprlib.repr(status)}, {problem}")
     result: Status = status
-    is_error = result.code is Code.ERROR
-    reason = f"{plugin_error_prefix(name_method(method), name)}: {result.reason}" if is_error else result.reason
+    has_prefix = result.code is Code.ERROR and not is_of_extender(method)
+    reason = f"{plugin_error_prefix(name_method(method), name)}: {result.reason}" if has_prefix else result.reason
     return result._replace(plugin=name, reason=reason)
 
 

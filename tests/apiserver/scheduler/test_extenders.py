@@ -19,7 +19,7 @@ class Extender:
     """A fake extender.
 
     Attributes:
-        responses: The response for each verb. Without one, the status is 500.
+        responses: The response for each verb, or its body as bytes. Without one, the status is 500.
         requests: The received requests of each verb.
     """
 
@@ -31,6 +31,8 @@ class Extender:
     async def handle(self, request: web.Request) -> web.Response:
         verb = request.match_info["verb"]
         self.requests.setdefault(verb, []).append(await request.json())
+        if isinstance(self.responses.get(verb), bytes):
+            return web.Response(body=self.responses[verb])
         return web.json_response(self.responses[verb]) if verb in self.responses else web.Response(status=500)
 
 
@@ -90,7 +92,7 @@ async def test_an_extender_with_managed_resources_sees_only_their_pods(api, clie
     gpu_pod = pod_with_cpu("gpu")
     gpu_pod["spec"]["containers"][0]["resources"] = {"requests": {GPU: "1"}, "limits": {GPU: "1"}}
     await client.create("pods", gpu_pod)
-    why = f'running "extender {extender.url}" filter plugin: filter responded with status 500'
+    why = f"failed filter with extender at URL {extender.url}/filter, code 500"
     await eventually(lambda: unscheduled_because(api, "gpu") == why)
     await client.create("pods", pod_with_cpu("other"))
     await eventually(lambda: node_of(api, "other") == "a")
@@ -136,3 +138,72 @@ async def test_an_extender_that_has_rejected_all_nodes_is_asked_again(api, clien
     extender.responses["filter"] = {"nodenames": ["a"]}
     await client.patch("nodes", "a", {"metadata": {"labels": {"gpu": "free"}}})
     await eventually(lambda: node_of(api, "p") == "a", step_s=0.1)
+
+
+async def test_a_pod_of_higher_priority_is_retried_first_after_a_rejection(api, client, run, extender, eventually):
+    await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
+    await add_node(client, "a")
+    extender.responses["filter"] = {"nodenames": [], "failedNodes": {"a": "no gpu"}}
+    run(config=config(extender.url, filterVerb="filter", nodeCacheCapable=True))
+    await client.create("pods", pod_with_cpu("low", cpu="1"))
+    await eventually(lambda: "1 no gpu" in unscheduled_because(api, "low"))
+    await client.create("pods", pod_with_cpu("high", cpu="1", priorityClassName="high"))
+    await eventually(lambda: "1 no gpu" in unscheduled_because(api, "high"))
+    extender.responses["filter"] = {"nodenames": ["a"]}
+    await client.patch("nodes", "a", {"metadata": {"labels": {"gpu": "free"}}})
+    await eventually(lambda: node_of(api, "high") == "a", step_s=0.1)
+    assert [request["Pod"]["metadata"]["name"] for request in extender.requests["filter"]] == ["low", "high", "high"]
+
+
+async def test_an_earlier_rejection_does_not_prevent_preemption(api, client, run, extender, eventually):
+    await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
+    await add_node(client, "a")
+    extender.responses["filter"] = {"nodenames": [], "failedNodes": {"a": "no gpu"}}
+    run(config=config(extender.url, filterVerb="filter", nodeCacheCapable=True))
+    await client.create("pods", pod_with_cpu("high", cpu="1", priorityClassName="high"))
+    await eventually(lambda: "1 no gpu" in unscheduled_because(api, "high"))
+    await client.create(
+        "pods", pod_with_cpu("low", cpu="1", nodeName="a")
+    )  # the extender is not asked about a full node
+    await eventually(lambda: api.one("pods", "low")["metadata"].get("deletionTimestamp"), step_s=0.1)
+
+
+@pytest.mark.parametrize(
+    "scores", [(50, 100, 20), (-50, -20, -90), (1, 2**62, 3)], ids=["above 10", "negative", "huge"]
+)
+async def test_the_scores_of_an_extender_have_no_range(api, client, run, extender, eventually, scores):
+    for name in "abc":
+        await add_node(client, name)
+    extender.responses["prioritize"] = [
+        {"Host": name, "Score": score} for name, score in zip("abc", scores, strict=True)
+    ]
+    run(config=config(extender.url, prioritizeVerb="prioritize", weight=5))
+    await client.create("pods", pod_with_cpu("p"))
+    await eventually(lambda: node_of(api, "p") == "b")
+
+
+@pytest.mark.parametrize(
+    ("verb", "body", "expected"),
+    [
+        ("filter", b"[" * 100_000, "invalid response to filter"),
+        ("filter", b'{"FailedNodes": {"a": "x\\ud800\xff"}}', "1 x\ufffd\ufffd."),
+        ("bind", b"[]", "invalid response to bind: the body is [], but must be an object"),
+    ],
+    ids=["deep", "not Unicode", "bind"],
+)
+async def test_an_odd_response_reaches_the_condition(api, client, run, extender, eventually, verb, body, expected):
+    await add_node(client, "a")
+    extender.responses[verb] = body
+    run(config=config(extender.url, **{f"{verb}Verb": verb}))
+    await client.create("pods", pod_with_cpu("p"))
+    await eventually(lambda: expected in unscheduled_because(api, "p"))
+
+
+async def test_an_invalid_response_to_preempt_is_ignorable(api, client, run, extender, eventually):
+    await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
+    await add_node(client, "a")
+    await client.create("pods", pod_with_cpu("low", cpu="1", nodeName="a"))
+    extender.responses["preempt"] = {"NodeNameToMetaVictims": ["a"]}
+    run(config=config(extender.url, preemptVerb="preempt", ignorable=True))
+    await client.create("pods", pod_with_cpu("high", cpu="1", priorityClassName="high"))
+    await eventually(lambda: api.one("pods", "low")["metadata"].get("deletionTimestamp"))

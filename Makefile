@@ -241,6 +241,7 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), ku
 	compare tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.scheduler.run --pods $(or $(PODS),5000) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1); \
+	compare tests.apiserver.differential.scheduler_extenders.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1); \
 	test -z "$$failed" || { echo "These comparisons failed:$$failed"; exit 1; }
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes; MANAGER_LOG=FILE also the CronJobs)

@@ -23,7 +23,7 @@ from tests.apiserver.differential.scheduler_queue.scenarios import BATCH_SCENARI
 
 CONTROL_PLANES = 5
 """The number of scenarios that are recorded at once. A recorder spends most of its time waiting for backoffs."""
-_API_FLAGS = (
+API_FLAGS = (
     f"--disable-admission-plugins={','.join(DISABLED_ADMISSION)}",
     "--enable-priority-and-fairness=false",
 )
@@ -35,7 +35,7 @@ def record_all(names: list[str], attempts: int) -> list[Any]:
     kube-scheduler deletes victims and clears nominations while it schedules the next pod, so a step may have several outcomes.
     """
     recorded = []
-    with kubernetes(*_API_FLAGS, only_api=True) as plane:
+    with kubernetes(*API_FLAGS, only_api=True) as plane:
         for name in names:
             for attempt in range(1, attempts + 1):
                 recording = asyncio.run(_record(plane, name))

@@ -65,7 +65,8 @@ class LoadAware(PreparePlugin, ScorePlugin):
         return SUCCESS
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        load = min(max(self.loads.get(node.name, UNKNOWN_LOAD), 0), 1)
+        load = self.loads.get(node.name, math.nan)  # a service may report NaN too, for 0 / 0
+        load = UNKNOWN_LOAD if math.isnan(load) else min(max(load, 0), 1)
         return round((1 - load) * MAX_NODE_SCORE)
 
     async def close(self) -> None:

@@ -54,6 +54,10 @@ def test_pods_follow_the_load_and_outlast_an_outage(service):
         kube.advance(20)
         assert place(kube, "c") == "node-0"
 
+        service.loads = {"node-0": float("nan"), "node-1": 0.1}
+        kube.advance(20)
+        assert place(kube, "unmeasured") == "node-1"
+
         service.loads = None
         kube.advance(20)
         assert place(kube, "d")

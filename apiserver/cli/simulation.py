@@ -54,7 +54,10 @@ def run_simulation(
         raise UsageError(str(cause)) from cause
     except (AttributeError, KeyError, TypeError, ValueError) as cause:
         raise UsageError(f"an object is not valid: {type(cause).__name__}: {cause}") from cause
-    placements = simulation.run()
+    try:
+        placements = simulation.run()
+    except PluginError as cause:
+        raise UsageError(str(cause)) from cause
     given.note("ignored, because the scheduler does not read them", simulation.ignored)
     console = new_console()
     _print_placements(console, placements, with_scores)

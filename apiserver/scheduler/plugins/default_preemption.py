@@ -35,7 +35,7 @@ def _importance(pod: PodInfo) -> tuple[int, str]:
     return -pod.priority, pod.start_time
 
 
-def _is_terminating_victim(pod: PodInfo) -> bool:
+def is_terminating_victim(pod: PodInfo) -> bool:
     """Returns whether a preemption has deleted the pod. A preemptor does not wait for pods that others have deleted."""
     if not pod.is_terminating:
         return False
@@ -134,7 +134,7 @@ class DefaultPreemption:
         nominated = rejections.nodes.get(rejections.nominated)
         if nominated is not None and rejections[nominated.name].code is not Code.UNRESOLVABLE:
             lower = [other for other in nominated.pods.values() if other.priority < pod.priority]
-            if any(_is_terminating_victim(other) for other in lower):
+            if any(is_terminating_victim(other) for other in lower):
                 message = "preemption: not eligible due to a terminating pod on the nominated node."
                 return Nomination(reason=message)
         unresolvable_count = sum(

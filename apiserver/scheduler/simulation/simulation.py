@@ -27,6 +27,9 @@ from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.config.config import SchedulerConfig
 from apiserver.scheduler.plugins import DynamicResources
+from apiserver.scheduler.plugins.default_preemption import is_terminating_victim
+from apiserver.scheduler.runtime.plugin_calls import PluginFailure
+from apiserver.scheduler.runtime.profile import PluginError
 from apiserver.scheduler.simulation.offline import ResourceKey, find_resources
 from apiserver.scheduler.simulation.simulated_claims import explain_devices, free_claims, generate_claims
 from apiserver.scheduler.simulation.simulated_scheduler import Outcome, SimulatedScheduler, make_pending
@@ -117,13 +120,16 @@ class Simulation:
         defaulted, claims = generate_claims(defaulted, others)
 
         # The pods are parsed here, so that an invalid one raises an error. An informer would only log it.
-        loaded_pods, staying, rescheduled = [], [], []
+        loaded_pods, staying, leaving = [], [], []
         self._to_place: dict[PodKey, PodInfo] = {}
         for pod in defaulted:
             info = PodInfo(pod)
+            if is_terminating_victim(info):  # pods never finish here, so its preemptor would wait forever
+                leaving.append(info)
+                continue
             is_active = not info.is_finished and not info.is_terminating
             if info.node_name and reschedule and is_active and info.owner_kind != "DaemonSet":
-                rescheduled.append(info)
+                leaving.append(info)
                 pod = make_pending(pod)
             elif info.node_name:
                 staying.append(info)
@@ -140,7 +146,7 @@ class Simulation:
             if resource and resource not in (resource_name(api.NODES), resource_name(api.PODS)):
                 objects.setdefault(resource, []).append(manifest)
         self._scheduler = SimulatedScheduler(self._config, self._clock, version, objects)
-        for info in rescheduled:
+        for info in leaving:
             free_claims(self._scheduler.informers, info)
         for node in given_nodes:
             self._scheduler.cache.set_node(node)
@@ -178,6 +184,9 @@ class Simulation:
         """Schedules all pending pods, and returns their placements in order. A preempted pod is scheduled again.
 
         It blocks, also inside a running event loop. A second call returns the same placements.
+
+        Raises:
+            PluginError: The method `start` of a plugin has failed.
         """
         if self._placements is None:
             try:
@@ -195,7 +204,10 @@ class Simulation:
 
     def _run_in_own_loop(self) -> list[Placement]:
         async def simulate() -> list[Placement]:
-            placements = await race(self._scheduler.run(), self._drive(), expected=(Exception,))
+            try:
+                placements = await race(self._scheduler.run(), self._drive(), expected=(Exception,))
+            except PluginFailure as failure:  # only that of `start` ends the scheduler
+                raise PluginError(str(failure)) from failure
             assert placements is not None, "the scheduler runs until it is cancelled"
             return placements
 
@@ -317,12 +329,8 @@ def _without_pvcs(pod: api.Pod) -> api.Pod:
 
 def _with_defaults(pod: api.Pod, number: int, created: str) -> api.Pod:
     """Applies the server's defaults: namespace, UID, name, time of creation, and the requests of containers with limits."""
-    metadata: api.ObjectMeta = {
-        "namespace": "default",
-        "uid": f"pod-{number}",
-        "creationTimestamp": created,
-        **pod["metadata"],
-    }
+    metadata: api.ObjectMeta = {"namespace": "default", "uid": f"pod-{number}", **pod["metadata"]}
+    metadata["creationTimestamp"] = metadata.get("creationTimestamp") or created  # kubectl's dry run prints null
     metadata.setdefault("name", metadata.get("generateName", "pod-") + str(number))
     spec: api.PodSpec = {**(pod.get("spec") or {})}
     fields: tuple[Literal["initContainers", "containers"], ...] = ("initContainers", "containers")

@@ -466,6 +466,24 @@ def test_simulate_binds_nothing_and_gives_plugins_their_objects():
     assert seen[0].list() == others[:1]
 
 
+def test_simulate_ends_a_preemption_that_is_in_progress():
+    victim, preemptor = pod_with_slots("low", nodeName="n"), pod_with_slots("high", priority=1)
+    victim["metadata"]["deletionTimestamp"] = "2030-01-01T00:00:00Z"
+    condition = {"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}
+    victim["status"], preemptor["status"] = {"conditions": [condition]}, {"nominatedNodeName": "n"}
+    (placement,) = simulate([node_with_slots("n", 1)], [victim, preemptor])
+    assert (placement.pod, placement.node) == ("default/high", "n")
+
+
+def test_simulate_gives_plugins_a_time_of_creation_in_place_of_null():
+    pod = pod_with_slots("a")
+    pod["metadata"]["creationTimestamp"] = None  # as from `kubectl create --dry-run=client`
+    seen = []
+    mine = plugin(score=lambda state, info, node: seen.append(info.pod["metadata"]["creationTimestamp"]) or 0)
+    simulate([node_with_slots("n", 1)], [pod], configure(mine))
+    assert seen and all(seen)
+
+
 def preempt_anything(state: Any, pod: Any, rejections: Any) -> Nomination:
     return Nomination("n", tuple(rejections.nodes["n"].pods.values()))
 

@@ -131,6 +131,14 @@ def test_the_command_finds_a_plugin_in_the_working_directory(project: Path, dump
     assert "default/a" in result.output
 
 
+def test_the_command_reports_a_plugin_that_cannot_start(project: Path, dump: str):
+    (project / "my_plugin.py").write_text(
+        f"{PLUGIN}\n    def start(self, handle):\n        raise OSError('no database')\n"
+    )
+    result = CliRunner().invoke(app, ["scheduler", "simulate", "--nodes", dump, "--scheduler-plugin", "my_plugin:Flat"])
+    assert result.exit_code == 2 and "plugin Flat: OSError: no database" in result.output
+
+
 def test_an_installed_plugin_does_not_import_from_the_working_directory(project: Path, dump: str):
     installed = project / "site-packages"
     installed.mkdir()

@@ -84,7 +84,8 @@ class PreparePlugin(NamedPlugin, Protocol):
                 method is not called if there are none.
 
         Returns:
-            `SUCCESS` starts the scheduling cycle. Any other status fails the attempt.
+            `SUCCESS` starts the scheduling cycle. After `unschedulable(reason)`, the pod waits for the plugin's `events`. Any
+            other status fails the attempt.
         """
 
 

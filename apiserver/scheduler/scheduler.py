@@ -43,7 +43,9 @@ from apiserver.scheduler.queue.event_handlers import EventHandlers
 from apiserver.scheduler.queue.queue import ANY_EVENT, QueuedPod, SchedulingQueue
 from apiserver.scheduler.runtime.plugin_calls import (
     PluginFailure,
-    await_plugin,
+    PluginTimeout,
+    attribute_failure,
+    await_within_limit,
     call_async,
     call_for_status,
     call_plugin,
@@ -301,9 +303,13 @@ class Scheduler:
         asyncio.get_running_loop().call_soon_threadsafe(self._wake.set)
 
     def _apply_activations(self) -> None:
-        activated, self._activated = self._activated, {}
-        for key in activated:
-            self.queue.activate(key)
+        """Also applies those that `pre_enqueue` requests meanwhile. Held pods could activate each other without end."""
+        applied: set[PodKey] = set()
+        while self._activated:
+            activated, self._activated = self._activated, {}
+            for key in activated:
+                self.queue.activate(key, is_repeated=key in applied)
+            applied.update(activated)
 
     async def _loop(self) -> None:
         decided = 0
@@ -353,7 +359,9 @@ class Scheduler:
                 break
             status = await call_async(self._clock.routine, self._callees, name, method, info, nodes)
             if not status.ok:
-                self._handle_unschedulable(queued, profile, ScheduleResult(None, {}, status.reason, failed=True))
+                rejected_by = (name,) if status.rejected else ()
+                result = ScheduleResult(None, {}, status.reason, rejected_by, failed=not status.rejected)
+                self._handle_unschedulable(queued, profile, result)
                 return False
             prepared.append(name)
         if info.key not in self.queue:  # another client has bound or deleted it meanwhile
@@ -436,13 +444,13 @@ class Scheduler:
                         info, call_for_status, name, method, decision.state, info, decision.node_name
                     )
                 except PluginFailure as cause:
-                    status = error(str(cause))
+                    return Reservation(error(str(cause)), {}, [])
                 if status.code is Code.WAIT:
                     timeouts_s[name] = float(status.timeout_s)
                 elif status.code is Code.SKIP and point == "reserve":
                     skip_pre_bind.append(name)
                 elif not status.ok:
-                    return Reservation(status._replace(plugin=name), {}, [])
+                    return Reservation(attribute_failure(name, status, point), {}, [])
                 for key in status.allows:
                     self._permits.allow(key, name)
         return Reservation(SUCCESS, timeouts_s, skip_pre_bind)
@@ -592,8 +600,11 @@ class Scheduler:
             if not candidates:
                 break
             try:
-                chosen = await run_in_task(await_plugin(self._callees, name, method, queued.info, list(candidates)))
-                candidates = check_candidates(name, chosen)
+                call = await_within_limit(self._clock.routine, self._callees, name, method, queued.info, [*candidates])
+                candidates = check_candidates(name, await run_in_task(call))
+            except PluginTimeout as timeout:
+                log.warning("pod %s: %s", queued.info.name, timeout)
+                candidates = []
             except callback_errors() as cause:
                 report_failed_check(cause)
                 log.warning("pod %s: %s", queued.info.name, describe_exception(name, method, cause))

@@ -295,7 +295,8 @@ class SchedulingCycle:
         cache = self._cache
         for name, method in self._profile.points["stale_nodes"]:
             for node_name in call_plugin(name, dict.fromkeys, call_plugin(name, method)):
-                cache.invalidate_node(node_name)
+                if node_name in cache.nodes:  # compiled, the call would raise for a value that is no string
+                    cache.invalidate_node(node_name)
 
         # A label of the pod matters only if some pod selects others by it.
         cache.note_selectors(pod)
@@ -463,7 +464,7 @@ class SchedulingCycle:
                 by_plugin[plugin.name] = add_up(by_plugin[plugin.name], by_score)
             elif by_score:
                 by_plugin[plugin.name] = by_score
-        if self._profile.uncached["score"]:
+        if self._profile.uncached["score"] or self._profile.uncached["pre_score"]:
             by_plugin |= run_scores(self._profile, attempt.state, pod, self._cache.index, attempt.feasible)
         for name, by_score in by_plugin.items():
             weight = self._profile.weights[name]

@@ -328,13 +328,18 @@ class SchedulingQueue:
         waiting = self._waiting.get(queued.equivalence_key)
         return waiting is not None and ANY_POD_UPDATE in waiting.queueing_hints
 
-    def activate(self, key: PodKey) -> None:
-        """Retries a pod for a plugin, without its backoff. Upstream: Activate."""
+    def activate(self, key: PodKey, *, is_repeated: bool = False) -> None:
+        """Retries a pod for a plugin, without its backoff. Upstream: Activate.
+
+        `is_repeated` says that the pod has just been activated. If it is still gated, it is checked again after a backoff.
+        """
         queued = self._pods.get(key)
         if queued is None or key in self._active_keys:
             return
         if key in self._in_flight:
             queued.is_activated = True
+        elif is_repeated and key in self._gated:
+            self._poll(key, queued.holds)
         elif self._ungate(key) is not None:
             self._admit(queued)
         else:

@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-import math
 import operator
 import reprlib
+import sys
 import traceback
 from collections.abc import Awaitable, Callable, Iterable
 from contextvars import Context
@@ -43,6 +43,10 @@ It equals the longest wait of an upstream plugin by default: bindTimeoutSeconds 
 
 class PluginFailure(UserCodeError):
     """A plugin returned ERROR or an invalid score, or raised an exception. This aborts the scheduling cycle."""
+
+
+class PluginTimeout(PluginFailure):
+    """An async method of a plugin was cancelled at its time limit."""
 
 
 def plugin_error_prefix(point: str, name: str) -> str:
@@ -111,7 +115,9 @@ def _find_status_problem(status: object) -> str:
         return "whose code is not a Code"
     if not isinstance(status.reason, str) or not isinstance(status.plugin, str):
         return "whose reason is not a string"
-    if status.code is Code.WAIT and not (isinstance(status.timeout_s, Real) and 0 <= status.timeout_s < math.inf):
+    if status.code is Code.WAIT and not (
+        isinstance(status.timeout_s, Real) and 0 <= status.timeout_s <= sys.float_info.max
+    ):
         return "whose timeout_s is not a number of seconds"
     if status.allows != () and not _is_tuple_of(PodKey, status.allows):
         return "whose pods are not the keys of PodInfos"
@@ -159,7 +165,7 @@ def _are_candidates(candidates: object) -> bool:
     return True
 
 
-async def await_plugin(callees: Callees, name: str, method: Callable[..., Awaitable[Any]], *args: Any) -> Any:
+async def _await_plugin(callees: Callees, name: str, method: Callable[..., Awaitable[Any]], *args: Any) -> Any:
     """Awaits a method of a plugin. That of a user's plugin may do real I/O, so it holds a virtual clock."""
     if is_own_object(getattr(method, "__self__", None)):
         return await method(*args)
@@ -186,9 +192,10 @@ async def call_async(
         return error(f"plugin {name}: {name_method(method)}: {cause}")
 
 
-async def _call_within_limit(
+async def await_within_limit(
     clock: TimerClock, callees: Callees, name: str, method: Callable[..., Awaitable[Any]], *args: Any
-) -> Status:
+) -> Any:
+    """Awaits a method of a plugin, or raises PluginTimeout. It needs a task of its own, which the timeout cancels."""
     task = asyncio.current_task()
     assert task is not None
     is_timed_out = False
@@ -201,11 +208,22 @@ async def _call_within_limit(
     limit_s = getattr(getattr(method, "__self__", None), "binding_limit_s", BINDING_LIMIT_S)
     timer = clock.call_later(limit_s, on_timeout)
     try:
-        status = await await_plugin(callees, name, method, *args)
+        return await _await_plugin(callees, name, method, *args)
     except asyncio.CancelledError:
         if not is_timed_out:
             raise
-        return error(f"plugin {name}: {name_method(method)} took more than {limit_s:g} s")
+        raise PluginTimeout(f"plugin {name}: {name_method(method)} took more than {limit_s:g} s") from None
+    finally:
+        timer.cancel()
+
+
+async def _call_within_limit(
+    clock: TimerClock, callees: Callees, name: str, method: Callable[..., Awaitable[Any]], *args: Any
+) -> Status:
+    try:
+        status = await await_within_limit(clock, callees, name, method, *args)
+    except PluginTimeout as timeout:
+        return error(str(timeout))
     except callback_errors() as cause:
         if _is_bug(method, cause):
             report_bug(f"plugin {name}", cause)
@@ -213,14 +231,20 @@ async def _call_within_limit(
             report_failed_check(cause)
             log.exception("plugin %s: %s", name, name_method(method))
         return error(describe_exception(name, method, cause))
-    finally:
-        timer.cancel()
     if problem := _find_status_problem(status):
         return error(f"plugin {name}: {name_method(method)} returned {reprlib.repr(status)}, {problem}")
     result: Status = status
-    has_prefix = result.code is Code.ERROR and not is_of_extender(method)
-    reason = f"{plugin_error_prefix(name_method(method), name)}: {result.reason}" if has_prefix else result.reason
-    return result._replace(plugin=name, reason=reason)
+    if result.ok or is_of_extender(method):
+        return result._replace(plugin=name)
+    return attribute_failure(name, result, name_method(method))
+
+
+def attribute_failure(name: str, status: Status, point: str) -> Status:
+    """Sets the plugin's name in a status other than SUCCESS. Unless it is a rejection, the reason names the plugin too."""
+    if status.rejected:
+        return status._replace(plugin=name)
+    reason = f"{plugin_error_prefix(point, name)}: {status.reason or status.code.name}"
+    return status._replace(plugin=name, reason=reason)
 
 
 def check_score(name: str, node_name: object, score: Any) -> int:

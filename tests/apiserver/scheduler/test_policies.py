@@ -17,6 +17,7 @@ from apiserver import LocalCluster
 from apiserver.cli.clients import LostLeadershipError, run_with_leader_election
 from apiserver.client import LeaderElector
 from apiserver.scheduler import (
+    SKIP,
     SUCCESS,
     Candidate,
     Code,
@@ -28,6 +29,7 @@ from apiserver.scheduler import (
     Status,
     allow,
     check_config,
+    error,
     parse_config,
     simulate,
     unresolvable,
@@ -196,7 +198,8 @@ class Incomparable:
 
 
 GARBAGE = [
-    None, "text", 0.5, [[]], {"a": []}, Incomparable(), Status(2), Status(Code.UNSCHEDULABLE, None), wait("30"), wait(-1),
+    None, "text", 0.5, [[]], {"a": []}, Incomparable(), Status(2), Status(Code.UNSCHEDULABLE, None), wait(-1),
+    Status(Code.WAIT, timeout_s="30"),  # in the compiled build, `wait` itself would raise
     allow([[]]), unresolvable("no", 5), Nomination(5), Nomination("n", ("low",)), [Candidate("n", None, 0)],
 ]  # fmt: skip
 METHODS = [
@@ -229,6 +232,27 @@ def test_no_returned_value_stops_the_scheduler(method: str, caplog: pytest.LogCa
         placements = simulate([node_with_slots("n", 2)], pods, configure(plugin(**members)))
         assert {placement.pod for placement in placements} >= {"default/high", "default/huge"}
         assert all("Mine" in record.getMessage() for record in caplog.records), value
+
+
+@pytest.mark.parametrize(
+    ("method", "status", "message"),
+    [
+        ("reserve", error("boom"), 'running Reserve plugin "Mine": boom'),
+        ("permit", error("boom"), 'running Permit plugin "Mine": boom'),
+        ("permit", SKIP, 'running Permit plugin "Mine": SKIP'),
+        ("permit", Status(Code.WAIT, timeout_s=10**400), "plugin Mine: <lambda> returned"),
+        ("prepare", SKIP, 'running "Mine" filter plugin: SKIP'),
+        ("prepare", wait(1), 'running "Mine" filter plugin: WAIT'),
+        ("pre_score", error("boom"), 'running PreScore plugin "Mine": boom'),
+    ],
+)
+def test_a_status_that_fails_an_attempt_names_its_plugin(method: str, status: Status, message: str):
+    async def prepare(*_: object) -> Status:
+        return status
+
+    mine = plugin(**{method: prepare if method == "prepare" else lambda *_: status})
+    (placement,) = simulate([node_with_slots("n", 1)], [pod_with_slots("a")], configure(mine))
+    assert not placement.node and placement.why.startswith(message)
 
 
 def test_sort_keys_that_cannot_be_compared_are_reported(caplog: pytest.LogCaptureFixture):
@@ -326,6 +350,37 @@ async def test_two_rejected_pods_wake_each_other_only_after_a_backoff(run, clien
     run(plugin(pre_bind=pre_bind, **members))
     await eventually(lambda: len(attempts) > 6, step_s=1)
     assert len(attempts) < 10 and clock.monotonic_s() >= 1 + 2 + 4
+
+
+async def test_a_rejection_in_prepare_keeps_the_order_of_priorities(run, client, api, clock, eventually):
+    async def prepare(pod: Any, nodes: Any) -> Status:
+        is_used = any(node.pods for node in nodes)
+        return unschedulable("it needs a whole node") if pod.key.name == "high" and is_used else SUCCESS
+
+    await add_node(client, "n")
+    await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 9})
+    run(plugin(prepare=prepare, events=("Pod/Delete",)))
+    for pod in (pod_with_cpu("first"), pod_with_cpu("high", priorityClassName="high"), pod_with_cpu("low", "1")):
+        await client.create("pods", pod, "default")
+        end_s = clock.monotonic_s() + 23
+        await eventually(lambda end_s=end_s: clock.monotonic_s() > end_s, step_s=1)
+    await client.delete("pods", "first", "default", grace_period_s=0)
+    await eventually(lambda: node_of(api, "high") or node_of(api, "low"), step_s=1)
+    assert node_of(api, "high")
+
+
+def test_held_pods_activate_each_other_only_after_a_backoff():
+    times: dict[Any, list[float]] = {}
+
+    def pre_enqueue(pod: Any) -> Status:
+        times.setdefault(pod.key, []).append(mine.handle.clock.monotonic_s())
+        mine.handle.activate(times)
+        return unschedulable("the gang is incomplete") if len(times[pod.key]) < 10 else SUCCESS
+
+    mine = plugin(pre_enqueue=pre_enqueue, events=())
+    placements = simulate([node_with_slots("n", 2)], [pod_with_slots("a"), pod_with_slots("b")], configure(mine))
+    assert [placement.node for placement in placements] == ["n", "n"]
+    assert all(checked_s[-1] > checked_s[0] for checked_s in times.values())
 
 
 def test_why_names_the_plugin_that_holds_a_pod():
@@ -464,6 +519,19 @@ def test_simulate_binds_nothing_and_gives_plugins_their_objects():
         ("default/same", node) for node in ("n", "n", "")
     ]
     assert seen[0].list() == others[:1]
+
+
+def test_a_preempt_that_hangs_is_cancelled(caplog: pytest.LogCaptureFixture):
+    class Mine:
+        name = "Mine"
+        binding_limit_s = 0.0
+
+        async def preempt(self, pod: Any, candidates: Any) -> Any:
+            await asyncio.Event().wait()
+
+    pods = [pod_with_slots("low", nodeName="n"), pod_with_slots("high", priority=1)]
+    (placement,) = simulate([node_with_slots("n", 1)], pods, configure(Mine()))
+    assert not placement.node and "plugin Mine: preempt took more than" in caplog.text
 
 
 def test_simulate_ends_a_preemption_that_is_in_progress():

@@ -364,7 +364,7 @@ class BuiltinComponents:
         return [] if self._manager is None else self._manager.describe_not_served()
 
     def explain_held_pod(self, pod: Object) -> str:
-        """Says which third-party plugin keeps a pod out of the scheduler's queue, or returns ""."""
+        """Says which third-party plugin of the scheduler holds a pod, or returns ""."""
         if self._scheduler is None:
             return ""
         from apiserver.scheduler import PodInfo

@@ -12,6 +12,7 @@ Upstream: pkg/scheduler/framework.
 from __future__ import annotations
 
 import math
+import operator
 from collections.abc import Hashable, Iterable, Mapping
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
@@ -172,8 +173,8 @@ def normalize_to_max(scores: dict[Any, int], *, reverse: bool = False) -> None:
         scores: The argument of `normalize_scores`.
         reverse: Whether the lowest score is the best.
     """
-    top = max(scores.values(), default=0)
+    top = operator.index(max(scores.values(), default=0))
     for name, value in scores.items():
         # It rounds down before it reverses, like upstream's DefaultNormalizeScore, so that the same nodes tie.
-        share = value * MAX_NODE_SCORE // top if top else 0
+        share = operator.index(value) * MAX_NODE_SCORE // top if top else 0  # numpy's small integers would overflow
         scores[name] = MAX_NODE_SCORE - share if reverse else share

@@ -42,6 +42,9 @@ class Permits:
     def __contains__(self, key: PodKey) -> bool:
         return key in self._waiting
 
+    def find(self, key: PodKey) -> WaitingPod | None:
+        return self._waiting.get(key)
+
     def list_waiting(self) -> list[PodInfo]:
         return [waiting.pod for waiting in list(self._waiting.values())]
 

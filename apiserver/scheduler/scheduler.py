@@ -246,7 +246,7 @@ class Scheduler:
         return key
 
     def explain_hold(self, key: PodKey) -> str:
-        """Says which third-party plugin keeps a pod out of the queue, and why. As upstream, the pod itself does not show it.
+        """Says which third-party plugin holds a pod in `pre_enqueue` or `permit`. As upstream, the pod does not show it.
 
         Args:
             key: The pod.
@@ -254,6 +254,8 @@ class Scheduler:
         Returns:
             A message, or "" for any other pod.
         """
+        if (waiting := self._permits.find(key)) is not None:
+            return f"it waits on node {waiting.pod.node_name} for a permit of {', '.join(waiting.timeouts_s)}"
         queued = self.queue.find(key)
         if queued is None:
             return ""

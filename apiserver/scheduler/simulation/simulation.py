@@ -12,7 +12,8 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Collection, Iterable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from contextvars import copy_context
 from copy import deepcopy
 from typing import Any, Literal, NamedTuple, cast
@@ -196,14 +197,25 @@ class Simulation:
             else:
                 has_loop = True
             if has_loop:  # a thread can run only one
-                with ThreadPoolExecutor(1, "simulation") as pool:
-                    self._placements = pool.submit(copy_context().run, self._run_in_own_loop).result()
+                self._placements = self._run_in_own_thread()
             else:
-                self._placements = self._run_in_own_loop()
+                self._placements = self._run_in_own_loop(Future())
         return list(self._placements)
 
-    def _run_in_own_loop(self) -> list[Placement]:
+    def _run_in_own_thread(self) -> list[Placement]:
+        abandoned: Future[None] = Future()
+        with ThreadPoolExecutor(1, "simulation") as pool:
+            try:
+                return pool.submit(copy_context().run, self._run_in_own_loop, abandoned).result()
+            except KeyboardInterrupt:  # only the caller's thread gets it, and the pool would wait for the whole run
+                abandoned.set_result(None)
+                raise
+
+    def _run_in_own_loop(self, abandoned: Future[None]) -> list[Placement]:
         async def simulate() -> list[Placement]:
+            task = asyncio.current_task()
+            assert task is not None
+            abandoned.add_done_callback(lambda _: _cancel_from_another_thread(task))
             try:
                 placements = await race(self._scheduler.run(), self._drive(), expected=(Exception,))
             except PluginFailure as failure:  # only that of `start` ends the scheduler
@@ -305,6 +317,11 @@ def simulate(
         PluginError: The configuration is invalid.
     """
     return Simulation(nodes, pods, config, version=version).run()
+
+
+def _cancel_from_another_thread(task: asyncio.Task[Any]) -> None:
+    with suppress(RuntimeError):  # the simulation has ended meanwhile, and closed its loop
+        task.get_loop().call_soon_threadsafe(task.cancel)
 
 
 def _compare(chosen: dict[str, int], others: dict[str, dict[str, int]]) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import bdb
 import re
+import signal
 import threading
 from collections import Counter
 from pathlib import Path
@@ -30,6 +31,7 @@ from apiserver.scheduler import (
     allow,
     check_config,
     error,
+    normalize_to_max,
     parse_config,
     simulate,
     unresolvable,
@@ -390,6 +392,44 @@ def test_why_names_the_plugin_that_holds_a_pod():
         kube.settle()
         assert "plugin Budget holds it in pre_enqueue: the team has no budget" in kube.why("pod/a")
         assert not kube.get("pod/a")["status"].get("conditions")
+
+
+def test_why_names_the_plugin_whose_permit_a_pod_awaits():
+    with LocalCluster(nodes=1, time="manual", scheduler=configure(plugin("Gang", permit=lambda *_: wait(60)))) as kube:
+        kube.create(builders.pod("a"))
+        kube.settle()
+        assert "it waits on node node-0 for a permit of Gang" in kube.why("pod/a")
+
+
+class Byte(int):
+    """Like numpy's uint8, it overflows."""
+
+    def __mul__(self, other: int) -> int:
+        return int(self) * other % 256
+
+
+def test_small_integers_do_not_overflow_when_they_are_normalized():
+    scores: dict[str, int] = {"a": Byte(100), "b": Byte(2)}
+    normalize_to_max(scores)
+    assert scores == {"a": 100, "b": 2}
+
+
+async def test_ctrl_c_ends_a_simulation_inside_a_running_loop():
+    async def wait_forever(*_: object) -> Status:
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        await asyncio.Event().wait()
+        return SUCCESS
+
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            simulate(
+                [builders.node("n", status={"allocatable": {"pods": "9"}})],
+                [builders.pod("a")],
+                configure(plugin("Slow", prepare=wait_forever)),
+            )
+    finally:
+        signal.signal(signal.SIGINT, previous)
 
 
 async def test_a_scheduler_waits_for_its_own_lease_and_says_so(client, api, clock, eventually, caplog):

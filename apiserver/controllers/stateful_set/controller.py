@@ -33,6 +33,7 @@ from apiserver.controllers.stateful_set.pods import (
     claim_owners,
     deletes_claims,
     first_ordinal,
+    goes_with_predecessor,
     has_other_controller,
     identity_labels,
     is_created,
@@ -119,7 +120,12 @@ class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
         """Creates a pod and its PVCs.
 
         Raises StatusError AlreadyExists while another pod has the name. Only a retry detects that pod's deletion.
+        Raises Conflict until the garbage collector has deleted the PVCs of a predecessor, on which the pod must not start.
         """
+        for name in claim_names(owner, ordinal_of(pod)).values():
+            pvc = self._claims.get(name, owner["metadata"]["namespace"])
+            if pvc is not None and goes_with_predecessor(owner, pvc, pod):
+                raise StatusError(409, "Conflict", f"pvc {name} belongs to an earlier pod")
         try:
             await self.create_claims(owner, pod)
             created = await self._client.create(api.PODS, pod)

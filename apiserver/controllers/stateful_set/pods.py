@@ -147,6 +147,13 @@ def has_other_controller(owner: api.StatefulSet, claim: api.PersistentVolumeClai
     return any(reference.get("controller") for reference in _list_other_owners(owner, claim, pod))
 
 
+def goes_with_predecessor(owner: api.StatefulSet, claim: api.PersistentVolumeClaim, pod: api.Pod) -> bool:
+    """Returns whether a scale-down has handed the PVC to an earlier pod of this name. Upstream: PodClaimIsStale."""
+    policy = owner["spec"].get("persistentVolumeClaimRetentionPolicy") or {}
+    references = claim["metadata"].get("ownerReferences") or ()
+    return policy.get("whenScaled") == "Delete" and any(_is_stale(reference, pod) for reference in references)
+
+
 def _list_other_owners(
     owner: api.StatefulSet, claim: api.PersistentVolumeClaim, pod: api.Pod | None
 ) -> list[api.OwnerReference]:

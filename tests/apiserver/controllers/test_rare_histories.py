@@ -98,6 +98,22 @@ def test_a_pvc_survives_a_scale_down_that_is_undone_in_time(kube: LocalCluster, 
     assert kube.get("pvc/data-web-1") is None
 
 
+def test_a_successor_does_not_start_on_the_pvc_that_goes_with_its_predecessor(kube: LocalCluster):
+    kube.create(builders.node("n"))
+    spec = {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}
+    spec["template_spec"] = {"nodeName": "n", "terminationGracePeriodSeconds": 0}
+    create(kube, "StatefulSet", replicas=1, volumeClaimTemplates=claim_templates(), **spec)
+    uid = kube.get("pvc/data-web-0")["metadata"]["uid"]
+
+    set_finalizers(kube, "web-0", HOLD)
+    change(kube, "statefulset/web", replicas=0)
+    change(kube, "statefulset/web", replicas=1)
+    set_finalizers(kube, "web-0", None)
+    metadata = kube.get("pvc/data-web-0")["metadata"]
+    assert metadata["uid"] != uid and "deletionTimestamp" not in metadata
+    assert list(images(kube)) == ["web-0"]
+
+
 def test_pvcs_get_the_owners_and_finalizers_of_their_template(kube: LocalCluster):
     templates = claim_templates(ownerReferences=create_other_controller(kube), finalizers=HOLD)
     retention = {"whenDeleted": "Delete"}

@@ -145,9 +145,16 @@ async def slow_start(
 
 
 class PodControl:
-    """Creates and deletes pods for one controller, and records an Event on the owner for each."""
+    """Creates and deletes pods for one controller, and records an Event on the owner for each.
 
-    def __init__(self, client: Client, recorder: EventRecorder, expectations: Expectations) -> None:
+    `enqueue` gets the key of an owner for which only some requests succeeded. The watch may have reported those while the
+    failed ones were still expected. Then no event would follow, and the status would be stale until the end of a backoff.
+    """
+
+    def __init__(
+        self, client: Client, recorder: EventRecorder, expectations: Expectations, enqueue: Callable[[str], None]
+    ) -> None:
+        self._enqueue = enqueue
         self._client = client
         self._recorder = recorder
         self._expectations = expectations
@@ -182,11 +189,15 @@ class PodControl:
             self._expectations.creation_seen(key, len(create) - done)
             for pod in delete:
                 self._expectations.deletion_seen(key, pod["metadata"]["uid"])
+            if done:
+                self._enqueue(key)
             raise failure
         failures = []
         for batch in _batches(delete, MAX_REQUESTS, self._concurrency_limit):
             failures += await _collect_failures(self._delete(key, owner, pod) for pod in batch)
         if failures:
+            if len(failures) < len(delete):
+                self._enqueue(key)
             raise failures[0]
 
     async def _create(self, owner: api.PartialObjectMetadata, pod: api.Pod) -> None:

@@ -40,7 +40,7 @@ class PodOwnerController(Controller[OtherKey], Generic[Owner, OtherKey]):
         self._pods = context.informers.informer(api.PODS)
         self._expectations = Expectations(context.clock)
         self._recorder = context.recorder(self.component)
-        self._control = PodControl(context.client, self._recorder, self._expectations)
+        self._control = PodControl(context.client, self._recorder, self._expectations, self._some_pods_changed)
         index_orphans(self._pods)
         self._selectors = SelectorIndex()
         self._selectors.follow(self._owners, selector_of)
@@ -102,6 +102,10 @@ class PodOwnerController(Controller[OtherKey], Generic[Owner, OtherKey]):
     def _pods_changed(self, owner: Owner) -> None:
         if self._expectations.satisfied(key_of(owner)):
             self.queue.add_after(key_of(owner), self._delay_s(owner))
+
+    def _some_pods_changed(self, key: str) -> None:
+        if (owner := self._owners.store.find(key)) is not None:
+            self._pods_changed(owner)
 
     def _enqueue_adopters(self, pod: api.Pod) -> None:
         """Enqueues the owners that may adopt a pod without a controller."""

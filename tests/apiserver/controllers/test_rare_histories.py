@@ -245,3 +245,18 @@ def test_a_simulated_node_removes_a_suspended_pod_before_a_fail_job_rule_can_mat
         kube.advance(60)
         assert not kube.list("pods")
         assert [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]] == ["Suspended"]
+
+
+# ---------------------------------------------------------------------------------------------------- Quotas
+
+
+def test_the_status_counts_a_pod_that_was_created_before_the_next_one_was_denied(kube: LocalCluster):
+    kube.create({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"}, "spec": {"hard": {"pods": 1}}})
+    create(kube, "ReplicaSet", replicas=5)
+    kube.advance(minutes=5)  # the backoff is now minutes long
+
+    kube.patch("resourcequota/q", {"spec": {"hard": {"pods": 2}}})
+    kube.settle()
+    kube.patch("replicaset/web", {"metadata": {"annotations": {"retry": "now"}}})
+    kube.advance(2)
+    assert len(images(kube)) == kube.get("replicaset/web")["status"]["replicas"] == 2

@@ -227,8 +227,8 @@ mutants: $(INTEGRATION_STAMP) build/mutants/bin/cosmic-ray  ## Run the nearest t
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/mutants.py build/mutants/bin/cosmic-ray $(ARGS)
 
 # Every comparison runs, even after another one has found a difference.
-differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), kube-apiserver (CASES=50000, REQUESTS=100000, SEED=1) and kube-scheduler (PODS=5000, SCENARIOS=30)
-	@test -x $(BIN)/kube-scheduler || $(BIN)/python tools/binaries kube-apiserver kube-scheduler kubectl
+differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), kube-apiserver (CASES=50000, REQUESTS=100000, SEED=1), kube-scheduler (PODS=5000, SCENARIOS=30) and kube-controller-manager (HISTORIES=100)
+	@test -x $(BIN)/kube-scheduler -a -x $(BIN)/kube-controller-manager || $(BIN)/python tools/binaries kube-apiserver kube-controller-manager kube-scheduler kubectl
 	@failed=; compare() { echo "== $$*"; PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m "$$@" || failed="$$failed $$1"; }; \
 	compare tests.kvcluster.differential.run --operations $(or $(OPERATIONS),200000); \
 	compare tests.kvcluster.differential.gateway --seed $(or $(SEED),1); \
@@ -242,6 +242,7 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), ku
 	compare tests.apiserver.differential.scheduler.run --pods $(or $(PODS),5000) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.scheduler_extenders.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1); \
+	compare tests.apiserver.differential.histories.run --histories $(or $(HISTORIES),100) --seed $(or $(SEED),1); \
 	test -z "$$failed" || { echo "These comparisons failed:$$failed"; exit 1; }
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes; MANAGER_LOG=FILE also the CronJobs)

@@ -151,6 +151,7 @@ def kubernetes(
     *api_flags: str,
     only_api: bool = False,
     controllers: bool = True,
+    controller_flags: Collection[str] = (),
     start_store: Callable[[], AbstractContextManager[Server]] = etcd_server,
 ) -> Iterator[ControlPlane]:
     """Runs kube-apiserver, kube-controller-manager and kube-scheduler, without nodes.
@@ -159,6 +160,7 @@ def kubernetes(
         api_flags: More flags for kube-apiserver.
         only_api: Whether to run only kube-apiserver.
         controllers: Whether to run kube-controller-manager.
+        controller_flags: More flags for kube-controller-manager.
         start_store: The function that runs its store.
     """
     port = free_port()
@@ -176,7 +178,7 @@ def kubernetes(
             "kube-controller-manager": f"""
                 --kubeconfig=kubeconfig --bind-address=127.0.0.1 --secure-port={free_port()} --cert-dir={directory}
                 --leader-elect=false --service-account-private-key-file=server.key --root-ca-file=ca.crt
-                --kube-api-qps=3000 --kube-api-burst=5000
+                --kube-api-qps=3000 --kube-api-burst=5000 {" ".join(controller_flags)}
             """,
             "kube-scheduler": f"""
                 --kubeconfig=kubeconfig --bind-address=127.0.0.1 --secure-port={free_port()} --cert-dir={directory}

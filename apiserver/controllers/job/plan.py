@@ -80,6 +80,8 @@ class JobState:
     # With backoffLimitPerIndex: the last failed pod of each index that has no other pod yet. Its annotations count the failures
     # of the index, so it keeps its finalizer until the next pod continues the count.
     last_failed: dict[int, api.Pod] = field(default_factory=dict)
+    # How many of those count toward backoffLimit, because podFailurePolicy does not ignore them.
+    pending_failures: int = 0
     backoff: JobBackoff = NO_BACKOFF
     fail_message: str = ""
 
@@ -89,7 +91,7 @@ class JobState:
 
     @property
     def failed(self) -> int:
-        return self.counted_failed + len(self.uncounted_failed) + len(self.last_failed)
+        return self.counted_failed + len(self.uncounted_failed) + self.pending_failures
 
     def count_as_terminating(self, pods: list[api.Pod]) -> None:
         """Counts active pods that were just deleted as terminating, so that ready never exceeds active."""
@@ -105,6 +107,7 @@ class JobState:
                 if (fail_running or is_finished(pod)) and match_failure_policy(job, pod).action != IGNORE:
                     self.uncounted_failed.append(pod["metadata"]["uid"])
         self.last_failed = {}
+        self.pending_failures = 0
 
 
 def count_pods(
@@ -267,6 +270,7 @@ def _retain_last_failed_pods(state: JobState, new_pods: list[api.Pod], finished_
             state.last_failed[index] = pod
     kept = {pod["metadata"]["uid"] for pod in state.last_failed.values()}
     state.finished = [pod for pod in state.finished if pod["metadata"]["uid"] not in kept]
+    state.pending_failures = len(kept.intersection(state.uncounted_failed))
     state.uncounted_failed = [uid for uid in state.uncounted_failed if uid not in kept]
 
 

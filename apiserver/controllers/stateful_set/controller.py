@@ -200,7 +200,7 @@ class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
         is_changed = False
         for name in claim_names(owner, ordinal_of(pod)).values():
             pvc = self._claims.get(name, owner["metadata"]["namespace"])
-            if pvc is None or is_deleting(pvc):
+            if pvc is None:
                 continue
             if has_other_controller(owner, pvc, pod) and deletes_claims(owner):
                 message = (

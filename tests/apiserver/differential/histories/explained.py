@@ -104,10 +104,13 @@ def _warnings_of_races(history: History, step: Step, real: State) -> set[str]:
     # The original warns of a conflict when it has acted on a stale cache.
     differing = (real_warnings - our_warnings - _STALE_CACHE_WARNINGS) | (our_warnings - real_warnings)
     # A PDB may or may not see the pods of a deleted workload before the garbage collector is done with them.
-    if history.was_removed:
+    if "remove" in history.verbs:
         differing -= {"PodDisruptionBudget CalculateExpectedPodCountFailed", "PodDisruptionBudget UnmanagedPods"}
-    # A successor may be created before the quota has released its predecessor.
-    if "ResourceQuota" in history.setup and history.has_lost_a_pod:
+    # It may or may not see a pod that has got its label back before the pod is adopted.
+    if "relabel" in history.verbs:
+        differing -= {"PodDisruptionBudget UnmanagedPods"}
+    # A successor may be created before the quota has released its predecessor, or before a terminating PVC is gone.
+    if history.has_lost_a_pod and ("ResourceQuota" in history.setup or "delete-claim" in history.verbs):
         differing = {warning for warning in differing if not warning.endswith(" FailedCreate")}
     return set() if differing else {"warnings"}
 

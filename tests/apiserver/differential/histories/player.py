@@ -69,7 +69,7 @@ class History:
         seen: The observation after the last step.
         seen_before: The observation before that step.
         has_lost_a_pod: Whether any pod has vanished or finished so far.
-        was_removed: Whether the workload was ever deleted.
+        verbs: The verbs of all steps so far.
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class History:
         self.spec: Object = copy.deepcopy(setup[kind])
         self.seen = self.seen_before = Observation()
         self.has_lost_a_pod = False
-        self.was_removed = False
+        self.verbs: set[str] = set()
         self._client = client
         self._now_s = now_s
         self._response: int | None = None
@@ -116,6 +116,7 @@ class History:
 
     async def play(self, step: Step) -> None:
         self._response = None
+        self.verbs.add(step[0])
         match step:
             case ["create"]:
                 spec = copy.deepcopy(self.spec)
@@ -126,7 +127,6 @@ class History:
             case ["patch", spec]:
                 self._response = await self._send("PATCH", self.kind, NAME, {"spec": spec})
             case ["remove", policy]:
-                self.was_removed = True
                 self._response = await self._send("DELETE", self.kind, NAME, {"propagationPolicy": policy})
             case ["progress"]:
                 await self._progress()

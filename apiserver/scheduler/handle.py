@@ -12,7 +12,6 @@ from contextlib import suppress
 from apiserver.client import Client, InformerFactory, TimerClock
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.framework import Code, Status
-from apiserver.scheduler.permits import Permits
 
 
 class Handle:
@@ -47,20 +46,25 @@ class Handle:
         clock: TimerClock,
         client: Client,
         informers: InformerFactory,
-        permits: Permits,
+        *,
+        list_waiting: Callable[[], list[PodInfo]],
+        allow: Callable[[PodKey, str], None],
+        resolve: Callable[[PodKey, Status], None],
         activate: Callable[[list[PodKey]], None],
     ) -> None:
         self.clock = clock
         self.client = client
         self.informers = informers
         self._plugin = plugin
-        self._permits = permits
+        self._list_waiting = list_waiting
+        self._allow = allow
+        self._resolve = resolve
         self._activate = activate
         self._loop = asyncio.get_running_loop()
 
     def waiting_pods(self) -> list[PodInfo]:
         """Returns the pods that any plugin holds in `permit`, the oldest first. Each has its chosen `node_name`."""
-        return self._permits.list_waiting()
+        return self._list_waiting()
 
     def allow(self, key: PodKey) -> None:
         """Ends this plugin's wait for a pod. The pod is bound once no plugin holds it. Does nothing for other pods.
@@ -71,7 +75,7 @@ class Handle:
         Raises:
             TypeError: It is no PodKey.
         """
-        self._call(self._permits.allow, _check_key(key), self._plugin)
+        self._call(self._allow, _check_key(key), self._plugin)
 
     def reject(self, key: PodKey, reason: str) -> None:
         """Takes a waiting pod off its node, whichever plugin holds it. Does nothing for other pods.
@@ -85,7 +89,7 @@ class Handle:
         Raises:
             TypeError: It is no PodKey.
         """
-        self._call(self._permits.resolve, _check_key(key), Status(Code.UNSCHEDULABLE, str(reason), self._plugin))
+        self._call(self._resolve, _check_key(key), Status(Code.UNSCHEDULABLE, str(reason), self._plugin))
 
     def activate(self, keys: Iterable[PodKey]) -> None:
         """Retries pending pods at once, without an event or a backoff. Pods that `pre_enqueue` holds are checked again.

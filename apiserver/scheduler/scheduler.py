@@ -297,12 +297,24 @@ class Scheduler:
             for name, start in profile.points["start"]:
                 if start not in started:
                     started.append(start)
-                    handle = Handle(name, self._clock, self._client, self._informers, self._permits, self._activate)
+                    handle = self._create_handle(name)
                     call_plugin(name, start, handle)
 
     def _activate(self, keys: list[PodKey]) -> None:
         self._activated.update(dict.fromkeys(keys))
         asyncio.get_running_loop().call_soon_threadsafe(self._wake.set)
+
+    def _create_handle(self, plugin: str) -> Handle:
+        return Handle(
+            plugin,
+            self._clock,
+            self._client,
+            self._informers,
+            list_waiting=self._permits.list_waiting,
+            allow=self._permits.allow,
+            resolve=self._permits.resolve,
+            activate=self._activate,
+        )
 
     def _apply_activations(self) -> None:
         """Also applies those that `pre_enqueue` requests meanwhile. Held pods could activate each other without end."""

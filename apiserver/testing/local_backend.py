@@ -57,8 +57,6 @@ from apiserver.config import (
     features_of,
 )
 from apiserver.controllers import Controller, choose_controllers
-from apiserver.controllers.clouds import Cloud as CloudProvider
-from apiserver.controllers.clouds import cloud_controllers
 from apiserver.errors import ORDINARY_ERRORS, not_found
 from apiserver.features.delays import OBSERVER_TIMEOUT_S, REACTION_TIME_S, REALISTIC, Delays
 from apiserver.nodes.reports.assumptions import Assumptions
@@ -96,6 +94,7 @@ from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_cloc
 if TYPE_CHECKING:
     from apiserver.cluster.control import LocalControl
     from apiserver.cluster.hooks import CreateDashboard, Dashboard, RealNodes
+    from apiserver.controllers.clouds import Cloud as CloudProvider
     from apiserver.diagnosis.history import History
     from apiserver.nodes.simulated import Fleet
     from apiserver.server import ApiServer
@@ -104,6 +103,9 @@ if TYPE_CHECKING:
     from kvcluster import AsyncCluster
     from kvcluster.cluster import MemberStatus
     from kvcluster.support.security.pki import PrivateKey
+else:
+    # The checks of arguments evaluate this annotation, and few clusters load the cloud controllers. See `_check_provider`.
+    CloudProvider = object
 
 log = logging.getLogger(__name__)
 
@@ -1154,6 +1156,8 @@ def fail_unknown_outcomes(cluster: LocalBackend) -> None:
 
 def _check_provider(provider: CloudProvider, controllers: object) -> CloudProvider:
     """Returns a user's cloud provider. Raises TypeError or ValueError if none of its methods would be called."""
+    from apiserver.controllers.clouds import cloud_controllers  # noqa: PLC0415 - few clusters have their own provider
+
     if isinstance(provider, type) or not cloud_controllers(provider):
         expected = '"simulated", "none", or an object with the methods of apiserver.controllers.clouds.Cloud'
         raise TypeError(f"cloud is {provider!r}; it must be {expected}")

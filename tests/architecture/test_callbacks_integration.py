@@ -27,6 +27,10 @@ EXEMPT = {
     ("AsyncPods", "flush_logs"): "Only the library creates it.",
     ("AsyncRequests", "find_log"): "Only the library creates it.",
     ("EmbeddedClient", "find"): "Only the library creates it.",
+    ("Handle", "activate"): "Only the library creates it.",
+    ("Handle", "allow"): "Only the library creates it.",
+    ("Handle", "list_waiting"): "Only the library creates it.",
+    ("Handle", "resolve"): "Only the library creates it.",
     ("NodeToStatus", "find"): "Only the library creates it.",
     ("NodeToStatus", "check"): "Only the library creates it.",
     ("call_later", "callback"): "It is on the hot path, and behaves like the method of asyncio.",
@@ -113,8 +117,9 @@ def test_each_method_of_a_scheduler_plugin_is_checked(method: str):
         members["sign"] = lambda self, pod: 0
     if method == "queueing_hint":
         members["events"] = ["configmaps/Add"]
+    profile = scheduler.ProfileConfig(disabled=("DefaultBinder",) if method == "bind" else ())
     with pytest.raises(scheduler.PluginError, match=f"plugin Mine has a method '{method}', which is called with"):
-        scheduler.check_config(scheduler.SchedulerConfig(plugins=[type("Mine", (), members)]))
+        scheduler.check_config(scheduler.SchedulerConfig((profile,), plugins=[type("Mine", (), members)]))
 
 
 def test_a_queueing_hint_needs_only_the_parameters_for_its_own_events():

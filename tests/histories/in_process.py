@@ -20,6 +20,7 @@ from apiserver.server import ApiServer, connect_to_store
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
 from kvcluster import AsyncCluster
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.holds import Holds
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.histories.faults import ControlPlane
 from tests.histories.proxy import Proxy
@@ -61,7 +62,10 @@ class _AdvancingClock(VirtualClock):
 
     @property
     def loop(self) -> Any:
-        return asyncio.get_running_loop()
+        loop: Any = asyncio.get_running_loop()
+        if not hasattr(loop, "clock_holds"):  # a cluster's own loop has them
+            loop.clock_holds = Holds()
+        return loop
 
     async def advance(self, seconds: float = 0, **units: float) -> None:
         async with asyncio.TaskGroup() as tasks:

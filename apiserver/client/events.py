@@ -120,7 +120,7 @@ class EventRecorder:
         if not self._instance:
             dedup_key, message = self._aggregator.combine((*involved, type, reason), message, now_s)
             message = message[:MAX_MESSAGE]
-        if not self._spam.try_take(involved, now_s):
+        if not self._spam.try_take((*involved, type), now_s):
             return
         key = (*involved, field_path, type, reason, dedup_key)
         queued = self._queue.get(key)
@@ -137,8 +137,8 @@ class EventRecorder:
             self._writer = self._tasks.start(self._write(), f"events of {self._component}")
 
     def find_muted_until_s(self, obj: AnyObject) -> float:
-        """Returns the monotonic time until which Events about an object are dropped as spam. It may be in the past."""
-        return self._spam.find_next_token_s(_identify(obj), self._clock.monotonic_s())
+        """Returns the monotonic time until which warnings about an object are dropped as spam. It may be in the past."""
+        return self._spam.find_next_token_s((*_identify(obj), "Warning"), self._clock.monotonic_s())
 
     def build_first(self, obj: AnyObject, type: str, reason: str, message: str) -> Object:
         """Returns the Event that `event` would write for a first occurrence now, without writing it."""
@@ -292,7 +292,7 @@ AGGREGATE_MAX_EVENTS = 10
 AGGREGATE_INTERVAL_S = 600.0
 """client-go's defaultAggregateIntervalInSeconds."""
 BURST = 25
-"""client-go's defaultSpamBurst. Further events about the object are dropped."""
+"""client-go's defaultSpamBurst. Further events of that type about the object are dropped."""
 REFILL_S = 300.0
 """The inverse of client-go's defaultSpamQPS."""
 MAX_CACHED = 4096
@@ -329,7 +329,10 @@ class EventAggregator:
 
 
 class SpamFilter:
-    """A token bucket for each object: BURST events, and then one every REFILL_S."""
+    """A token bucket for each object and event type: BURST events, and then one every REFILL_S.
+
+    So normal events never suppress a warning, as in kube-controller-manager 1.34.3.
+    """
 
     def __init__(self) -> None:
         self._cache: OrderedDict[Key, tuple[float, float]] = OrderedDict()

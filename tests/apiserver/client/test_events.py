@@ -129,6 +129,14 @@ async def test_events_about_one_object_are_rate_limited(recorder, api, clock):
     assert len(api.all("events")) == 26
 
 
+async def test_normal_events_do_not_use_up_the_limit_of_warnings(recorder, api):
+    for number in range(40):
+        recorder.event(POD, "Normal", "SuccessfulCreate", f"Created pod: r-{number}")
+    recorder.event(POD, "Warning", "FailedCreate", "exceeded quota")
+    await recorder.flushed()
+    assert api.all("events")[-1]["reason"] == "FailedCreate"
+
+
 async def test_the_limit_does_not_affect_other_objects(recorder, api):
     for number in range(40):
         recorder.event(numbered_pod(number), "Normal", "SuccessfulCreate", "")

@@ -98,6 +98,17 @@ def _rivals_for_a_quota(history: History, step: Step, real: State) -> set[str]:
     return set()
 
 
+def _charges_for_a_taken_name(history: History, step: Step, real: State) -> set[str]:
+    """The original charges a quota before it finds that a name is taken, so each retry of a StatefulSet adds to the usage.
+
+    The sum depends on how many retries have followed the last recount. Our quotas are charged only for stored objects.
+    """
+    if not history.has_a_taken_name or not real.get("quota"):
+        return set()
+    is_overcharged = int(real["quota"]["pods"]) > int(history.seen.state["quota"]["pods"])
+    return {"quota.pods"} if is_overcharged else set()
+
+
 def _warnings_of_races(history: History, step: Step, real: State) -> set[str]:
     """Some warnings depend on a race. Their Events remain for the rest of the history."""
     real_warnings, our_warnings = set(real.get("warnings", ())), set(history.seen.state["warnings"])
@@ -112,6 +123,9 @@ def _warnings_of_races(history: History, step: Step, real: State) -> set[str]:
     # A successor may be created before the quota has released its predecessor, or before a terminating PVC is gone.
     if history.has_lost_a_pod and ("ResourceQuota" in history.setup or "delete-claim" in history.verbs):
         differing = {warning for warning in differing if not warning.endswith(" FailedCreate")}
+    # The charges for a taken name may have filled the original's quota.
+    if history.has_had_a_taken_name and "ResourceQuota" in history.setup:
+        differing -= {"StatefulSet FailedCreate"} - our_warnings
     return set() if differing else {"warnings"}
 
 
@@ -127,6 +141,7 @@ _RULES = (
     _foreground_deletion,
     _successor_under_a_bare_strategy,
     _rivals_for_a_quota,
+    _charges_for_a_taken_name,
     _warnings_of_races,
     _resumed_without_progress,
 )

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from typing import Any
 
-from apiserver.client import Client, Object, is_deleting, is_finished
+from apiserver.client import Client, Object, controller_of, is_deleting, is_finished
 from apiserver.client.resources import path_of
 from tests.apiserver.differential.histories.scenarios import Step
 from tests.apiserver.differential.histories.states import (
@@ -69,6 +69,7 @@ class History:
         seen: The observation after the last step.
         seen_before: The observation before that step.
         has_lost_a_pod: Whether any pod has vanished or finished so far.
+        has_had_a_taken_name: Whether `has_a_taken_name` has been true after any step.
         verbs: The verbs of all steps so far.
     """
 
@@ -81,6 +82,7 @@ class History:
         self.spec: Object = copy.deepcopy(setup[kind])
         self.seen = self.seen_before = Observation()
         self.has_lost_a_pod = False
+        self.has_had_a_taken_name = False
         self.verbs: set[str] = set()
         self._client = client
         self._now_s = now_s
@@ -113,6 +115,20 @@ class History:
             self.has_lost_a_pod = True
         if self.seen.workload:
             self.spec = self.seen.workload["spec"]
+        self.has_had_a_taken_name = self.has_had_a_taken_name or self.has_a_taken_name
+
+    @property
+    def has_a_taken_name(self) -> bool:
+        """Whether the workload is a StatefulSet, and a pod that it does not control has the name of one of its pods."""
+        if self.kind != "StatefulSet" or not self.seen.workload:
+            return False
+        first = (self.spec.get("ordinals") or {}).get("start", 0)
+        names = {f"{NAME}-{first + number}" for number in range(self.spec["replicas"])}
+        for pod in self.seen.objects["Pod"]:
+            owner_uid = (controller_of(pod) or {}).get("uid")
+            if name_of(pod) in names and owner_uid != self.seen.workload["metadata"]["uid"]:
+                return True
+        return False
 
     async def play(self, step: Step) -> None:
         self._response = None

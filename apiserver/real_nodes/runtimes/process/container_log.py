@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
+from functools import lru_cache
 
 MAX_ENTRY_BYTES = 16384
 """The maximum size of a log entry. Longer lines are split. It is containerd's default max_container_log_line_size."""
@@ -32,21 +33,20 @@ class ContainerLog:
     def write(self, stream: bytes, data: bytes) -> None:
         """Writes complete lines, and buffers the rest. On a full disk, lines are lost."""
         *lines, rest = (self._buffers[stream] + data).split(b"\n")
-        prefix = self._prefix(stream)
-        written = []
+        entries = []
         for line in lines:
             chunks = _split(line)
-            written += [prefix + b"P " + chunk for chunk in chunks[:-1]]
-            written.append(prefix + b"F " + chunks[-1])
+            entries += [b"P " + chunk for chunk in chunks[:-1]]
+            entries.append(b"F " + chunks[-1])
         *chunks, self._buffers[stream] = _split(rest)
-        written += [prefix + b"P " + chunk for chunk in chunks]
-        self._append(written)
+        entries += [b"P " + chunk for chunk in chunks]
+        self._append(stream, entries)
 
     def end(self, stream: bytes) -> None:
         """Writes an incomplete last line."""
         if rest := self._buffers[stream]:
             self._buffers[stream] = b""
-            self._append([self._prefix(stream) + b"P " + rest])
+            self._append(stream, [b"P " + rest])
 
     def reopen(self) -> None:
         """Opens a new file, after the old one was rotated."""
@@ -61,13 +61,14 @@ class ContainerLog:
         os.close(self._file)
         self._file = -1  # The descriptor may soon be reused.
 
-    def _prefix(self, stream: bytes) -> bytes:
-        return format_time(time.time_ns()).encode() + b" " + stream + b" "
-
-    def _append(self, lines: list[bytes]) -> None:
+    def _append(self, stream: bytes, entries: list[bytes]) -> None:
+        """Gives each entry its own time, so that a client can resume a log after the last timestamp that it has seen."""
+        lines = []
+        for time_ns, entry in enumerate(entries, start=time.time_ns()):
+            lines.append(b"%s %s %s\n" % (format_time(time_ns).encode(), stream, entry))
         if lines:
             with contextlib.suppress(OSError):
-                os.write(self._file, b"\n".join(lines) + b"\n")
+                os.write(self._file, b"".join(lines))
 
 
 def _split(line: bytes) -> list[bytes]:
@@ -77,4 +78,9 @@ def _split(line: bytes) -> list[bytes]:
 def format_time(now_ns: int) -> str:
     """Formats a time as RFC 3339 with nanoseconds, without trailing zeros."""
     seconds, rest_ns = divmod(now_ns, 1_000_000_000)
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)) + f".{rest_ns:09}".rstrip("0").rstrip(".") + "Z"
+    return _format_second(seconds) + f".{rest_ns:09}".rstrip("0").rstrip(".") + "Z"
+
+
+@lru_cache(maxsize=1)  # called for each line
+def _format_second(seconds: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))

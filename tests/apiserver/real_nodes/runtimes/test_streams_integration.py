@@ -107,6 +107,13 @@ def test_a_closed_log_is_complete_and_ignores_later_output(tmp_path):
     ]
 
 
+def test_lines_that_are_written_together_get_their_own_timestamps(tmp_path):
+    log = ContainerLog(str(tmp_path / "log"))
+    log.write(b"stdout", b"line\n" * 200)
+    log.close()
+    assert len({line.split()[0] for line in (tmp_path / "log").read_text().splitlines()}) == 200
+
+
 def test_host_ports_need_an_address_not_a_name():
     with pytest.raises(RuntimeFailure, match="host port 80: 'a.example' does not appear to be"):
         HostPorts([PortMapping(80, 80, host_ip="a.example")], BareNode(), "127.0.0.1")

@@ -70,6 +70,8 @@ class DelayTable(NamedTuple):
     """The minimum duration of each later state of a simulated pod. With 0, the pod skips the states in which it only waits."""
     pod_stop_s: float = 0.0
     """From SIGTERM until a simulated node reports that the container has exited, at most the grace period."""
+    pod_resync_s: float = 0.0
+    """From a crash or a failed pull until a simulated pod's status shows CrashLoopBackOff or ImagePullBackOff."""
 
 
 REALISTIC = DelayTable(
@@ -111,6 +113,9 @@ REALISTIC = DelayTable(
     pod_stop_s=1.5,
     # genericPlegRelistPeriod: the kubelet notices that a container has started or exited at its next poll.
     pod_state_s=1.0,
+    # The kubelet's backOffPeriod of 10 s after a failed sync, with its jitter. A crashed container stayed `terminated` for 11 to
+    # 15.5 s in 21 of 23 cases, and ErrImagePull lasted 13 to 15 s.
+    pod_resync_s=15.0,
 )
 
 FAST = DelayTable(
@@ -120,6 +125,6 @@ FAST = DelayTable(
 )
 
 # The client sets the pace of pods. Their delays only separate the states, and are so short that a manual clock skips them.
-OBSERVED = REALISTIC._replace(pod_start_s=0.01, pod_state_s=0.01, pod_stop_s=0.01)
+OBSERVED = REALISTIC._replace(pod_start_s=0.01, pod_state_s=0.01, pod_stop_s=0.01, pod_resync_s=0.0)
 
 DELAY_TABLES: dict[Delays, DelayTable] = {"fast": FAST, "realistic": REALISTIC, "observed": OBSERVED}

@@ -14,7 +14,7 @@ from typing import Final, Literal, NamedTuple
 
 from apiserver.nodes.pods.probing import PROBE_FIELDS, PROBE_KINDS, ProbeState
 from apiserver.nodes.reports.restarts import RESTARTING_ALL, RESTARTING_ALL_CODE, RESTARTING_ALL_MESSAGE, BackOff
-from apiserver.nodes.runtime import Container
+from apiserver.nodes.runtime import Container, full_name
 from apiserver.objects import api
 from apiserver.objects.placement.restarts import RESTART_ALL, find_rule, should_restart
 
@@ -67,9 +67,12 @@ class ContainerTracker:
         waiting: Why it is not running. It is reported instead of the last termination.
         is_busy: Whether its image is being pulled, or it is being started.
         image: The ID of the pulled image.
+        requested_image: The name of the image at the time of the latest pull or start. The spec may have changed since.
+        is_replaced: Whether it is stopped for a new image. It then gets one attempt to start, whatever its policy is.
         not_before_s: The earliest time of the next attempt after a failure.
         starts: The backoff between starts.
         pulls: The backoff between pulls.
+        reported_backoff: The attempt after which the latest Event BackOff was recorded.
         resources: The resources of the current container.
         resize_s: The earliest time of the next resize, or None during a resize.
         post_start: The state of the postStart hook; "" if there is none, or if it has succeeded.
@@ -83,6 +86,7 @@ class ContainerTracker:
         "current",
         "image",
         "is_busy",
+        "is_replaced",
         "kill_deadline_s",
         "name",
         "not_before_s",
@@ -91,6 +95,8 @@ class ContainerTracker:
         "probes",
         "pull_failure",
         "pulls",
+        "reported_backoff",
+        "requested_image",
         "resize_s",
         "resources",
         "restart_policy",
@@ -110,10 +116,12 @@ class ContainerTracker:
         self.restart_policy = _policy(spec, role, pod_policy)
         self.waiting: WaitingState | None = None
         self.is_busy = False
-        self.image = ""
+        self.image = self.requested_image = ""
+        self.is_replaced = False
         self.not_before_s = 0.0
         self.starts = BackOff()
         self.pulls = BackOff()
+        self.reported_backoff = -1
         self.pull_failure: tuple[float, WaitingState] | None = None
         self.post_start: Literal["", "due", "running", "failed"] = ""
         self.termination: Termination | None = None
@@ -127,6 +135,9 @@ class ContainerTracker:
         self.previous = _container_of(self._adopted.get("lastState"), self._adopted, read_time)
         if self.current is None and self.previous is not None:  # It was waiting for a restart.
             self.current, self.previous = self.previous._replace(attempt=self._adopted["restartCount"]), None
+        if self.current is not None:
+            annotations = {IMAGE: _name_in_spec(self._adopted.get("image", ""), spec)}
+            self.current = self.current._replace(image=self._adopted.get("imageID", ""), annotations=annotations)
 
     # ------------------------------------------------------------------------------------------------ properties
 
@@ -146,7 +157,7 @@ class ContainerTracker:
     def may_start(self) -> bool:
         """Whether its restart rules and restart policy allow it to be started or restarted."""
         current = self.current
-        if current is None or current.reason == RESTARTING_ALL:
+        if current is None or current.reason == RESTARTING_ALL or self.is_replaced:
             return True
         if current.state != "exited":
             return self.restart_policy != "Never"
@@ -156,9 +167,15 @@ class ContainerTracker:
     def restarts_all(self) -> bool:
         """Whether its exit triggers a restart of all containers of the pod."""
         current = self.current
-        if current is None or current.state != "exited" or current.reason == RESTARTING_ALL:
+        if current is None or current.state != "exited" or current.reason == RESTARTING_ALL or self.is_replaced:
             return False
         return find_rule(self.spec, current.exit_code) == RESTART_ALL
+
+    @property
+    def has_outdated_image(self) -> bool:
+        """Whether the spec names another image than that of the latest run. Another spelling counts, as for a kubelet."""
+        image = None if self.current is None else self.current.annotations.get(IMAGE)
+        return image is not None and image != self.spec.get("image", "")
 
     @property
     def next_attempt(self) -> int:
@@ -188,6 +205,14 @@ class ContainerTracker:
         return default
 
     # ------------------------------------------------------------------------------------------------ changes
+
+    def update(self, spec: api.Container) -> None:
+        """Takes the latest spec. A new image must be pulled, and does not inherit the backoffs of the old one."""
+        if spec.get("image") != self.spec.get("image"):
+            self.image = ""
+            self.reported_backoff = -1
+            self.retry()
+        self.spec = spec
 
     def on_runtime_change(self, containers: Sequence[Container], now_s: float) -> None:
         """Updates the state from the runtime's containers of this name, oldest first."""
@@ -276,6 +301,7 @@ class ContainerTracker:
             self.previous = self.current
         self.post_start = "due" if self.is_busy and "postStart" in (self.spec.get("lifecycle") or {}) else ""
         self.termination = self.kill_deadline_s = None
+        self.is_replaced = False
         self.image = ""
         self.resize_s = 0.0
         self.probes = []
@@ -310,6 +336,12 @@ def _policy(spec: api.Container, role: Role, pod_policy: str) -> str:
         return "Never"
     policy = str(spec.get("restartPolicy") or pod_policy)
     return "OnFailure" if role == "init" and policy == "Always" else policy  # A successful init container is not rerun.
+
+
+def _name_in_spec(reported_image: str, spec: api.Container) -> str:
+    """Returns the name by which a container was started, given the runtime's full name from its status."""
+    image = spec.get("image", "")
+    return image if not reported_image or full_name(reported_image) == full_name(image) else reported_image
 
 
 def _id_of(status: api.ContainerStatus | api.ContainerStateTerminated) -> str:

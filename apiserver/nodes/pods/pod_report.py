@@ -12,14 +12,14 @@ from apiserver.features import is_enabled
 from apiserver.nodes.pods.container_fields import (
     StatusField,
 )
-from apiserver.nodes.pods.container_tracker import KILLED, LOST_MESSAGE, STATUS_UNKNOWN, ContainerTracker
+from apiserver.nodes.pods.container_tracker import IMAGE, KILLED, LOST_MESSAGE, STATUS_UNKNOWN, ContainerTracker
 from apiserver.nodes.pods.pod_size import without_pod_level
 from apiserver.nodes.pods.state_machine import EVICTED, PodStateMachine
 from apiserver.nodes.reports.pod_conditions import ConditionStatus, build_pod_conditions, preserve_timestamps
 from apiserver.nodes.reports.resizing import total_resources
 from apiserver.nodes.reports.restarts import restart_conditions
 from apiserver.nodes.reports.termination_messages import limit_to_share
-from apiserver.nodes.runtime import Container
+from apiserver.nodes.runtime import Container, full_name
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
 
@@ -155,7 +155,10 @@ def _container_status(
     machine: PodStateMachine, tracker: ContainerTracker, runtime: str, write_time: WriteTime
 ) -> api.ContainerStatus:
     current = tracker.current
-    image = tracker.spec.get("image", "")
+    if current is not None and IMAGE in current.annotations:
+        image = full_name(current.annotations[IMAGE])
+    else:
+        image = tracker.spec.get("image", "")
     wanted = machine.size.allocated_resources(tracker)
     state, last = _states(machine, tracker, runtime, write_time)
     resources = tracker.resources if tracker.is_running else wanted
@@ -202,7 +205,8 @@ def _report_removal(
     else:
         status["lastState"] = {}
         return
-    status |= {"state": {"terminated": _NOT_FOUND.copy()}, "lastState": {"terminated": last}, "imageID": ""}
+    status |= {"state": {"terminated": _NOT_FOUND.copy()}, "lastState": {"terminated": last}}
+    status |= {"image": tracker.spec.get("image", ""), "imageID": ""}
     status.pop("containerID", None)
 
 

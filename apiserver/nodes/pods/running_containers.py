@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterable, Iterator
 
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, StepContext
-from apiserver.nodes.pods.container_tracker import IMAGE, ContainerTracker, Termination
+from apiserver.nodes.pods.container_tracker import ContainerTracker, Termination
 from apiserver.nodes.pods.pod_size import PodSize
 from apiserver.nodes.reports.resizing import needs_restart
 
@@ -109,18 +109,16 @@ class RunningContainers:
 
     def _check_health(self, tracker: ContainerTracker) -> None:
         """Decides whether a running container has to be restarted."""
-        assert tracker.current is not None
-        image, grace_s = tracker.current.annotations.get(IMAGE), self.grace_s
-        if image is not None and image != tracker.spec.get("image", ""):
-            cause = "definition changed"
-        else:
-            failed = next((probe for probe in tracker.probes if probe.is_over and not probe.result), None)
-            if failed is None:
-                return
-            cause = f"failed {failed.kind} probe"
-            grace_s = float(failed.spec.get("terminationGracePeriodSeconds") or grace_s)
+        if tracker.has_outdated_image:
+            tracker.is_replaced = True
+            self._kill(tracker, f"Container {tracker.name} definition changed, will be restarted", self.grace_s)
+            return
+        failed = next((probe for probe in tracker.probes if probe.is_over and not probe.result), None)
+        if failed is None:
+            return
+        grace_s = float(failed.spec.get("terminationGracePeriodSeconds") or self.grace_s)
         suffix = ", will be restarted" if tracker.restart_policy in RESTARTING_POLICIES else ""
-        self._kill(tracker, f"Container {tracker.name} {cause}{suffix}", grace_s)
+        self._kill(tracker, f"Container {tracker.name} failed {failed.kind} probe{suffix}", grace_s)
 
     def _resize(self, tracker: ContainerTracker) -> Iterator[PodAction]:
         """Resizes a running container to the resources of its spec, or restarts it with them."""

@@ -25,6 +25,7 @@ from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, PodE
 from apiserver.nodes.pods.container_fields import (
     STATUS_FIELD_OF,
     ContainerField,
+    name_used_volumes,
 )
 from apiserver.nodes.pods.container_tracker import ContainerTracker, ReadTime, Role, WaitingState
 from apiserver.nodes.pods.pod_size import PodSize, with_pod_resources
@@ -44,9 +45,13 @@ SHOW_PULL_FAILURE_S = 2.0
 
 It must be well below the first backoff of 10 s, so that a client sees both, as with a kubelet.
 """
+SHOW_BACKOFF_S = 0.5
+"""How long CrashLoopBackOff lasts if the sync that reports it also restarts the container. Measured on kubelet 1.34.3."""
 EVICTED = "Evicted"
 CANCELLABLE: tuple[Verb, ...] = ("mount", "pull")
 """The actions that may be cancelled when the pod terminates. `finish` then gets an ActionFailure."""
+
+_FIRST_MOUNT = PodAction("mount")
 
 CONTAINER_FIELDS: tuple[tuple[ContainerField, Role], ...] = (
     ("initContainers", "init"),
@@ -76,6 +81,8 @@ class PodStateMachine:
         size: The resources of its containers, and the state of a resize.
         slow_pulls: The containers during whose pull no other container is pulled or started. The caller sets them. A kubelet
             handles the containers of a pod one after the other, which shows only if one of them takes long.
+        resync_s: The time from a crash or a failed pull until the status shows the backoff. The caller may set it. A kubelet
+            reports the outcome of a sync only in its next one. With 0, the backoff shows almost at once.
     """
 
     def __init__(self, pod: api.Pod, now_s: float, read_time: ReadTime = parse_time) -> None:
@@ -97,12 +104,14 @@ class PodStateMachine:
         self.is_restarting = self.was_initialized = False
         self.has_volumes = False
         self.slow_pulls: Collection[str] = ()
+        self.resync_s = 0.0
         self._stop_deadline_s: float | None = now_s if self.is_over else None
         self._is_removed = False
         self._busy: set[Verb] = set()
         self._old: list[PodAction] = []
         self._removed: set[PodAction] = set()
         self._not_before_s: dict[Verb, float] = {}
+        self._mount = _FIRST_MOUNT  # An earlier mount, which may still be in progress, lacks some volumes.
         self._mount_failures = 0
         self._running = RunningContainers(self._context, self.size)
         self._restarts = BackOff()  # for restarts of all containers
@@ -238,6 +247,13 @@ class PodStateMachine:
     def of_role(self, *roles: str) -> list[ContainerTracker]:
         return [tracker for tracker in self.trackers.values() if tracker.role in roles]
 
+    def awaits_new_volumes(self, tracker: ContainerTracker) -> bool:
+        """Returns whether an ephemeral container has yet to start, and needs volumes that the pod has started without."""
+        if tracker.role != "ephemeral" or tracker.current is not None:
+            return False
+        others = [other.spec for other in self.of_role("init", "sidecar", "main")]
+        return not name_used_volumes([tracker.spec]) <= name_used_volumes(others)
+
     def path_of(self, container: str) -> str:
         """Returns the field path of a container for events, such as "spec.containers{web}"."""
         fields = {role: field for field, role in CONTAINER_FIELDS}
@@ -255,7 +271,7 @@ class PodStateMachine:
             self._terminate(self._context.now_s)
             return
         if not self.has_volumes:
-            yield from self._yield_if_due(PodAction("mount"))
+            yield from self._yield_if_due(self._mount)
         if sandbox is None:
             if self.has_volumes:
                 yield from self._run_sandbox()
@@ -338,6 +354,7 @@ class PodStateMachine:
         if any(self.trackers[name].is_busy for name in self.slow_pulls):
             return
         tracker.is_busy = True
+        tracker.requested_image = tracker.spec.get("image", "")
         if not tracker.image:
             yield PodAction("pull", tracker.name)
             return
@@ -346,18 +363,32 @@ class PodStateMachine:
         yield PodAction("start", tracker.name, attempt=tracker.next_attempt, detail=tracker.image)
 
     def _is_in_back_off(self, tracker: ContainerTracker) -> bool:
+        return self._is_in_crash_back_off(tracker) or self._is_in_pull_back_off(tracker)
+
+    def _is_in_crash_back_off(self, tracker: ContainerTracker) -> bool:
         previous = tracker.current
-        if previous is not None and not self._context.is_due(tracker.starts.ready_s(previous.finished_s)):
-            delay, pod = format_delay(tracker.starts.delay_s), format_pod(self.pod)
-            description = f"back-off {delay} restarting failed container={tracker.name} pod={pod}"
-            if tracker.wait("CrashLoopBackOff", description):
-                self._context.record(
-                    "Warning", "BackOff", f"Back-off restarting failed container {tracker.name} in pod {pod}", tracker
-                )
-            return True
+        if previous is None:
+            return False
+        ready_s, shown_s = tracker.starts.ready_s(previous.finished_s), previous.finished_s + self.resync_s
+        if ready_s > previous.finished_s:
+            ready_s = max(ready_s, shown_s + SHOW_BACKOFF_S)
+        if self._context.is_due(ready_s):
+            return False
+        delay, pod = format_delay(tracker.starts.delay_s), format_pod(self.pod)
+        if tracker.reported_backoff != previous.attempt:
+            tracker.reported_backoff = previous.attempt
+            message = f"Back-off restarting failed container {tracker.name} in pod {pod}"
+            self._context.record("Warning", "BackOff", message, tracker)
+        if not self.resync_s or self._context.is_due(shown_s):
+            tracker.wait("CrashLoopBackOff", f"back-off {delay} restarting failed container={tracker.name} pod={pod}")
+        return True
+
+    def _is_in_pull_back_off(self, tracker: ContainerTracker) -> bool:
+        """Returns whether a container must wait after a failed pull, or after a failure to create it."""
         if self._context.is_due(tracker.not_before_s):
             return False
-        if tracker.pull_failure is not None and self._context.is_due(tracker.pull_failure[0] + SHOW_PULL_FAILURE_S):
+        shown_after_s = self.resync_s or SHOW_PULL_FAILURE_S
+        if tracker.pull_failure is not None and self._context.is_due(tracker.pull_failure[0] + shown_after_s):
             reason, message = tracker.pull_failure[1]
             description = f'Back-off pulling image "{tracker.spec.get("image", "")}"'
             if tracker.wait("ImagePullBackOff", f"{description}: {reason}: {message}"):
@@ -415,26 +446,30 @@ class PodStateMachine:
 
     def _finish_pull(self, tracker: ContainerTracker, failure: ActionFailure | None, image: str, now_s: float) -> None:
         tracker.is_busy = False
-        tracker.image = image
         tracker.pull_failure = None
+        if tracker.requested_image != tracker.spec.get("image", ""):
+            return  # The result is that of an image which the spec no longer names.
+        tracker.image = image
         if failure is None or self.is_terminating:
             return
         self._fail(tracker, failure.reason or "ErrImagePull", failure.message, reports_reason=True)
         tracker.not_before_s = now_s + RETRY_S
         if tracker.waiting is not None and tracker.waiting.reason == "ErrImagePull":
             tracker.pulls.next(now_s, now_s)
-            tracker.not_before_s = now_s + tracker.pulls.delay_s
+            # One sync reports the backoff, and only the next one pulls again.
+            tracker.not_before_s = now_s + max(tracker.pulls.delay_s, 2 * self.resync_s)
             tracker.pull_failure = now_s, tracker.waiting
 
     def _fail(self, tracker: ContainerTracker, reason: str, message: str, *, reports_reason: bool = False) -> None:
         tracker.waiting = WaitingState(reason, message)
+        tracker.is_replaced = False
         self._context.record("Warning", "Failed", f"Error: {reason if reports_reason else message}", tracker)
 
     def _finish_pod_action(self, action: PodAction, failure: ActionFailure | None, now_s: float) -> None:
         self._busy.discard(action.verb)
         # A sandbox that cannot be removed is removed with the pod.
         if failure is None or action.verb == "remove_sandbox":
-            self.has_volumes = self.has_volumes or action.verb == "mount"
+            self.has_volumes = self.has_volumes or action == self._mount
             return
         self._not_before_s[action.verb] = now_s + RETRY_S
         if action.verb == "mount":
@@ -461,13 +496,16 @@ class PodStateMachine:
             for container in spec.get(field) or ():
                 name: str = container["name"]
                 if name in self.trackers:
-                    self.trackers[name].spec = container
+                    self.trackers[name].update(container)
                 else:
                     is_sidecar = role == "init" and container.get("restartPolicy") == "Always"
                     own_role: Role = "sidecar" if is_sidecar else role
                     self.trackers[name] = ContainerTracker(
                         container, own_role, policy, known.get(name), self._read_time
                     )
+                    if self.awaits_new_volumes(self.trackers[name]):
+                        self.has_volumes = False
+                        self._mount = PodAction("mount", attempt=self._mount.attempt + 1)
 
     def _yield_if_due(self, action: PodAction) -> Iterator[PodAction]:
         """Yields a pod-level action, unless it is in progress or in backoff."""

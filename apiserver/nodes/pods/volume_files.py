@@ -9,11 +9,12 @@ from base64 import b64decode
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from apiserver.client import Client, Informer, InformerFactory, ObjectT, TimerClock
 from apiserver.client.resources import name_selector
 from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusError, ignoring
+from apiserver.nodes.pods.container_fields import list_containers
 from apiserver.nodes.pods.environment import Find
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.reports.pod_conditions import format_os_error
@@ -99,6 +100,10 @@ class VolumeError(Exception):
     """The volume cannot be created. The message is for the kubelet's event."""
 
 
+class VolumeModeError(VolumeError):
+    """A container uses a block volume as a file system, or the other way around."""
+
+
 async def find_bound_volume(pod: api.Pod, volume: api.Volume, find: Find) -> api.PersistentVolume:
     """Returns the PersistentVolume that is bound to the volume's PVC. Raises VolumeError."""
     metadata = pod["metadata"]
@@ -111,11 +116,24 @@ async def find_bound_volume(pod: api.Pod, volume: api.Volume, find: Find) -> api
     # A PVC can name a PersistentVolume that is bound to another PVC.
     if persistent_volume is None or not is_prebound_to(persistent_volume, pvc):
         raise VolumeError(f'persistentvolumeclaim "{name}" is not bound')
+    _check_volume_mode(pod, volume["name"], persistent_volume["spec"].get("volumeMode") or "Filesystem")
     return persistent_volume
+
+
+def _check_volume_mode(pod: api.Pod, name: str, mode: str) -> None:
+    wrong_field: Literal["volumeMounts", "volumeDevices"] = "volumeMounts" if mode == "Block" else "volumeDevices"
+    for container in list_containers(pod):
+        if any(use["name"] == name for use in container.get(wrong_field) or ()):
+            raise VolumeModeError(f"volume {name} has volumeMode {mode}, but is specified in {wrong_field}")
 
 
 def mount_failure(volume: api.Volume, error: Exception) -> RuntimeFailure:
     """Returns the failure of a pod's mount action for one volume, with the message for the kubelet's event."""
+    if isinstance(error, VolumeModeError):
+        volumes = (
+            f"unmounted volumes=[{volume['name']}], unattached volumes=[], failed to process volumes=[{volume['name']}]"
+        )
+        return RuntimeFailure("FailedMount", f"Unable to attach or mount volumes: {volumes}: {error}")
     cause = format_os_error(error) if isinstance(error, OSError) else str(error)
     return RuntimeFailure("FailedMount", f'MountVolume.SetUp failed for volume "{volume["name"]}" : {cause}')
 

@@ -27,6 +27,7 @@ from apiserver.nodes.pods import (
     VolumeError,
     build_files,
     find_bound_volume,
+    list_used_volumes,
     mount_failure,
     write_files,
 )
@@ -106,8 +107,10 @@ class Volumes:
         return name in self.paths or name in self._node_paths
 
     async def mount(self, downward: DownwardApiSource) -> None:
-        """Creates all volumes. Raises RuntimeFailure with the message for the kubelet's event."""
-        for volume in downward.pod["spec"].get("volumes") or ():
+        """Creates the volumes that containers use. Raises RuntimeFailure with the message for the kubelet's event."""
+        for volume in list_used_volumes(downward.pod):
+            if volume["name"] in self:
+                continue  # An ephemeral container must not wait for a ConfigMap that was deleted after the pod's start.
             try:
                 await self._set_up(downward, volume)
             except (VolumeError, StatusError, ServerUnreachableError, RuntimeFailure, OSError) as error:

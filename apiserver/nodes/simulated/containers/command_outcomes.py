@@ -5,6 +5,7 @@
     sh -c "sleep 5 && exit 1"      exits after 5 s with exit code 1
     sh -c "./migrate; exit 1"      fails, whatever ./migrate does
     ["sleep 5"]                    cannot start, because no program has this name
+    cat, with stdin or tty         waits for input forever
     ./migrate                      unknown: it is assumed to succeed, or to be a server
 
 The package `shell` interprets the command. This module tells it what is known about the container, and divides
@@ -70,6 +71,13 @@ _IMAGES_WITHOUT_WORKDIR = frozenset(("nginx", "node", "postgres", "python", "rub
 """Official images whose Dockerfiles have no WORKDIR, so their commands start in /, as those of the base images do."""
 _BASE_IMAGES = frozenset(("busybox", "alpine", "debian", "ubuntu"))
 """These images have no entrypoint, and set only PATH. Any other image may have one, and may set any variable."""
+_DEFAULT_COMMANDS = {
+    **dict.fromkeys(("busybox", "alpine"), ("sh",)),
+    **dict.fromkeys(("debian", "ubuntu", "bash", "centos", "fedora", "golang"), ("bash",)),
+    "python": ("python3",),
+    "node": ("node",),
+}
+"""The default commands of the official images that start an interpreter, which reads its standard input."""
 _SUBCOMMANDS = frozenset(("test", "export", "set", "unset", "eval", "exec", "wait", "source", "local", "read"))
 """Commands of the shell that, as the first of `args`, are rather meant for the image's entrypoint, as in `go test ./...`."""
 _FIXED_FIELDS = ("metadata.name", "metadata.namespace", "metadata.uid", "spec.nodeName", "spec.serviceAccountName")
@@ -155,6 +163,7 @@ class _ContainerFacts(NamedTuple):
         has_entrypoint: Whether the words of COMMAND are only the arguments of the image's entrypoint.
         max_expansion: The container's share of MAX_EXPANSION.
         has_secrets: Whether a variable or a file of `inputs` is from a Secret.
+        has_open_stdin: Whether COMMAND waits when it reads its standard input.
     """
 
     commands: tuple[tuple[str, tuple[str, ...]], ...]
@@ -169,6 +178,7 @@ class _ContainerFacts(NamedTuple):
     message_path: str | None
     working_dir: str
     directories: tuple[str, ...]
+    has_open_stdin: bool
 
 
 # What the spec tells --------------------------------------------------------------------------------------------------
@@ -184,7 +194,14 @@ def command_of(container: api.Container) -> tuple[str, ...]:
             return ("curl", *arguments)
         if image not in _BASE_IMAGES and arguments[0] in _SUBCOMMANDS:
             return ()
+    if not command and not arguments and _has_open_stdin(container):
+        return _DEFAULT_COMMANDS.get(short_name(container.get("image", "")), ())
     return (*command, *arguments)
+
+
+def _has_open_stdin(container: api.Container) -> bool:
+    """Returns whether a container's input never ends. Only an attached client could end it, and simulated pods have none."""
+    return bool(container.get("stdin") or container.get("tty"))
 
 
 def environment_of(
@@ -249,6 +266,7 @@ def _read_facts(pod: api.Pod, container: api.Container, inputs: Inputs) -> _Cont
         message_path=container.get("terminationMessagePath"),
         working_dir=_find_working_dir(container, image),
         directories=_list_directories(pod, container),
+        has_open_stdin=_has_open_stdin(container),
     )
 
 
@@ -427,7 +445,8 @@ def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: in
                 else:
                     variables, limit = environment.variables, SizeLimit(facts.max_expansion)
                 try:
-                    predictions[role] = predict(expand_words(words, variables, limit), environment, budget)
+                    expanded, is_open = expand_words(words, variables, limit), role == COMMAND and facts.has_open_stdin
+                    predictions[role] = predict(expanded, environment, budget, has_open_stdin=is_open)
                 except RuntimeFailure:
                     predictions[role] = Prediction(TOO_LARGE)
             cost_left -= budget.spent
@@ -442,17 +461,19 @@ def is_command_line(program: str) -> bool:
     return len(words) > 1 and is_standard(words[0]) and not is_windows_path
 
 
-def predict(words: Sequence[str], environment: Environment, budget: Budget | None = None) -> Prediction:
+def predict(
+    words: Sequence[str], environment: Environment, budget: Budget | None = None, *, has_open_stdin: bool = False
+) -> Prediction:
     """Predicts a program with its arguments. All interpretations of the program share `budget`."""
     budget = budget or Budget()
-    result, failing = _run(words, environment, budget), ""
+    result, failing = _run(words, environment, budget, "", has_open_stdin=has_open_stdin), ""
     hosts = result.hosts
     if result.exit_code:
         # The failure may come from a condition, as in `if grep -q error log; then exit 1; fi`. The script fails only
         # if the opposite assumption does not help. It does not help to repeat a failing command forever.
         conditions = [command for command in result.guesses if command.startswith(_CONDITIONS)]
         for command in conditions[:MAX_ALTERNATIVES]:
-            alternative = _run(words, environment, budget, command)
+            alternative = _run(words, environment, budget, command, has_open_stdin=has_open_stdin)
             if budget.is_used_up and not alternative.guesses[command]:
                 break  # The alternative has not even reached its condition, so it shows nothing.
             hosts += alternative.hosts
@@ -490,7 +511,7 @@ def predict_output(
         words = expand_command(pod, container, environment.variables)
     except RuntimeFailure:
         return [], inf
-    result = _run(words, environment, budget, prediction.failing)
+    result = _run(words, environment, budget, prediction.failing, has_open_stdin=_has_open_stdin(container))
     return result.outputs, result.abandoned_s
 
 
@@ -503,10 +524,13 @@ def predict_message(
         words = expand_command(pod, container, environment.variables)
     except RuntimeFailure:
         return ""
-    result = _run(words, environment, Budget(), prediction.failing)
+    result = _run(words, environment, Budget(), prediction.failing, has_open_stdin=_has_open_stdin(container))
     # Times since the epoch are rounded, and the last write often has the very time of the exit.
     return result.message_at(finished_s - started_s + ROUNDING_S).replace(UNKNOWN, "<unknown>")
 
 
-def _run(words: Sequence[str], environment: Environment, budget: Budget, failing: str = "") -> Result:
-    return run_command(words, environment, Input(UNKNOWN), failing, budget)
+def _run(
+    words: Sequence[str], environment: Environment, budget: Budget, failing: str, *, has_open_stdin: bool
+) -> Result:
+    stdin = Input(is_complete=False) if has_open_stdin else Input(UNKNOWN)
+    return run_command(words, environment, stdin, failing, budget)

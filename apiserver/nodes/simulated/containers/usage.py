@@ -7,6 +7,38 @@ from apiserver.objects import api
 from apiserver.objects.meta import int_value, milli_value
 from apiserver.protocols.pod_usage import ContainerUsage
 
+MAX_USELESS_LIMIT_BYTES = 2 * 1024 * 1024
+"""A runtime cannot start a process within this memory limit. runc 1.1 needed 2.7 MB: 2Mi failed, and 4Mi was enough."""
+STARVED = (
+    "failed to create containerd task: failed to create shim task: OCI runtime create failed: runc create failed: "
+    "unable to start container process: container init was OOM-killed (memory limit too low?): unknown"
+)
+"""containerd's error for such a limit."""
+
+
+def is_too_little_memory(resources: api.ResourceRequirements) -> bool:
+    """Returns whether nothing can start within the memory limit, as with the typo `128m` for `128Mi`."""
+    return 0 < _read_memory_limit(resources) <= MAX_USELESS_LIMIT_BYTES
+
+
+def has_too_little_memory_for_sandbox(spec: api.PodSpec) -> bool:
+    """Returns whether a pod's own limit is too low. Without pod-level resources, it has one only if all containers do."""
+    if _read_memory_limit(spec.get("resources") or {}):
+        return is_too_little_memory(spec["resources"])
+    total_bytes = int_value((spec.get("overhead") or {}).get("memory", "0"))
+    for container in (*spec["containers"], *(spec.get("initContainers") or ())):
+        limit_bytes = _read_memory_limit(container.get("resources") or {})
+        if not limit_bytes:
+            return False
+        total_bytes += limit_bytes
+    return total_bytes <= MAX_USELESS_LIMIT_BYTES
+
+
+def _read_memory_limit(resources: api.ResourceRequirements) -> int:
+    """Returns the memory limit in bytes. For a runtime, 0 is no limit."""
+    limit = (resources.get("limits") or {}).get("memory")
+    return int_value(limit) if limit else 0
+
 
 def list_measured(pod: api.Pod) -> list[api.Container]:
     """Returns the containers that run in a Running pod: the main ones and the sidecars."""
@@ -29,8 +61,7 @@ def find_own_usage(pod: api.Pod, container: api.Container) -> ContainerUsage:
 def find_memory_limit(pod: api.Pod, container: api.Container) -> int | None:
     """Returns the memory limit of a container in bytes, or else that of its pod. None means that there is no limit."""
     for owner in (container, pod["spec"]):
-        limits = (owner.get("resources") or {}).get("limits") or {}
-        if limit := int_value(limits.get("memory", "0")):  # For a runtime, 0 is no limit.
+        if limit := _read_memory_limit(owner.get("resources") or {}):
             return limit
     return None
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from apiserver.features import is_enabled
 from apiserver.nodes.pods import ActionFailure, PodAction
+from apiserver.nodes.runtime import full_name
 from apiserver.nodes.simulated.containers.image_names import not_found
 from apiserver.nodes.simulated.containers.node_images import NEVER_PULL, find_image_failure
 from apiserver.nodes.simulated.faults.rule_effects import Effect
@@ -34,7 +35,7 @@ class PodImages:
         self._pod = pod
         self.slow_pull: SlowPull | None = None
         # These are tuples because they are empty for most pods, and an empty set takes over 200 bytes.
-        self._pulled: tuple[str, ...] = ()  # the containers whose slow pull is over
+        self._pulled: tuple[tuple[str, str], ...] = ()  # the containers whose slow pull is over, with the image
         self._announced: tuple[str, ...] = ()  # those whose next start has its Events about the image already
 
     def report(self) -> None:
@@ -45,7 +46,7 @@ class PodImages:
             if name in machine.slow_pulls:
                 tracker.image = ""
             elif not tracker.image and self.find_failure(name) is None:
-                tracker.image = f"{RUNTIME}://{tracker.spec.get('image', '')}"
+                tracker.image = f"{RUNTIME}://{full_name(tracker.spec.get('image', ''))}"
 
     def find_failure(self, name: str) -> ActionFailure | None:
         """Returns why the node cannot get the image of a container, or None."""
@@ -79,7 +80,7 @@ class PodImages:
             self._pod.context.on_effect(Effect.PULL_WAITS, behavior)
             return False
         self.slow_pull = None
-        self._pulled += (name,)
+        self._pulled += ((name, machine.trackers[name].requested_image),)
         if machine.is_terminating:
             machine.finish(pull.action, now_s, ActionFailure("", "context canceled"))
             return True
@@ -114,13 +115,17 @@ class PodImages:
 
     def _is_pull_slow(self, name: str) -> bool:
         """Returns whether a rule delays the pull of a container's image. Later runs find the image on the node."""
-        if not self._pod.behaviors[name].pull_s or name in self._pulled:
+        if not self._pod.behaviors[name].pull_s:
+            return False
+        tracker = self._pod.machine.trackers[name]
+        if (name, tracker.spec.get("image", "")) in self._pulled:
             return False
         if self.slow_pull is not None and self.slow_pull.action.name == name:
             return True
-        tracker, failure = self._pod.machine.trackers[name], self.find_failure(name)
+        failure = self.find_failure(name)
         is_rejected = failure is not None and bool(failure.reason)  # such as an invalid name, which is never pulled
-        return tracker.current is None and not tracker.is_busy and not is_rejected
+        is_new_image = tracker.current is None or tracker.has_outdated_image
+        return is_new_image and not tracker.is_busy and not is_rejected
 
     def _fail_pull(self, action: PodAction, *, has_begun: bool = False) -> ActionFailure:
         """Simulates a failed image pull. Other images count as already present, unless their pull is slow."""

@@ -21,6 +21,7 @@ from apiserver.nodes.pods import (
     build_files,
     expand_sub_path,
     find_bound_volume,
+    list_used_volumes,
     mount_failure,
 )
 from apiserver.nodes.reports.device_claims import ClaimRejectedError, claim_statuses, read_claims
@@ -84,7 +85,8 @@ class PodReferenceChecker:
         """Returns whether the pod has devices, or volumes whose contents come from other objects."""
         if pod["spec"].get("resourceClaims") or "extendedResourceClaimStatus" in (pod.get("status") or {}):
             return True
-        return any(_is_checked(volume) for volume in pod["spec"].get("volumes") or ())
+        # Most pods have only their token, and are done after the first test.
+        return any(map(_is_checked, pod["spec"].get("volumes") or ())) and any(map(_is_checked, list_used_volumes(pod)))
 
     async def check_volumes(
         self, pod: api.Pod, node: SimulatedNode, on_change: Callable[[], object]
@@ -113,7 +115,7 @@ class PodReferenceChecker:
             return ""
 
         exclusive: dict[str, str] = {}
-        for volume in filter(_is_checked, pod["spec"].get("volumes") or ()):
+        for volume in filter(_is_checked, list_used_volumes(pod)):
             try:
                 if any(kind in volume for kind in PVC_SOURCES):
                     bound = await find_bound_volume(pod, volume, find)
@@ -121,7 +123,7 @@ class PodReferenceChecker:
                         claim = bound["spec"]["claimRef"]
                         exclusive[f"{claim['namespace']}/{claim['name']}"] = bound["metadata"]["name"]
                 elif "csi" in volume:
-                    await _check_inline_driver(pod, volume, find)
+                    await _check_inline_driver(volume, find)
                 else:
                     await build_files(_downward_source(pod), volume, find, issue)
             except (VolumeError, StatusError, ServerUnreachableError) as error:
@@ -178,15 +180,11 @@ def _is_checked(volume: api.Volume) -> bool:
     return any(kind in volume for kind in (*FILE_KINDS, *PVC_SOURCES, "csi"))
 
 
-async def _check_inline_driver(pod: api.Pod, volume: api.Volume, find: Find) -> None:
+async def _check_inline_driver(volume: api.Volume, find: Find) -> None:
     """Raises VolumeError unless the driver of an inline CSI volume can mount it. A CSIDriver stands for its plugin.
 
     Upstream: pkg/volume/csi/csi_mounter.go.
     """
-    containers = [*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]]
-    mounted = {mount["name"] for container in containers for mount in container.get("volumeMounts") or ()}
-    if volume["name"] not in mounted:
-        return  # The kubelet skips such a volume.
     name = volume["csi"]["driver"]
     driver = await find(api.CSI_DRIVERS, "", name)
     if driver is None:

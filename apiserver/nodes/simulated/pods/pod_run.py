@@ -37,12 +37,15 @@ from apiserver.nodes.pods import (
     build_status,
     check_user,
     is_finished_early,
+    needs_non_root_image,
 )
 from apiserver.nodes.pods.container_fields import STATUS_FIELDS
+from apiserver.nodes.reports.assumptions import Outcome
 from apiserver.nodes.reports.pod_conditions import preserve_timestamps
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.containers.behaviors import Behavior
 from apiserver.nodes.simulated.containers.command_outcomes import environment_of, expand_command
+from apiserver.nodes.simulated.containers.image_names import is_root_image
 from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.node.nodes import SimulatedNode
 from apiserver.nodes.simulated.pods.pacing import Pace
@@ -59,7 +62,10 @@ from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.steady_time import SteadyTime
 
 IMAGE_USER = "1000"
-"""The assumed user of every image. The real user is unknown, and most images meant for runAsNonRoot set one."""
+"""The assumed user of every image. The real user is unknown, and most images meant for runAsNonRoot set one.
+
+Even a root image such as busybox passes, because it is a common placeholder. The node records that as an assumption.
+"""
 RELEVANT_METADATA: Final = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
 """The metadata fields whose change makes a pod update relevant to its node."""
 
@@ -84,6 +90,7 @@ class PodRun:
         now_s = context.steady.now_s()
         self._context = context
         self.state_machine = PodStateMachine(pod, now_s, partial(_read_time, context.steady))
+        self.state_machine.resync_s = context.delays.pod_resync_s
         self._pod = SimulatedPod(self.state_machine, node, context, find_behaviors)
         self._pace = Pace()
         self._setup = PodSetup(self._pod)
@@ -298,6 +305,8 @@ class PodRun:
                 except RuntimeFailure as error:
                     self.state_machine.finish(action, now_s, ActionFailure(error.reason, error.message))
                     return
+                if needs_non_root_image(self.state_machine.pod, spec) and is_root_image(spec.get("image", "")):
+                    self._pod.record_assumption(action.name, Outcome.IS_NOT_ROOT)
                 predictions = self._pod.behaviors[action.name].predictions
                 if self._context.inputs.are_needed(self.state_machine.pod, spec, predictions):
                     self._spawn(action, self._load_inputs(spec))

@@ -68,8 +68,8 @@ class PodRuns:
             self._step(self._runs[uid], pod, self._runs[uid].update)
         elif uid in self._new:
             self._new[uid] = pod, self._new[uid][1]
-        elif old is not None and _has_started(old) and not is_finished(old) and is_overwritten(pod, old["status"]):
-            run = self._open(old, node)  # the old status is the only record of the containers
+        elif old is not None and _has_started(old) and not is_finished(old) and _hides_containers(pod, old):
+            run = self._open(old, node)
             self._step(run, pod, run.update)
         elif not _has_started(pod) and not is_deleting(pod):
             if self._context.find_rejection(pod):
@@ -185,6 +185,23 @@ class PodRuns:
             if not behavior.is_ready:
                 self._context.on_effect(Effect.IS_UNREADY, behavior)
         return True
+
+
+def _hides_containers(pod: api.Pod, old: api.Pod) -> bool:
+    """Returns whether only the old version of a pod tells which containers run.
+
+    A client may have overwritten the status. Or it has changed an image, perhaps to another spelling of the name in the status.
+    """
+    if is_overwritten(pod, old["status"]):
+        return True
+    return pod["metadata"].get("generation") != old["metadata"].get("generation") and _list_images(pod) != _list_images(
+        old
+    )
+
+
+def _list_images(pod: api.Pod) -> list[str]:
+    containers = (*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"])
+    return [container.get("image", "") for container in containers]
 
 
 def _has_started(pod: api.Pod) -> bool:

@@ -14,6 +14,7 @@ from apiserver.nodes.runtime import Container, Sandbox
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
 from apiserver.nodes.simulated.containers.behaviors import Behavior, explain_unknown_outcome, is_repaired
 from apiserver.nodes.simulated.containers.command_outcomes import COMMAND, NO_INPUTS, START_ERROR, predict_message
+from apiserver.nodes.simulated.containers.usage import STARVED, is_too_little_memory
 from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.pods.pacing import Pace, Stage, exits_before_ready, plan_stages
 from apiserver.nodes.simulated.pods.pod_hooks import PodHooks
@@ -54,6 +55,7 @@ class PodRuntime:
         "_pod",
         "_sandboxes",
         "_stages",
+        "_starved",
         "_stops",
         "_unready",
     )
@@ -71,6 +73,7 @@ class PodRuntime:
         self._containers: dict[str, Container] = {}
         self._stops: dict[str, tuple[float, int]] = {}  # exit time and exit code of the containers that got SIGTERM
         self._stages: dict[str, list[Stage]] = {}  # the current and the remaining stages of containers, by ID
+        self._starved: tuple[str, ...] = ()  # the IDs of the containers whose memory limit is too low for a start
         self._exited_by: dict[str, Hashable] = {}  # the rule that has caused the last exit of each container, or None
 
     def restore(self, pod: api.Pod, statuses: Mapping[str, api.ContainerStatus]) -> None:
@@ -82,8 +85,7 @@ class PodRuntime:
         ]
         for tracker in self._pod.machine.trackers.values():
             if tracker.current is not None:
-                image, image_id = statuses[tracker.name].get("image", ""), statuses[tracker.name].get("imageID", "")
-                container = tracker.current._replace(sandbox_id=uid, image=image_id, annotations={IMAGE: image})
+                container = tracker.current._replace(sandbox_id=uid)
                 self._containers[container.id] = container
                 if container.state == "running" and not statuses[tracker.name]["ready"]:
                     self._unready.add(tracker.name)
@@ -162,12 +164,14 @@ class PodRuntime:
         """Starts a container. Call `report` afterward."""
         tracker, uid = self._pod.machine.trackers[action.name], self._pod.machine.pod["metadata"]["uid"]
         id = f"{uid}/{action.name}/{action.attempt}" if action.attempt else f"{uid}/{action.name}"
-        granted, image = self._pod.machine.size.allocated_resources(tracker), tracker.spec.get("image", "")
+        granted, image = self._pod.machine.size.allocated_resources(tracker), tracker.requested_image
         differs_from_spec = granted != (tracker.spec.get("resources") or {})
         self._containers[id] = Container(
             id, uid, action.name, action.attempt, "running", action.detail, now_s, now_s,
             annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if differs_from_spec else {IMAGE: image},
         )  # fmt: skip
+        if is_too_little_memory(granted):
+            self._starved += (id,)
         if stages := plan_stages(
             tracker, self._pod.behaviors[action.name], shows_every_state=self._pod.shows_every_state
         ):
@@ -268,7 +272,9 @@ class PodRuntime:
                 self._pod.context.on_effect(Effect.EXITS, self._pod.behaviors[container.name])
                 self._exited_by[container.name] = self._pod.behaviors[container.name].set_by.get("end", (None,))[-1]
             self._stages.pop(container.id, None)
-            if reason == START_ERROR.reason:
+            if container.id in self._starved:
+                message = STARVED
+            elif reason == START_ERROR.reason:
                 message = describe_missing_program(self._pod.machine.trackers[container.name].spec["command"])
             else:
                 message = self._build_termination_message(container, exit_code, status, now_s)
@@ -291,14 +297,19 @@ class PodRuntime:
         visible_s = self._pod.context.delays.pod_state_s
         if any(self._pod.machine.trackers[container.name].may_start for container in containers):
             visible_s = max(visible_s, EXIT_VISIBLE_S)
-        if visible_s and not was_terminating:
+        # A kubelet stops a container and starts its successor with a new image in one sync, so that exit is never a state.
+        are_replaced = all(self._pod.machine.trackers[container.name].is_replaced for container in containers)
+        if visible_s and not was_terminating and not are_replaced:
             self._pace.enter_state(now_s + visible_s, pauses=True)
 
     def remove(self, container_id: str) -> None:
         del self._containers[container_id]
+        self._starved = tuple(other for other in self._starved if other != container_id)
 
     def _exit_of(self, container: Container) -> tuple[float, int, str]:
         """Returns the exit time, exit code and status reason of a running container."""
+        if container.id in self._starved:
+            return container.started_s, START_ERROR.exit_code, START_ERROR.reason
         end = self._pod.behaviors[container.name].end
         at_s = self._own_exit_s(container)
         stop_s, exit_code = self._stops.get(container.id, (inf, 0))

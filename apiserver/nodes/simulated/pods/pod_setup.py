@@ -8,9 +8,10 @@ from math import inf
 from apiserver.client import ServerUnreachableError
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
-from apiserver.nodes.pods import ActionFailure, PodAction, VolumeError, mount_failure
+from apiserver.nodes.pods import ActionFailure, PodAction, VolumeError, list_used_volumes, mount_failure
 from apiserver.nodes.runtime import RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.containers.behaviors import FAILED_MOUNT, FAILED_SANDBOX, Behavior
+from apiserver.nodes.simulated.containers.usage import STARVED, has_too_little_memory_for_sandbox
 from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.node.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.pods.pod_images import PodImages
@@ -48,7 +49,8 @@ class PodSetup:
             for name, container_status in statuses.items()
             if "allocatedResourcesStatus" in container_status
         }
-        self._pod.machine.has_volumes = True
+        machine = self._pod.machine
+        machine.has_volumes = not any(map(machine.awaits_new_volumes, machine.of_role("ephemeral")))
 
     # ------------------------------------------------------------------------------------------------ the delay
 
@@ -143,7 +145,7 @@ class PodSetup:
     def try_finish_mount(self, mount: PodAction, now_s: float) -> bool:
         """Finishes the mount action if that needs no API request. Otherwise returns False, and the caller runs `mount`."""
         machine, references = self._pod.machine, self._pod.context.references
-        volumes = machine.pod["spec"].get("volumes")
+        volumes = list_used_volumes(machine.pod)
         if volumes and not machine.is_deleted and (cause := self._fail_setup(FAILED_MOUNT)):
             error = mount_failure(volumes[0], VolumeError(cause))
             machine.finish(mount, now_s, ActionFailure(error.reason, error.message))
@@ -172,6 +174,8 @@ class PodSetup:
         """Returns a sandbox with an address, or why the pod gets none."""
         if cause := self._fail_setup(FAILED_SANDBOX):
             return ActionFailure("", cause)
+        if has_too_little_memory_for_sandbox(self._pod.machine.pod["spec"]):
+            return ActionFailure("", f"rpc error: code = Unknown desc = {STARVED}")
         metadata = self._pod.machine.pod["metadata"]
         uid, is_on_host = metadata["uid"], self._pod.machine.pod["spec"].get("hostNetwork")
         try:

@@ -54,6 +54,8 @@ _SERVERS = {
     "registry": ("-v", "garbage-collect"),
 }
 """The programs that are assumed to run forever, each with the arguments that make it exit, as `nginx -s quit` does."""
+_READERS = frozenset(("head", "tail", "tee", "sort", "wc", "python", "python3", "node", "perl", "ruby", "zsh"))
+"""The filters and interpreters that read their standard input if they have no arguments."""
 _SHORT_LIVED = frozenset(
     (
         "[", "[[", "test", "echo", "printf", "date", "hostname", "id", "ls", "pwd", "uname", "whoami", "touch", "mkdir",
@@ -87,6 +89,9 @@ def run_program(process: Process, words: list[str]) -> int:
     if name in _SERVERS and {"--version", "--help", *_SERVERS[name]}.isdisjoint(words):
         process.run.assume(f"{process.run.quote(command)} runs until it is stopped")
         process.wait_until(inf)
+    stdin = process.files.get(STDIN)
+    if isinstance(stdin, Input) and not stdin.text and not stdin.is_complete and _reads_stdin(name, words[1:]):
+        process.wait_until(inf)
     if name in _PROGRAMS and is_standard(words[0]):
         status = _PROGRAMS[name](process, words[1:])
         if status is not None:
@@ -95,6 +100,13 @@ def run_program(process: Process, words: list[str]) -> int:
         process.run.may_serve = True
     process.write_unknown_output()
     return process.run.guess_status(command)
+
+
+def _reads_stdin(name: str, arguments: list[str]) -> bool:
+    """Returns whether a program that is not interpreted is certain to wait for input first."""
+    if name == "read":
+        return not any(argument.startswith("-") and argument != "-r" for argument in arguments)
+    return not arguments and name in _READERS
 
 
 def is_standard(path: str) -> bool:

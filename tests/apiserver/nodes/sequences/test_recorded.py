@@ -74,7 +74,7 @@ def simulate(kinds: dict[str, Kind], change: Change, delays: str) -> dict[str, l
             manifest = kind.build_pod(name)
             manifest["metadata"]["annotations"] = change.annotations
             kube.create(manifest)
-        kube.advance(22)
+        kube.advance(30)
         if change.rule == "use":
             kube.list("pods.metrics.k8s.io")  # only this gives the rule an effect
         for name, kind in kinds.items():

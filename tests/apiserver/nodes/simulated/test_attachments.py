@@ -6,7 +6,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from tests.helpers.builders import pod, pv, pvc
+from tests.helpers.builders import container, pod, pv, pvc
 from tests.helpers.repetitions import integration_after_rows
 
 pytestmark = pytest.mark.kube(nodes=2, time="manual")
@@ -20,7 +20,8 @@ NO_ATTACH = {
 
 def mounting(name: str, node: str) -> Object:
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-    return pod(name, nodeSelector={"kubernetes.io/hostname": node}, volumes=volumes)
+    containers = [container(volumeMounts=[{"name": "data", "mountPath": "/data"}])]
+    return pod(name, nodeSelector={"kubernetes.io/hostname": node}, containers=containers, volumes=volumes)
 
 
 def running(kube: LocalCluster) -> list[str]:

@@ -279,6 +279,8 @@ class _Sync:
         if strategy.get("type") == "OnDelete":
             return False
         if (rolling := strategy.get("rollingUpdate")) is None:
+            if not self._is_ordered and is_enabled("MaxUnavailableStatefulSet"):
+                return False  # `_rolling_update` would delete a new pod of the old revision at once, again and again
             # The server leaves out the block if only the type is given. The pods that were not updated yet are the partition.
             partition = (self._owner.get("status") or {}).get("currentReplicas") or 0
         else:

@@ -155,6 +155,21 @@ def test_under_a_bare_strategy_a_pod_that_was_not_updated_keeps_its_revision(
     assert images(kube) == {"web-0": image, "web-1": "v1", "web-2": "bad"}
 
 
+@pytest.mark.parametrize("kube", ["1.37"], indirect=True)
+def test_with_the_gate_a_parallel_rollout_under_a_bare_strategy_replaces_an_unready_pod_once(kube: LocalCluster):
+    spec = {"podManagementPolicy": "Parallel", "updateStrategy": {"type": "RollingUpdate"}}
+    stateful_set = builders.workload("StatefulSet", image="v1", replicas=3, **spec)
+    stateful_set["spec"]["template"]["metadata"]["finalizers"] = (
+        HOLD  # so that endless replacements cannot hang the test
+    )
+    kube.create(stateful_set)
+    kube.advance(2)
+    set_ready(kube, "web-1", "web-2")
+    change(kube, "statefulset/web", template=template("v2"))
+    set_finalizers(kube, "web-0", None)
+    assert images(kube) == {"web-0": "v2", "web-1": "v1", "web-2": "v1"}
+
+
 # ---------------------------------------------------------------------------------------------------- Deployments
 
 

@@ -203,8 +203,8 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
             status["startTime"] = format_time(now_s)
         set_outcome_condition(job, state, now_s)
         target, met = find_true_condition(job, "FailureTarget"), find_true_condition(job, "SuccessCriteriaMet")
-        if target and not status.get("startTime"):  # a suspension has cleared it, but a finished Job must have one
-            status["startTime"] = format_time(now_s)
+        if (target or met) and not status.get("startTime"):
+            status["startTime"] = format_time(now_s)  # a suspension has cleared it, but a finished Job must have one
         failure: StatusError | None = None
         pod_plan, active = JobPlan(), len(state.active)
         try:

@@ -262,6 +262,16 @@ def test_a_simulated_node_removes_a_suspended_pod_before_a_fail_job_rule_can_mat
         assert [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]] == ["Suspended"]
 
 
+@pytest.mark.parametrize("kube", ["1.37"], indirect=True)  # it clears the start time on suspension
+def test_a_suspended_job_completes_when_it_needs_no_further_index(kube: LocalCluster):
+    kube.create(builders.job(completionMode="Indexed", completions=2, parallelism=2))
+    kube.advance(2)
+    kube.set_status(f"pod/{min(images(kube))}", {"phase": "Succeeded"})
+    change(kube, "job/work", suspend=True)
+    change(kube, "job/work", completions=1, parallelism=1)
+    assert "Complete" in [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]]
+
+
 # ---------------------------------------------------------------------------------------------------- Quotas
 
 

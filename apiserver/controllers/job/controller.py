@@ -68,6 +68,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
         self._batch_ends_s: dict[str, float] = {}  # by key: when the pods that have finished are counted
+        self._overlooked_until_s: dict[str, float] = {}  # by pod UID; see `_overlook_if_stopped`
         self._released: set[str] = set()  # UIDs of pods whose finalizer removal is not in the cache yet
         self._counted: set[str] = set()  # UIDs of the pods that `_claim_uncounted_pods` skips
         self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
@@ -109,6 +110,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
             self._released.discard(pod["metadata"]["uid"])
         if is_pod_finished(pod) and not is_pod_finished(old):
             self._begin_batch(pod)
+            self._overlook_if_stopped(pod)
         super()._pod_updated(old, pod)
         self._release_orphan(pod)
 
@@ -117,18 +119,22 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
 
         The states of a simulated pod last as long as a batch. So the batch of the previous state would often end just
         after the pod, and hide that a Job lags behind.
-
-        Even without delays, the Job waits if a pod that it has stopped itself matches a FailJob rule. The pod fails the Job
-        only if it still exists afterward. With Kubernetes 1.34.3 and a real kubelet, it was gone in 17 of 24 suspensions.
         """
         job = owner_of(finished_pod, "Job", self._owners)
-        if job is None:
-            return
-        period_s = self._delays.job_batch_s
-        if not _is_tracked(finished_pod) and match_failure_policy(job, finished_pod).action == FAIL_JOB:
-            period_s = REALISTIC.job_batch_s
-        if period_s:
-            self._batch_ends_s.setdefault(key_of(job), self._clock.monotonic_s() + period_s)
+        if job is not None and self._delays.job_batch_s:
+            self._batch_ends_s.setdefault(key_of(job), self._clock.monotonic_s() + self._delays.job_batch_s)
+
+    def _overlook_if_stopped(self, finished_pod: api.Pod) -> None:
+        """Hides a pod that the Job has stopped itself from a FailJob rule for Kubernetes' batch period, even without delays.
+
+        The pod fails the Job only if it still exists afterward. With Kubernetes 1.34.3 and a real kubelet, it was gone in 17 of
+        24 suspensions.
+        """
+        job = None if _is_tracked(finished_pod) else owner_of(finished_pod, "Job", self._owners)
+        if job is not None and match_failure_policy(job, finished_pod).action == FAIL_JOB:
+            self._overlooked_until_s[finished_pod["metadata"]["uid"]] = (
+                self._clock.monotonic_s() + REALISTIC.job_batch_s
+            )
 
     def _is_relevant(self, old: api.Pod, pod: api.Pod) -> bool:
         is_counted = _is_tracked(old) != _is_tracked(pod) or restarts(old) != restarts(pod)
@@ -137,6 +143,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
     def _pod_deleted(self, pod: api.Pod) -> None:
         self._released.discard(pod["metadata"]["uid"])
         self._counted.discard(pod["metadata"]["uid"])
+        self._overlooked_until_s.pop(pod["metadata"]["uid"], None)
         super()._pod_deleted(pod)
 
     def _release_orphan(self, pod: api.Pod) -> None:
@@ -186,6 +193,8 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         owned = self._pods.owned_by(job["metadata"]["uid"])
         uncounted = [pod for pod in owned if pod["metadata"]["uid"] not in self._counted]
         pods = await claim(self._client, api.PODS, job, self._pods, self.matcher(job), owned=uncounted)
+        if self._overlooked_until_s:
+            pods = self._without_overlooked(job, pods)
         for pod in pods:
             if (pod.get("status") or {}).get("reason") == OUTCOME_UNKNOWN:
                 continue  # it fails the Job even without the finalizer
@@ -193,6 +202,13 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
             if is_pod_finished(pod) and not _is_tracked(pod) and self._pods.store.find(key_of(pod)) is pod:
                 self._counted.add(pod["metadata"]["uid"])
         return pods
+
+    def _without_overlooked(self, job: api.Job, pods: list[api.Pod]) -> list[api.Pod]:
+        """Leaves out the pods that the Job overlooks for now, and requeues it for when that ends."""
+        now_s = self._clock.monotonic_s()
+        waits_s = [self._overlooked_until_s.get(pod["metadata"]["uid"], now_s) - now_s for pod in pods]
+        self.reconcile_after(key_of(job), *waits_s)
+        return [pod for pod, wait_s in zip(pods, waits_s, strict=True) if wait_s <= 0]
 
     async def _sync(self, key: str, job: api.Job, pods: list[api.Pod]) -> None:
         now_s = self._clock.now_s()

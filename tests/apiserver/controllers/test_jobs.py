@@ -311,6 +311,23 @@ async def test_a_pod_failure_policy_ignores_failures_or_fails_the_job(jobs):
     assert failed["message"] == message
 
 
+async def test_a_new_spec_does_not_let_a_fail_job_rule_match_a_pod_that_has_just_stopped(jobs):
+    work = job(podFailurePolicy={"rules": [{"action": "FailJob", "onExitCodes": {"operator": "In", "values": [143]}}]})
+    work["spec"]["template"]["metadata"] = {"finalizers": ["example.com/hold"]}
+    await jobs.client.create(JOBS, work)
+    await jobs.settle()
+    (stopped,) = await active(jobs)
+    await jobs.client.patch(JOBS, "work", {"spec": {"suspend": True}}, "default")
+    await jobs.settle()
+    await jobs.finish(stopped, code=143)
+    await jobs.settle()
+
+    await jobs.client.patch(JOBS, "work", {"spec": {"suspend": False}}, "default")
+    await jobs.settle()
+    assert await conditions(jobs) == [("Suspended", "False", "JobResumed")]
+    assert len(await active(jobs)) == 1
+
+
 async def test_a_success_policy_completes_a_job_early(jobs):
     policy = {"rules": [{"succeededIndexes": "0", "succeededCount": 1}]}
     await jobs.client.create(JOBS, job(completionMode="Indexed", completions=3, parallelism=3, successPolicy=policy))

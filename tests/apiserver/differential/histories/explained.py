@@ -34,7 +34,8 @@ def unexplained_differences(history: History, step: Step, real: State) -> list[F
 def _failures_of_one_second(history: History, step: Step, real: State) -> set[str]:
     """The original takes a Job's failures of one second together. We take them one by one, and may replace a pod between them."""
     terminating = [pod for pod in history.seen_before.objects["Pod"] if is_deleting(pod)]
-    if step == ["progress"] and len(terminating) > 1 and "FailureTarget" in (real.get("status") or {}):
+    have_both_failed = all("FailureTarget" in (state.get("status") or {}) for state in (real, history.seen.state))
+    if step == ["progress"] and len(terminating) > 1 and have_both_failed:
         return {"pods", "status", "quota"}
     return set()
 

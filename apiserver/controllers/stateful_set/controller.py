@@ -89,6 +89,8 @@ class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
         failure: StatusError | None = None
         try:
             await sync.run()
+            if sync.stale_claim:  # only a retry detects its deletion
+                failure = StatusError(409, "Conflict", f"pvc {sync.stale_claim} belongs to an earlier pod")
         except StatusError as error:
             failure = error
         status = _status(owner, sync.current_pods(), sync.replaced, current, update, history.collisions, now_s)
@@ -116,16 +118,19 @@ class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
             message = f"{action} failed error: {error.message}"
             self._recorder.event(owner, "Warning", f"Failed{verb}", message)
 
+    def find_stale_claim(self, owner: api.StatefulSet, pod: api.Pod) -> str | None:
+        """Returns the name of a PVC that is deleted with the pod's predecessor, so that the pod must not start on it."""
+        for name in claim_names(owner, ordinal_of(pod)).values():
+            pvc = self._claims.get(name, owner["metadata"]["namespace"])
+            if pvc is not None and goes_with_predecessor(owner, pvc, pod):
+                return name
+        return None
+
     async def create(self, owner: api.StatefulSet, pod: api.Pod) -> api.Pod:
         """Creates a pod and its PVCs.
 
         Raises StatusError AlreadyExists while another pod has the name. Only a retry detects that pod's deletion.
-        Raises Conflict until the garbage collector has deleted the PVCs of a predecessor, on which the pod must not start.
         """
-        for name in claim_names(owner, ordinal_of(pod)).values():
-            pvc = self._claims.get(name, owner["metadata"]["namespace"])
-            if pvc is not None and goes_with_predecessor(owner, pvc, pod):
-                raise StatusError(409, "Conflict", f"pvc {name} belongs to an earlier pod")
         try:
             await self.create_claims(owner, pod)
             created = await self._client.create(api.PODS, pod)
@@ -235,6 +240,8 @@ class _Sync:
         self._now_s = now_s
         self.replaced: set[str] = set()
         """The names of the pods that the rolling update has just deleted."""
+        self.stale_claim: str | None = None
+        """The name of a PVC whose deletion a missing pod waits for."""
 
     def current_pods(self) -> list[api.Pod]:
         """Returns the pods after `run`, for the status."""
@@ -313,7 +320,10 @@ class _Sync:
                 await self._controller.delete(self._owner, pod)
             return True  # it is recreated once it is gone
         if not is_created(pod):
-            self._pods[pod["metadata"]["name"]] = await self._controller.create(self._owner, pod)
+            if stale_claim := self._controller.find_stale_claim(self._owner, pod):
+                self.stale_claim = stale_claim
+            else:
+                self._pods[pod["metadata"]["name"]] = await self._controller.create(self._owner, pod)
             return True
         if (pod.get("status") or {}).get("phase") == "Pending" and not is_deleting(pod):
             await self._controller.create_claims(self._owner, pod)
@@ -359,7 +369,8 @@ class _Sync:
             await self._replace(pod)
 
     def _is_outdated(self, pod: api.Pod) -> bool:
-        return revision_of(pod) != self._update["metadata"]["name"] and not is_deleting(pod)
+        exists = pod["metadata"]["name"] in self._pods and not is_deleting(pod)
+        return exists and revision_of(pod) != self._update["metadata"]["name"]
 
     async def _replace(self, pod: api.Pod) -> None:
         name = pod["metadata"]["name"]

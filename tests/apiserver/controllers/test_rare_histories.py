@@ -114,6 +114,18 @@ def test_a_successor_does_not_start_on_the_pvc_that_goes_with_its_predecessor(ku
     assert list(images(kube)) == ["web-0"]
 
 
+def test_with_parallel_only_the_successor_waits_for_the_pvc_of_its_predecessor(kube: LocalCluster):
+    spec = {"podManagementPolicy": "Parallel", "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}
+    create(kube, "StatefulSet", replicas=1, volumeClaimTemplates=claim_templates(finalizers=HOLD), **spec)
+    change(kube, "statefulset/web", replicas=0)
+    change(kube, "statefulset/web", replicas=2)
+    assert list(images(kube)) == ["web-1"]
+
+    kube.patch("pvc/data-web-0", {"metadata": {"finalizers": None}}, patch_type="merge")
+    kube.advance(60)
+    assert list(images(kube)) == ["web-0", "web-1"]
+
+
 def test_pvcs_get_the_owners_and_finalizers_of_their_template(kube: LocalCluster):
     templates = claim_templates(ownerReferences=create_other_controller(kube), finalizers=HOLD)
     retention = {"whenDeleted": "Delete"}

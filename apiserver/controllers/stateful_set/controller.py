@@ -286,8 +286,6 @@ class _Sync:
         if strategy.get("type") == "OnDelete":
             return False
         if (rolling := strategy.get("rollingUpdate")) is None:
-            if not self._is_ordered and is_enabled("MaxUnavailableStatefulSet"):
-                return False  # `_rolling_update` would delete a new pod of the old revision at once, again and again
             # The server leaves out the block if only the type is given. The pods that were not updated yet are the partition.
             partition = (self._owner.get("status") or {}).get("currentReplicas") or 0
         else:
@@ -366,7 +364,18 @@ class _Sync:
                 if headroom <= 0:
                     continue
                 headroom -= 1
+            elif self._would_return_unchanged(pod):
+                continue  # its successor would be unavailable and outdated too, and so on forever
             await self._replace(pod)
+
+    def _would_return_unchanged(self, pod: api.Pod) -> bool:
+        """Returns whether the pod's successor would get the same revision, because currentReplicas is the partition."""
+        current_name = self._current["metadata"]["name"]
+        if "rollingUpdate" in (self._owner["spec"].get("updateStrategy") or {}) or revision_of(pod) != current_name:
+            return False
+        staying = [other for name, other in self._pods.items() if name not in self.replaced and not is_deleting(other)]
+        partition = [revision_of(other) for other in staying].count(current_name) - 1  # without the pod itself
+        return ordinal_of(pod) < first_ordinal(self._owner) + partition
 
     def _is_outdated(self, pod: api.Pod) -> bool:
         exists = pod["metadata"]["name"] in self._pods and not is_deleting(pod)

@@ -1,7 +1,7 @@
 """Rare histories of workloads, in which a controller could lose data, stall, or hide a risk that Kubernetes has.
 
-Each expectation was run on kube-controller-manager 1.34.3. The recorded histories in tests/apiserver/differential are
-generated; these are the cases that the generator reaches seldom or never.
+Each expectation for 1.34 was run on kube-controller-manager 1.34.3. The recorded histories in tests/apiserver/differential
+are generated; these are the cases that the generator reaches seldom or never.
 """
 
 from __future__ import annotations
@@ -168,18 +168,23 @@ def test_under_a_bare_strategy_a_pod_that_was_not_updated_keeps_its_revision(
 
 
 @pytest.mark.parametrize("kube", ["1.37"], indirect=True)
-def test_with_the_gate_a_parallel_rollout_under_a_bare_strategy_replaces_an_unready_pod_once(kube: LocalCluster):
-    spec = {"podManagementPolicy": "Parallel", "updateStrategy": {"type": "RollingUpdate"}}
-    stateful_set = builders.workload("StatefulSet", image="v1", replicas=3, **spec)
-    stateful_set["spec"]["template"]["metadata"]["finalizers"] = (
-        HOLD  # so that endless replacements cannot hang the test
-    )
-    kube.create(stateful_set)
-    kube.advance(2)
+def test_a_rollout_does_not_replace_an_unready_pod_with_one_of_the_same_revision(kube: LocalCluster):
+    create(kube, "StatefulSet", replicas=3, podManagementPolicy="Parallel", updateStrategy={"type": "RollingUpdate"})
     set_ready(kube, "web-1", "web-2")
+    set_finalizers(kube, "web-0", HOLD)  # so that a wrong deletion fails the test, and does not repeat forever
     change(kube, "statefulset/web", template=template("v2"))
+    assert images(kube) == {"web-0": "v1", "web-1": "v1", "web-2": "v1"}
+
     set_finalizers(kube, "web-0", None)
-    assert images(kube) == {"web-0": "v2", "web-1": "v1", "web-2": "v1"}
+    set_ready(kube, "web-0", "web-2", "web-1", "web-0")
+    assert images(kube) == {"web-0": "v2", "web-1": "v2", "web-2": "v2"}
+
+
+@pytest.mark.parametrize("kube", ["1.37"], indirect=True)
+def test_under_a_bare_strategy_the_gate_replaces_all_pods_if_none_is_ready(kube: LocalCluster):
+    create(kube, "StatefulSet", replicas=3, podManagementPolicy="Parallel", updateStrategy={"type": "RollingUpdate"})
+    change(kube, "statefulset/web", template=template("v2"))
+    assert images(kube) == {"web-0": "v2", "web-1": "v2", "web-2": "v2"}
 
 
 # ---------------------------------------------------------------------------------------------------- Deployments
@@ -274,6 +279,7 @@ def test_a_simulated_node_removes_a_suspended_pod_before_a_fail_job_rule_can_mat
         assert [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]] == ["Suspended"]
 
 
+<<<<<<< ours
 @pytest.mark.parametrize("kube", ["1.37"], indirect=True)  # it clears the start time on suspension
 def test_a_suspended_job_completes_when_it_needs_no_further_index(kube: LocalCluster):
     kube.create(builders.job(completionMode="Indexed", completions=2, parallelism=2))
@@ -282,6 +288,21 @@ def test_a_suspended_job_completes_when_it_needs_no_further_index(kube: LocalClu
     change(kube, "job/work", suspend=True)
     change(kube, "job/work", completions=1, parallelism=1)
     assert "Complete" in [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]]
+=======
+def test_a_job_stays_suspended_if_each_pod_stops_when_the_wait_for_the_previous_one_ends():
+    policy = {"rules": [{"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [1]}}]}
+    spec = builders.pod_spec(restartPolicy="Never", containers=[builders.container(command=["sleep", "infinity"])])
+    with LocalCluster(nodes=1, time="auto") as kube:
+        kube.create(builders.job(parallelism=6, podFailurePolicy=policy, template={"spec": spec}))
+        kube.advance(5)
+        for seconds, pod in enumerate(images(kube), start=1):
+            annotations = {"nodes.kvcluster/terminate-after-seconds": str(seconds)}
+            kube.patch(f"pod/{pod}", {"metadata": {"annotations": annotations}})
+        kube.patch("job/work", {"spec": {"suspend": True}})
+        kube.advance(60)
+        assert not kube.list("pods")
+        assert [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]] == ["Suspended"]
+>>>>>>> theirs
 
 
 # ---------------------------------------------------------------------------------------------------- Quotas

@@ -279,7 +279,6 @@ def test_a_simulated_node_removes_a_suspended_pod_before_a_fail_job_rule_can_mat
         assert [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]] == ["Suspended"]
 
 
-<<<<<<< ours
 @pytest.mark.parametrize("kube", ["1.37"], indirect=True)  # it clears the start time on suspension
 def test_a_suspended_job_completes_when_it_needs_no_further_index(kube: LocalCluster):
     kube.create(builders.job(completionMode="Indexed", completions=2, parallelism=2))
@@ -288,7 +287,8 @@ def test_a_suspended_job_completes_when_it_needs_no_further_index(kube: LocalClu
     change(kube, "job/work", suspend=True)
     change(kube, "job/work", completions=1, parallelism=1)
     assert "Complete" in [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]]
-=======
+
+
 def test_a_job_stays_suspended_if_each_pod_stops_when_the_wait_for_the_previous_one_ends():
     policy = {"rules": [{"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [1]}}]}
     spec = builders.pod_spec(restartPolicy="Never", containers=[builders.container(command=["sleep", "infinity"])])
@@ -302,7 +302,6 @@ def test_a_job_stays_suspended_if_each_pod_stops_when_the_wait_for_the_previous_
         kube.advance(60)
         assert not kube.list("pods")
         assert [condition["type"] for condition in kube.get("job/work")["status"]["conditions"]] == ["Suspended"]
->>>>>>> theirs
 
 
 # ---------------------------------------------------------------------------------------------------- Quotas

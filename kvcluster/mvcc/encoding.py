@@ -45,10 +45,35 @@ class TaggedVarints(dict[int, bytes]):
         return encoded
 
 
+# The fields of an mvccpb.KeyValue.
+KEY: Final = TaggedVarints(b"\x0a")
+VERSION: Final = TaggedVarints(b"\x20")
+VALUE: Final = TaggedVarints(b"\x2a")
+LEASE: Final = TaggedVarints(b"\x30")
+# Revisions hardly repeat, but their halves do: the tag with the lowest seven bits, and the varint of the other bits.
+CREATED_LOW: Final = tuple(bytes((0x10, 0x80 | bits)) for bits in range(0x80))
+MODIFIED_LOW: Final = tuple(bytes((0x18, 0x80 | bits)) for bits in range(0x80))
+REVISION_HIGH: Final = TaggedVarints(b"")
+
+# The fields of an mvccpb.Event, and the field WatchResponse.events.
+_KV: Final = TaggedVarints(b"\x12")
+_DELETED_KV: Final = TaggedVarints(b"\x08\x01\x12")  # after the type DELETE
+_PREV_KV: Final = TaggedVarints(b"\x1a")
+_EVENT: Final = TaggedVarints(b"\x5a")
+
+
 def encode_key_value(
     key: bytes, value: bytes, create_revision: int, mod_revision: int, version: int, lease: int
 ) -> bytes:
     """Encodes one mvccpb.KeyValue, without tag and length."""
+    if key and value and version and mod_revision >= create_revision >= 0x80:
+        # Nearly all records have these fields, and the tables halve the cost of a catch-up's events.
+        return b"".join((
+            KEY[len(key)], key,
+            CREATED_LOW[create_revision & 0x7F], REVISION_HIGH[create_revision >> 7],
+            MODIFIED_LOW[mod_revision & 0x7F], REVISION_HIGH[mod_revision >> 7],
+            VERSION[version], VALUE[len(value)], value, LEASE[lease] if lease else b"",
+        ))  # fmt: skip
     fields: list[bytes] = []
     if key:
         fields += (b"\x0a", _encode_repeated(len(key)), key)
@@ -68,11 +93,10 @@ def encode_key_value(
 
 def splice_event(is_delete: bool, kv_wire: bytes, prev_wire: bytes = b"") -> bytes:
     """Encodes one element of WatchResponse.events: tag 11, length, mvccpb.Event. An empty `prev_wire` is omitted."""
-    kv_length = encode_varint(len(kv_wire))
-    kind = b"\x08\x01\x12" if is_delete else b"\x12"
-    length = len(kind) + len(kv_length) + len(kv_wire)
+    kv_prefix = (_DELETED_KV if is_delete else _KV)[len(kv_wire)]
+    length = len(kv_prefix) + len(kv_wire)
     if not prev_wire:
-        return b"".join((b"\x5a", encode_varint(length), kind, kv_length, kv_wire))
-    prev_length = encode_varint(len(prev_wire))
-    length += 1 + len(prev_length) + len(prev_wire)
-    return b"".join((b"\x5a", encode_varint(length), kind, kv_length, kv_wire, b"\x1a", prev_length, prev_wire))
+        return b"".join((_EVENT[length], kv_prefix, kv_wire))
+    prev_prefix = _PREV_KV[len(prev_wire)]
+    length += len(prev_prefix) + len(prev_wire)
+    return b"".join((_EVENT[length], kv_prefix, kv_wire, prev_prefix, prev_wire))

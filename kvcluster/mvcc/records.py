@@ -30,7 +30,18 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
-from kvcluster.mvcc.encoding import TaggedVarints, encode_key_value, splice_event
+from kvcluster.mvcc.encoding import (
+    CREATED_LOW,
+    KEY,
+    LEASE,
+    MODIFIED_LOW,
+    REVISION_HIGH,
+    VALUE,
+    VERSION,
+    TaggedVarints,
+    encode_key_value,
+    splice_event,
+)
 from kvcluster.support.encoding.packed import MIN_BYTES, Packed
 
 # mvccpb.Event.EventType
@@ -156,7 +167,7 @@ class Event:
         if wire is None:
             kv = self.kv
             wire = self._wire = splice_event(self.type == DELETE, kv._wire or _wire_for(self, kv, cache))
-            if len(wire) > SMALL_BYTES:
+            if len(wire) > SMALL_BYTES and not self.is_past:
                 cache.add(self, len(wire))
         return wire
 
@@ -171,7 +182,7 @@ class Event:
             kv_wire = kv._wire or _wire_for(self, kv, cache)
             wire = splice_event(self.type == DELETE, kv_wire, prev._wire or _wire_for(self, prev, cache))
             self._wire_with_prev = wire
-            if len(wire) > SMALL_BYTES:
+            if len(wire) > SMALL_BYTES and not self.is_past:
                 cache.add(self, len(wire))
         return wire
 
@@ -256,16 +267,6 @@ RANGE_KVS: Final = TaggedVarints(b"\x12")
 DELETED_KVS: Final = TaggedVarints(b"\x1a")
 """The field DeleteRangeResponse.prev_kvs, for `encode_pairs`."""
 
-# The fields of an mvccpb.KeyValue.
-_KEY: Final = TaggedVarints(b"\x0a")
-_VERSION: Final = TaggedVarints(b"\x20")
-_VALUE: Final = TaggedVarints(b"\x2a")
-_LEASE: Final = TaggedVarints(b"\x30")
-# Revisions hardly repeat, but their halves do: the tag with the lowest seven bits, and the varint of the other bits.
-_CREATED_LOW: Final = tuple(bytes((0x10, 0x80 | bits)) for bits in range(0x80))
-_MODIFIED_LOW: Final = tuple(bytes((0x18, 0x80 | bits)) for bits in range(0x80))
-_REVISION_HIGH: Final = TaggedVarints(b"")
-
 # The tag and the length of a pair that has only its head. A tuple is faster than the dict.
 _HEAD_PREFIXES: Final = tuple(RANGE_KVS[size] for size in range(MAX_HEAD_BYTES + 1))
 
@@ -295,10 +296,10 @@ def encode_pairs(
             key, created, modified = kv.key, kv.create_revision, kv.mod_revision
             if created >= 0x80 and modified >= 0x80 and key and kv.version:
                 head = b"".join((
-                    _KEY[len(key)], key,
-                    _CREATED_LOW[created & 0x7F], _REVISION_HIGH[created >> 7],
-                    _MODIFIED_LOW[modified & 0x7F], _REVISION_HIGH[modified >> 7],
-                    _VERSION[kv.version],
+                    KEY[len(key)], key,
+                    CREATED_LOW[created & 0x7F], REVISION_HIGH[created >> 7],
+                    MODIFIED_LOW[modified & 0x7F], REVISION_HIGH[modified >> 7],
+                    VERSION[kv.version],
                 ))  # fmt: skip
             else:
                 head = encode_key_value(key, b"", created, modified, kv.version, 0)
@@ -308,14 +309,14 @@ def encode_pairs(
         size = len(head)
         lease = b""
         if kv.lease and with_lease:
-            lease = _LEASE[kv.lease]
+            lease = LEASE[kv.lease]
             size += len(lease)
         value = stored if type(stored) is bytes else kv.value
         value_size = len(value)
         if not value_size:
             fields += (field[size], head)
         else:
-            value_prefix = _VALUE[value_size]
+            value_prefix = VALUE[value_size]
             fields += (field[size + len(value_prefix) + value_size], head, value_prefix, value)
             if value_size > SMALL_BYTES:
                 pieces += (b"".join(fields[:-1]), value)

@@ -175,6 +175,35 @@ class ReadView:
             else:  # the history's own events would have the versions that are compacted
                 yield events_of(records_of(item), self.find_previous)
 
+    def select_events(
+        self, key: bytes, end: bytes | None, first: int, count: int, *, with_prev: bool
+    ) -> Iterator[tuple[int, list[Event]]]:
+        """Yields those of the revisions of `batches` that have keys in [key, end), each with the events of these keys.
+
+        No event is created for another key. Without `with_prev`, the previous version of an event may be missing.
+        """
+        for revision, item in enumerate(self._history.items(first, count), first):
+            if isinstance(item, KeyValue):
+                if item.key < key or (end is not None and item.key >= end):
+                    continue
+                prev = self.find_previous(item) if with_prev else None
+                yield revision, [Event(PUT if item.version else DELETE, item, prev, True)]
+                continue
+
+            events: list[Event] = []
+            if isinstance(item, tuple) and revision > self.compacted_revision:
+                # These events still have the bytes that all watchers share.
+                for event in item:
+                    if key <= event.kv.key and (end is None or event.kv.key < end):
+                        events.append(event)
+            else:
+                for kv in records_of(item):
+                    if key <= kv.key and (end is None or kv.key < end):
+                        prev = self.find_previous(kv) if with_prev else None
+                        events.append(Event(PUT if kv.version else DELETE, kv, prev, True))
+            if events:
+                yield revision, events
+
 
 class Cursor:
     """Reads the pairs of a range at one revision, in key order. `ReadView.cursor` creates it.

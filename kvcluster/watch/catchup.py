@@ -1,6 +1,9 @@
 """Selects the events for many unsynced watchers in one pass through the history.
 
-A pure function of batches of events and of the watchers that wait for them. hub.py delivers the result and updates the watchers.
+A pure function of the history and of the watchers that wait for them. hub.py delivers the result and updates the watchers.
+
+The pass builds no event outside the watchers' ranges, encodes an event only for a batch that takes it, and ends when all batches
+are closed. So the next pass repeats no work.
 
 Watchers of one group that wait for the same revision, and have the same room, share one `EventBatch`, and so the same bytes.
 
@@ -9,10 +12,11 @@ Upstream: syncWatchers in server/storage/mvcc/watchable_store.go.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
-from kvcluster.mvcc import DELETE, Batch, Event, WireCache
+from kvcluster.mvcc import DELETE, Event, ReadView, WireCache, end_of
+from kvcluster.watch.large_revision import is_heavy
 from kvcluster.watch.limits import ENVELOPE_BYTES, CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
 from kvcluster.watch.subscription import Subscription, WatcherGroup
@@ -66,29 +70,32 @@ class EventBatch:
         self._revision_before = 0  # `last_revision` before that revision
         self._joined: bytes | None = None
 
-    def add(self, revision: int, piece: bytes | Event | None, step_bytes: int) -> int:
-        """Adds an event, or closes the batch before the event's revision. Returns the number of bytes added.
-
-        `piece` is None for an event that a filter drops. An Event has no size, because it belongs to the store.
-        """
+    def try_enter(self, revision: int, step_bytes: int) -> bool:
+        """Returns whether the batch takes an event of this revision. A full batch is closed before the revision."""
+        if self.is_closed or revision < self.start:
+            return False
         if revision != self._current:
             if self.revisions == self._room.revisions or self._size_bytes >= step_bytes:
                 self.close(revision)
-                return 0
+                return False
             self._current = revision
             self._count_before = self.count
             self._revision_before = self.last_revision
             self.revisions += 1
-        if piece is None:
-            return 0
+        return True
 
+    def add(self, piece: bytes | Event) -> int:
+        """Adds an event after `try_enter`, or closes the batch before its revision. Returns the number of bytes added.
+
+        An Event has no size, because it belongs to the store.
+        """
         size_bytes = len(piece) if isinstance(piece, bytes) else 0
         self._size_bytes += size_bytes
         if self._size_bytes > self._room.size_bytes and (self._count_before or not self._room.is_empty):
             self._take_back_revision()
             return 0
         self._pieces.append(piece)
-        self.last_revision = revision
+        self.last_revision = self._current
         self.count += 1
         return size_bytes
 
@@ -118,14 +125,16 @@ class EventBatch:
 def collect_batches(
     subscriptions: Sequence[Subscription],
     table: GroupTable,
-    first: int,
-    batches: Sequence[Batch],
+    view: ReadView,
+    revisions: range,
     limits: CatchUpLimits,
     cache: WireCache,
-) -> list[EventBatch]:
-    """Splits `batches`, the events of each revision from `first` on. Returns the EventBatch of each subscription.
+) -> tuple[list[EventBatch], int]:
+    """Splits the events of `revisions`, which must contain the next revision of every subscription.
 
-    The next revision of every subscription must be within first .. first + len(batches) - 1.
+    Returns:
+        The EventBatch of each subscription, and the end of the small revisions: the heavy revision at which the pass has
+        stopped, or else `revisions.stop`.
     """
     portions: dict[tuple[WatcherGroup, int, Room], EventBatch] = {}
     by_group: dict[WatcherGroup, list[EventBatch]] = {}
@@ -134,46 +143,65 @@ def collect_batches(
         room = find_room(subscription, limits)
         key = (subscription.group, subscription.next_revision, room)
         if key not in portions:
-            portion = portions[key] = EventBatch(subscription.next_revision, first + len(batches), room)
+            portion = portions[key] = EventBatch(subscription.next_revision, revisions.stop, room)
             by_group.setdefault(subscription.group, []).append(portion)
         by_subscription.append(portions[key])
+
+    low, high = _span(by_group)
+    with_prev = any(group.prev_kv or group.as_records for group in by_group)
+    only_group = tuple(by_group) if len(by_group) == 1 else ()  # it matches all selected events
+    unfinished = list(portions.values())  # Closed batches are removed only from its end.
+    end = end_of_small = revisions.stop
     size_bytes = 0
-    for revision, batch in enumerate(batches, first):
-        for event in batch:
-            size_bytes += _add(event, revision, table, by_group, limits.max_batch_bytes, cache)
-        if size_bytes >= limits.max_round_bytes:
-            for portion in portions.values():
-                if not portion.is_closed:
-                    portion.close(revision + 1)
+    for revision, events in view.select_events(low, high, revisions.start, len(revisions), with_prev=with_prev):
+        if len(events) > 1 and is_heavy(events):
+            end = end_of_small = revision
             break
-    return by_subscription
+        for event in events:
+            groups = only_group or table.find(event.kv.key)
+            size_bytes += _add(event, revision, groups, by_group, limits.max_batch_bytes, cache)
+        while unfinished and unfinished[-1].is_closed:
+            unfinished.pop()
+        if not unfinished or size_bytes >= limits.max_round_bytes:
+            end = revision + 1
+            break
+    for portion in unfinished:
+        if not portion.is_closed:
+            portion.close(end)
+    return by_subscription, end_of_small
+
+
+def _span(groups: Collection[WatcherGroup]) -> tuple[bytes, bytes | None]:
+    """Returns the smallest range of keys that contains those of all groups. An end of None means that it has no end."""
+    low = min(group.key for group in groups)
+    high = low
+    for group in groups:
+        end = end_of(group.key, group.range_end)
+        if end is None:
+            return low, None
+        high = max(high, end)
+    return low, high
 
 
 def _add(
     event: Event,
     revision: int,
-    table: GroupTable,
+    groups: tuple[WatcherGroup, ...],
     by_group: dict[WatcherGroup, list[EventBatch]],
     step_bytes: int,
     cache: WireCache,
 ) -> int:
-    """Adds an event to the EventBatches of all groups that match it. Returns the total size added."""
+    """Adds an event to the open EventBatches of the groups that match its key. Returns the total size added."""
     size_bytes = 0
     is_delete = event.type == DELETE
-    wire = wire_with_prev = b""  # each is looked up once, for the first group that wants it
-    for group in table.find(event.kv.key):
+    for group in groups:
         if group not in by_group:
             continue
-        piece: bytes | Event | None
-        if group.no_delete if is_delete else group.no_put:
-            piece = None
-        elif group.as_records:
-            piece = event
-        elif group.prev_kv:
-            piece = wire_with_prev = wire_with_prev or event.wire_with_prev(cache)
-        else:
-            piece = wire = wire or event.wire(cache)
+        is_filtered = group.no_delete if is_delete else group.no_put
+        piece: bytes | Event | None = event if group.as_records else None
         for portion in by_group[group]:
-            if portion.start <= revision and not portion.is_closed:
-                size_bytes += portion.add(revision, piece, step_bytes)
+            if portion.try_enter(revision, step_bytes) and not is_filtered:
+                if piece is None:
+                    piece = event.wire_with_prev(cache) if group.prev_kv else event.wire(cache)
+                size_bytes += portion.add(piece)
     return size_bytes

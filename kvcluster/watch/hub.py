@@ -54,7 +54,7 @@ from operator import attrgetter
 from typing import Any
 
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
-from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Batch, Event, ReadView, Store, Txn
+from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Event, ReadView, Store, Txn
 from kvcluster.steps import RECORD_COST, Steps, batched, finish
 from kvcluster.watch.catchup import EventBatch, collect_batches, find_room
 from kvcluster.watch.large_revision import LargeRevision, find_groups, is_heavy, max_encoded_bytes
@@ -366,16 +366,10 @@ class WatchHub:
             return first.hold.view.copy(), behind_compaction
         return self._store.view(), others
 
-    def _read_small_revisions(self, view: ReadView, first: int, max_revisions: int) -> list[Batch]:
-        """Returns the events of the revisions from `first` on, up to the limits of a round or to the first large revision."""
-        max_revisions = min(max_revisions, self.revision + 1 - first)
-        count = self._store.count_small_revisions(first, max_revisions, self._limits.max_round_events)
-        batches: list[Batch] = []
-        for batch in view.batches(first, count):
-            if is_heavy(batch):
-                break
-            batches.append(batch)
-        return batches
+    def _is_large(self, view: ReadView, revision: int) -> bool:
+        if not self._store.count_small_revisions(revision, 1, self._limits.max_round_events):
+            return True
+        return is_heavy(next(view.batches(revision, 1)))
 
     def _serve_parked(self) -> Steps[None]:
         """Serves the parked watchers, one revision at a time. That of the watcher that has waited longest is first."""
@@ -403,7 +397,7 @@ class WatchHub:
     def _deliver_large(self, large: LargeRevision, view: ReadView, chosen: list[Subscription]) -> Steps[None]:
         """Delivers a large revision to those of the parked watchers that have room. Any of them may be cancelled at a yield."""
         revision = large.revision
-        is_next_large = revision < self.revision and not self._read_small_revisions(view, revision + 1, 1)
+        is_next_large = revision < self.revision and self._is_large(view, revision + 1)
         max_kept_bytes = self._limits.max_kept_bytes
         for subscription in chosen:
             yield RECORD_COST
@@ -444,17 +438,23 @@ class WatchHub:
         limits = self._limits
         first = chosen[0].next_revision
         view, chosen = self._choose_view(chosen)
-        batches = self._read_small_revisions(view, first, limits.max_batch_revisions)
-        if not batches:
+        max_revisions = min(limits.max_batch_revisions, self.revision + 1 - first)
+        end = first + self._store.count_small_revisions(first, max_revisions, limits.max_round_events)
+        readers = [subscription for subscription in chosen if first <= subscription.next_revision < end]
+        portions: list[EventBatch] = []
+        if readers:
+            portions, end = collect_batches(
+                readers, self._table, view, range(first, end), limits, self._store.wire_cache
+            )
+        if end == first:  # a large revision
             for subscription in chosen:
                 if subscription.next_revision == first:
                     del self._ready[subscription]
                     self._parked[subscription] = None
             return
-        end = first + len(batches)
-        chosen = [subscription for subscription in chosen if first <= subscription.next_revision < end]
-        portions = collect_batches(chosen, self._table, first, batches, limits, self._store.wire_cache)
-        for subscription, portion in zip(chosen, portions, strict=True):
+        for subscription, portion in zip(readers, portions, strict=True):
+            if subscription.next_revision >= end:
+                continue
             # `_place` queues it again at the end, so that a watcher that is far behind cannot starve the others.
             del self._ready[subscription]
             if self._take_small(subscription, portion):

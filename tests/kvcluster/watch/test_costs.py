@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from kvcluster.mvcc import Store
 from kvcluster.watch import Subscription, WatchHub
 from tests.helpers.call_counter import calls_of
@@ -94,8 +96,33 @@ def test_late_watchers_share_one_pass_through_the_history():
     hub = WatchHub(store)
     for revision in range(2, 202):
         hub.publish(revision, [store.put(b"a/%d" % (revision % 7), b"")])
-    for _ in range(300):
-        hub.subscribe(b"a/", b"a0", 2, receiver=CountingReceiver())
+    for number in range(300):
+        hub.subscribe(b"a/", b"a0", 2, prev_kv=number % 2 == 0, receiver=CountingReceiver())
     names = calls_of(hub.catch_up, "kvcluster", __name__)
     assert names.count("find") == 200, "there is not exactly one look-up per event"
     assert names.count("deliver") == 300
+
+
+@pytest.mark.parametrize(("watchers", "key", "expected_events"), [(1, b"", 1200), (20, b"", 1200), (1, b"9", 120)])
+def test_a_catch_up_builds_and_encodes_only_its_own_events_and_each_once(
+    watchers: int, key: bytes, expected_events: int
+):
+    """One step takes about 250 of these events, far fewer than the 1,000 revisions that it may read."""
+    store = Store()
+    for number in range(1200):
+        store.put(b"%d/%d" % (number % 10, number), bytes(4200))
+    for _ in range(1100):  # so that the history keeps only the records of the above
+        store.put(b"other", b"")
+    hub = WatchHub(store)
+    receivers = [CountingReceiver() for _ in range(watchers)]
+    for receiver in receivers:
+        hub.subscribe(key, b":", start_revision=2, receiver=receiver)
+
+    def catch_up() -> None:
+        while hub.catch_up():
+            pass
+
+    names = calls_of(catch_up, "kvcluster")
+    assert all(receiver.event_count == expected_events for receiver in receivers)
+    assert names.count("encode_key_value") == expected_events
+    assert names.count("__init__") < 1.1 * expected_events + 5 * watchers

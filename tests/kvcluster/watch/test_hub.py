@@ -343,8 +343,8 @@ def test_a_watcher_that_catches_up_with_others_gets_what_it_would_get_alone():
         subscriptions.append(subscription)
 
     def collect(chosen: list[Subscription]) -> list[object]:
-        history = watched.store.batches(2, 6)
-        batches = collect_batches(chosen, watched.hub._table, 2, history, limits, watched.store.wire_cache)
+        store = watched.store
+        batches, _ = collect_batches(chosen, watched.hub._table, store.view(), range(2, 8), limits, store.wire_cache)
         return [(batch.end, batch.is_out_of_room, batch.count and batch.events()) for batch in batches]
 
     assert collect(subscriptions) == [collect([subscription])[0] for subscription in subscriptions]

@@ -9,11 +9,13 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from apiserver.objects.meta import load_documents, walk_strings
 from kvcluster.support.process.user_files import read_file
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
+_PLUGIN_FIELDS = ("generators", "transformers", "validators")
 _LOGGED_ERROR = re.compile(r'err="(.*)"$')
 """Extracts the message from an error that kubectl prints as a log line."""
 
@@ -58,16 +60,38 @@ def find_included_directories(directory: Path) -> Iterator[Path]:
                 yield from ((directory / str(path)).resolve() for path in document.get(field) or ())
 
 
-def find_inputs(directory: Path) -> list[Path]:
-    """Returns the local files that a build may read: those that a string in a kustomization names, and so on."""
+def find_inputs(directory: Path) -> list[Path] | None:
+    """Returns the local files that a build may read: those that a string in a kustomization or in its plugins names, and so on.
+
+    Returns None if that is unknown, because the configuration of a plugin is itself the result of a build.
+    """
     files, directories = [], [directory.resolve()]
     for parent in directories:
         for kustomization in (parent / name for name in NAMES if (parent / name).is_file()):
             files.append(kustomization)
-            for value in walk_strings(load_documents(read_file(kustomization))):
-                path = parent / value.rpartition("=")[2]  # generators have KEY=PATH
-                if os.path.isfile(path):
-                    files.append(path)
-                elif os.path.isdir(path) and path.resolve() not in directories:
-                    directories.append(path.resolve())
+            documents = load_documents(read_file(kustomization))
+            plugins = _load_plugins(parent, documents)
+            if plugins is None:
+                return None
+            for value in walk_strings([documents, plugins]):
+                for path in dict.fromkeys(
+                    (parent / value, parent / value.partition("=")[2])
+                ):  # generators have KEY=PATH
+                    if os.path.isfile(path):
+                        files.append(path)
+                    elif os.path.isdir(path) and path.resolve() not in directories:
+                        directories.append(path.resolve())
     return files
+
+
+def _load_plugins(parent: Path, kustomizations: list[Any]) -> list[Any] | None:
+    """Returns the configurations of a kustomization's plugins, such as a PatchTransformer; None if one is a directory."""
+    plugins = []
+    for kustomization in kustomizations:
+        for field in _PLUGIN_FIELDS if isinstance(kustomization, dict) else ():
+            for entry in kustomization.get(field) or ():
+                if os.path.isdir(parent / entry):
+                    return None
+                is_inline = not os.path.isfile(parent / entry)
+                plugins += load_documents(entry.encode() if is_inline else read_file(parent / entry))
+    return plugins

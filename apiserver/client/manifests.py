@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -14,7 +15,7 @@ import orjson
 from apiserver.client.client import Object
 from apiserver.client.kustomize import KustomizeError, build_kustomization, find_inputs, is_kustomization
 from apiserver.client.models import Model, as_object, is_model, to_plain
-from apiserver.objects.meta import Document, DuplicateKey, locate_documents
+from apiserver.objects.meta import Document, DuplicateKey, SizedCache, locate_documents, shrink_to_fit
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.timing import unpatched
 
@@ -24,6 +25,10 @@ TIMESTAMP_STEP_S = 2.0
 """The coarsest resolution of file timestamps, which is FAT's."""
 MAX_CACHED_FILES = 256
 """The files that `read_sources` keeps, enough for the CRDs of a large operator. Others are read again."""
+MIN_CACHED_BYTES = 16 * 1024
+"""The size from which a parsed manifest is kept. It is meant for CRDs, which each test of a suite may apply."""
+_parsed: SizedCache[list[Document]] = SizedCache()
+"""The documents of manifests by their content. The values are JSON, from which each caller decodes its own objects."""
 Manifests = str | Path | Mapping[str, Any] | Model | Iterable[str | Path | Mapping[str, Any] | Model]
 """A source of manifests: a file, a directory, "-" for standard input, a string, an object, or an iterable of these.
 
@@ -72,15 +77,21 @@ def load_manifests(source: Manifests, *, allow_empty: bool = True) -> list[Objec
 def read_sources(source: Manifests) -> list[bytes]:
     """Returns what `load_manifests` would parse, so that equal results mean equal objects. It is much faster.
 
-    The result is empty if that is unknown: for streams, iterators, models, and sources that cannot be read.
+    The result is empty if that is unknown: for streams, iterators, models, some kustomizations, and sources that cannot be read.
     """
     contents: list[bytes] = []
     try:
         for entry in source if isinstance(source, list | tuple) else [source]:
             if not isinstance(entry, str | Path) or _is_inline(entry):
                 contents.append(orjson.dumps(entry))
-            elif (path := Path(entry)).is_dir():
-                contents += map(_read_cached, find_inputs(path) if is_kustomization(path) else _files(path))
+            elif (path := Path(entry)).is_dir() and is_kustomization(path):
+                inputs = find_inputs(path)
+                if inputs is None:
+                    return []
+                for file in inputs:  # The names count too: they become keys of ConfigMaps, and annotations of origin.
+                    contents += (os.fsencode(file), _read_cached(file))
+            elif path.is_dir():
+                contents += map(_read_cached, _files(path))
             elif path.is_file() and path != STDIN:
                 contents.append(_read_cached(path))
             else:
@@ -160,9 +171,22 @@ def read_manifest(path: Path) -> Iterator[LocatedObject | ManifestError]:
     return _parse(content, "standard input" if path == STDIN else str(path))
 
 
+def _parse_documents(content: bytes) -> list[Document]:
+    """Parses YAML or JSON, and returns documents that belong to the caller. Large contents are parsed once in a process."""
+    if len(content) < MIN_CACHED_BYTES:
+        return locate_documents(content)
+    parsed = _parsed.get(content)
+    if parsed is not None:
+        return [document._replace(value=orjson.loads(document.value)) for document in parsed]
+    documents = locate_documents(content)
+    parsed = [document._replace(value=shrink_to_fit(orjson.dumps(document.value))) for document in documents]
+    _parsed.add(content, parsed, len(content) + sum(len(document.value) for document in parsed))
+    return documents
+
+
 def _parse(content: bytes, origin: str) -> Iterator[LocatedObject | ManifestError]:
     try:
-        documents = locate_documents(content)
+        documents = _parse_documents(content)
     except ValueError as cause:
         yield ManifestError(f"{origin}: not YAML: {cause}")
         return

@@ -24,6 +24,7 @@ from apiserver.testing.local_backend import LocalBackend
 from kvcluster import connect
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.helpers.builders import config_map, deployment, pod
+from tests.helpers.repetitions import integration_after
 from tests.helpers.waiting import WAIT_S
 
 CRD = {
@@ -275,6 +276,20 @@ def test_a_kustomization_of_apply_is_built_again_when_its_base_changes(tmp_path:
         (tmp_path / "base/settings.json").write_text(json.dumps(config_map(name)))
         with LocalCluster(apply=tmp_path / "overlay", nodes=0) as kube:
             assert kube.get(f"configmap/{name}")
+
+
+@pytest.mark.skipif(not find_kubectl(), reason="needs kubectl")
+@pytest.mark.parametrize("is_inline", integration_after(1, [False, True]))
+def test_a_file_that_only_a_transformer_names_counts_for_apply(tmp_path: Path, is_inline: bool):
+    transformer = "apiVersion: builtin\nkind: PatchTransformer\nmetadata: {name: stage}\npath: patch.json\n"
+    kustomization = {"resources": ["settings.json"], "transformers": [transformer if is_inline else "transformer.yaml"]}
+    (tmp_path / "kustomization.yaml").write_text(json.dumps(kustomization))
+    (tmp_path / "transformer.yaml").write_text(transformer)
+    (tmp_path / "settings.json").write_text(json.dumps(config_map("settings")))
+    for stage in ("staging", "production"):
+        (tmp_path / "patch.json").write_text(json.dumps(config_map("settings", stage=stage)))
+        with LocalCluster(apply=tmp_path, nodes=0) as kube:
+            assert kube.get("configmap/settings")["data"] == {"stage": stage}
 
 
 @pytest.mark.integration

@@ -13,18 +13,23 @@ from apiserver.objects.meta.codec import shrink_to_fit
 T = TypeVar("T")
 
 MAX_ENTRIES = 512
-"""The results in a ResultCache; then it is cleared.
+"""The results in a ResultCache; then it drops some.
 
 It allows for some hundred workloads, with at most 4 MiB of keys.
 """
 MAX_BYTES = 8192
 """The size of the largest cached value, as JSON. Larger values rarely recur."""
 MAX_CACHE_BYTES, ENTRY_BYTES = 8 * 2**20, 160
-"""The memory limit of a SizedCache, and the overhead per entry. A full cache is cleared."""
+"""The memory limit of a SizedCache, and the overhead per entry. A full cache drops some."""
+DROP_ONE_IN = 4
+"""A full cache drops every fourth result.
+
+If it dropped the oldest or all, a cyclic load just above its size would lose each result before its next use.
+"""
 
 
 class ResultCache(Generic[T]):
-    """A bounded cache of results, keyed by JSON value and the current features. It is cleared when it is full."""
+    """A bounded cache of results, keyed by JSON value and the current features."""
 
     __slots__ = ("_results",)
 
@@ -48,19 +53,21 @@ class ResultCache(Generic[T]):
     def put(self, key: tuple[Hashable, bytes] | None, result: T) -> T:
         if key is not None:
             if len(self._results) >= MAX_ENTRIES:
-                self._results.clear()
+                for dropped in list(self._results)[::DROP_ONE_IN]:
+                    self._results.pop(dropped, None)
             scope, encoded = key
             self._results[scope, shrink_to_fit(encoded)] = result
         return result
 
 
 class SizedCache(Generic[T]):
-    """A cache with a memory limit, for large keys such as the JSON of a spec. It is cleared when it is full."""
+    """A cache with a memory limit, for large keys such as the JSON of a spec."""
 
-    __slots__ = ("_results", "_size_bytes")
+    __slots__ = ("_results", "_sizes", "_size_bytes")
 
     def __init__(self) -> None:
         self._results: dict[Hashable, T] = {}
+        self._sizes: dict[Hashable, int] = {}
         self._size_bytes = 0
 
     def get(self, key: Hashable) -> T | None:
@@ -68,8 +75,14 @@ class SizedCache(Generic[T]):
 
     def add(self, key: Hashable, result: T, size_bytes: int) -> None:
         """Adds a result. `size_bytes` is the size of the data in the key and the result."""
-        if self._size_bytes + size_bytes > MAX_CACHE_BYTES:
-            self._results.clear()
-            self._size_bytes = 0
-        self._size_bytes += size_bytes + ENTRY_BYTES
-        self._results[shrink_to_fit(key) if isinstance(key, bytes) else key] = result
+        size_bytes += ENTRY_BYTES
+        # The servers of a process share some caches between their threads, so an entry may vanish at any time.
+        while self._sizes and self._size_bytes + size_bytes > MAX_CACHE_BYTES:
+            for dropped in list(self._sizes)[::DROP_ONE_IN]:
+                self._sizes.pop(dropped, None)
+                self._results.pop(dropped, None)
+            self._size_bytes = sum(list(self._sizes.values()))
+        key = shrink_to_fit(key) if isinstance(key, bytes) else key
+        self._size_bytes += size_bytes - self._sizes.get(key, 0)
+        self._results[key] = result
+        self._sizes[key] = size_bytes

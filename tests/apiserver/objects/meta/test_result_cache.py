@@ -7,7 +7,7 @@ import copy
 import pytest
 
 from apiserver.objects.kinds.schemas import find_type
-from apiserver.objects.meta import DecodeError, ResultCache, decode_typed, result_cache
+from apiserver.objects.meta import DecodeError, ResultCache, SizedCache, decode_typed, result_cache
 
 POD = {
     "apiVersion": "v1",
@@ -58,3 +58,19 @@ def test_size_is_limited():
     assert cache.key_of("x", "y" * (result_cache.MAX_BYTES + 1)) is None
     assert cache.key_of("x", {"n": 10**30}) is None
     assert cache.find(None) is None
+
+
+def test_a_cyclic_load_just_above_the_limit_still_finds_most_results():
+    by_count: ResultCache[bool] = ResultCache()
+    by_size: SizedCache[bool] = SizedCache()
+    size_bytes = result_cache.MAX_CACHE_BYTES // result_cache.MAX_ENTRIES
+    numbers = [*range(result_cache.MAX_ENTRIES * 11 // 10)] * 10
+    misses_by_count = misses_by_size = 0
+    for number in numbers:
+        if not by_count.find(key := by_count.key_of("x", number)):
+            by_count.put(key, True)
+            misses_by_count += 1
+        if not by_size.get(number):
+            by_size.add(number, True, size_bytes)
+            misses_by_size += 1
+    assert max(misses_by_count, misses_by_size) < len(numbers) / 2

@@ -289,8 +289,10 @@ class Responder:
         uses_stored_json = (
             include == INCLUDE_METADATA and self.format.media == JSON and not self._resource.field_annotations
         )
+        # No built-in column shows managedFields, but that of a CRD can.
+        needs_all_fields = not uses_stored_json or self._resource.is_custom
         table = build_table(
-            [stored.obj for stored in items],
+            [stored.obj if needs_all_fields else stored.content for stored in items],
             *self._resource.table,
             self._clock.now_s(),
             metadata=metadata,
@@ -425,7 +427,7 @@ class Responder:
             tail = b"\n  " + empty[end:] if is_indented else empty[end:]
         if form == OBJECT and media == JSON and not is_indented:
             return Encoding(head, encode_batch, separator, tail, CHUNK_BYTES)
-        is_slow = Stored.needs_decoding if form == TABLE else None
+        is_slow = Stored.needs_decoding_content if form == TABLE else None
         return Encoding(head, encode_batch, separator, tail, SLOW_CHUNK_BYTES, is_slow)
 
     async def _protobuf_encoding(self, page: Page, metadata: Object) -> Encoding:

@@ -3,6 +3,7 @@
     value     the stored bytes: JSON without a resourceVersion
     encoded   the bytes with the resourceVersion, as clients get them
     obj       the decoded object; read-only
+    content   the decoded object, perhaps without managedFields, which are most of its dicts; read-only
     shared    the decoded object without managedFields, shared by all informers in this process
 
 The resourceVersion is the revision of the key. It is inserted into the stored bytes, so no read or watch encodes an
@@ -28,6 +29,7 @@ from kvcluster.support.encoding.packed import Packed
 
 _FIRST: Object = {"kind": "", "apiVersion": "", "metadata": None}
 _METADATA = b'"metadata":{'
+_MANAGED_FIELDS = b',"managedFields":['
 _BUILTIN_START = b'{"kind":'
 """How the value of a built-in object starts. That of a custom resource cannot, because `apiVersion` sorts before `kind`."""
 _LAST_UID = re.compile(rb',"uid":"[^"]*"\}(?:\}|,")')
@@ -68,13 +70,18 @@ def parse_revision(version: str) -> int:
 
 
 MAX_DECODED, MAX_DECODED_BYTES = 20_000, 64 * 1024 * 1024
-"""The limits on the number and stored size of objects that stay decoded (`obj`), in all caches together.
+"""The limits on the number and stored size of objects that stay decoded (`obj` or `content`), in all caches together.
 
 Decoded objects take five times as much memory. Those that informers share do not count, because the informers keep them
 in memory anyway. Beyond the limits, the oldest are decoded again when they are read.
 """
+ADMIT_ONE_IN = 16
+"""At those limits, only one in this many objects that are read displaces the oldest. The others count as recent.
+
+Otherwise a scan of slightly more objects would evict each one just before it is read. A written object always displaces one.
+"""
 MAX_RECENT, MAX_RECENT_BYTES = 5_000, 2 * 1024 * 1024
-"""The same limits for objects that informers share.
+"""The same limits for objects that informers share, and for those that were read but not admitted.
 
 The newest objects keep `obj` too, because the scheduler and the kubelet update a pod soon after its creation.
 """
@@ -82,27 +89,38 @@ MAX_ENCODED, MAX_ENCODED_BYTES = 5_000, 8 * 1024 * 1024
 """The same limits for objects whose `encoded` bytes are cached. Recomputing them takes a microsecond."""
 LARGE_BYTES = 16 * 1024
 """A smaller object is decoded as a whole even for its metadata, which takes less than 0.1 ms, and serves later readers."""
+MIN_SKIPPED_BYTES = 512
+"""Shorter managedFields are decoded with their object, because skipping them would cost more than it saves."""
 LABEL_BYTES = 130
 """The memory of a decoded label besides its characters: two strings and the entry of a dict, in CPython 3.11."""
 _NO_LABELS: dict[str, str] = {}
 
 
 class _FormCache:
-    """A FIFO of the objects that cache one of their forms, in the attribute named `form`."""
+    """A FIFO of the objects that cache a form, in the attributes named `forms`."""
 
-    def __init__(self, form: str) -> None:
-        self._form = form
+    def __init__(self, *forms: str) -> None:
+        self._forms = forms
+        self._rejections = 0
         # Each entry has the stored size. The references are weak, so that unused objects are freed immediately.
         self._objects: deque[tuple[weakref.ref[Stored], int]] = deque()
         self._bytes = 0
 
-    def add(self, stored: Stored, maximum: int, max_bytes: int) -> None:
-        """Adds an object, and evicts this form from the oldest objects while a limit is exceeded.
+    def admits(self, size: int, maximum: int, max_bytes: int) -> bool:
+        """Returns whether to add an object that was only read; see ADMIT_ONE_IN."""
+        objects = self._objects
+        if not objects or (len(objects) < maximum and self._bytes + size <= max_bytes):
+            return True
+        self._rejections += 1
+        return self._rejections % ADMIT_ONE_IN == 0
+
+    def add(self, stored: Stored, size: int, maximum: int, max_bytes: int) -> None:
+        """Adds an object that counts as `size` bytes, and evicts the form from the oldest objects while a limit is exceeded.
 
         The oldest entries also go when their objects are freed. Otherwise the garbage collector would keep visiting the
         entries of all servers that the process has stopped.
         """
-        objects, size = self._objects, len(stored._value)  # `size_bytes` would be a call, several times in each write
+        objects = self._objects
         objects.append((weakref.ref(stored), size))
         self._bytes += size
         while len(objects) > 1 and (len(objects) > maximum or self._bytes > max_bytes or objects[0][0]() is None):
@@ -110,11 +128,22 @@ class _FormCache:
             self._bytes -= size
             oldest = reference()
             if oldest is not None:
-                setattr(oldest, self._form, None)
+                for form in self._forms:
+                    setattr(oldest, form, None)
 
 
-_decoded = _FormCache("_obj")
-_recent = _FormCache("_obj")
+class DecodingMeter:
+    """Counts the stored bytes that this process has decoded, so that long work learns what its step has cost."""
+
+    __slots__ = ("total_bytes",)
+
+    def __init__(self) -> None:
+        self.total_bytes = 0
+
+
+decoding = DecodingMeter()
+_decoded = _FormCache("_obj", "_content")
+_recent = _FormCache("_obj", "_content")
 _encoded = _FormCache("_encoded")
 
 
@@ -132,7 +161,7 @@ class Stored:
 
     __slots__ = (
         "key", "revision", "origin", "message", "spec_message", "_value", "is_checked", "_encoded", "_obj", "_shared",
-        "_labels", "_field", "_views", "_metadata_bytes", "__weakref__",
+        "_content",        "_labels", "_field", "_views", "_metadata_bytes", "__weakref__",
     )  # fmt: skip
 
     def __init__(self, key: bytes, value: bytes, revision: int, origin: Stored | None = None) -> None:
@@ -146,6 +175,7 @@ class Stored:
         self._encoded: bytes | None = None
         self._obj: Object | None = None
         self._shared: Object | None = None
+        self._content: Object | None = None  # without managedFields, and only while there is no `_obj`
         self._labels: dict[str, str] | None = None
         self._field: tuple[Callable[[Object], str], str] | None = None  # the last call of `read_spec_field`
         self._views: dict[Hashable, Stored | None] | None = None  # None: equal to this object
@@ -165,6 +195,10 @@ class Stored:
         """Returns whether `obj` would have to decode the stored bytes."""
         return self._obj is None
 
+    def needs_decoding_content(self) -> bool:
+        """Returns whether `content` would have to decode the stored bytes."""
+        return self._obj is None and self._content is None and self._shared is None
+
     @property
     def is_packed(self) -> bool:
         return type(self._value) is Packed
@@ -179,7 +213,7 @@ class Stored:
         encoded = self._encoded
         if encoded is None:
             encoded = self._encoded = self._splice()
-            _encoded.add(self, MAX_ENCODED, MAX_ENCODED_BYTES)
+            _encoded.add(self, len(self._value), MAX_ENCODED, MAX_ENCODED_BYTES)
         return encoded
 
     def _splice(self) -> bytes:
@@ -210,13 +244,25 @@ class Stored:
         """The decoded object, with its resourceVersion. It is read-only."""
         obj = self._obj
         if obj is None:
-            obj = self.decode()
-            self._cache_decoded(obj)
+            obj = self._obj = self.decode()
+            self._content = None
+            self._count_read(len(self._value))
         return obj
+
+    def _count_read(self, size: int) -> None:
+        """Accounts for a form that a reader has decoded from `size` stored bytes."""
+        if self._shared is None and _decoded.admits(size, MAX_DECODED, MAX_DECODED_BYTES):
+            _decoded.add(self, size, MAX_DECODED, MAX_DECODED_BYTES)
+        else:
+            _recent.add(self, size, MAX_RECENT, MAX_RECENT_BYTES)
 
     def decode(self) -> Object:
         """Returns a new decoded object, which the caller may change."""
-        obj: Object = orjson.loads(self.value)
+        return self._decode(self.value)
+
+    def _decode(self, value: bytes) -> Object:
+        decoding.total_bytes += len(value)
+        obj: Object = orjson.loads(value)
         metadata = obj["metadata"] = obj.get("metadata") or {}
         if self.revision:
             metadata["resourceVersion"] = str(self.revision)
@@ -248,7 +294,9 @@ class Stored:
         It is cut out of the stored bytes if possible. The managedFields are hundreds of small dicts, and encoding them
         for each list would take longer than the rest of a table row.
         """
-        value = self._value
+        value = (
+            self._value if self._obj is not None else self.value
+        )  # Unpacking is slower than encoding, but not than decoding.
         if isinstance(value, bytes) and self.revision:
             start = value.find(_METADATA) + len(_METADATA)
             if self._metadata_bytes is None:
@@ -260,17 +308,15 @@ class Stored:
 
     def _measure_metadata(self, value: bytes, start: int) -> int:
         """Returns the length of the JSON of the metadata's fields, or 0 if `value` does not have that JSON at `start`."""
-        metadata = partial_object(self.obj)["metadata"].copy()
-        metadata.pop("resourceVersion", None)
-        fields = orjson.dumps(metadata)[1:-1]
+        fields = _encode_metadata_fields(self.obj)
         return len(fields) if value.startswith(fields, start) else 0
 
     def _cache_decoded(self, obj: Object) -> None:
-        self._obj = obj
+        self._obj, self._content = obj, None
         if self._shared is None:
-            _decoded.add(self, MAX_DECODED, MAX_DECODED_BYTES)
+            _decoded.add(self, len(self._value), MAX_DECODED, MAX_DECODED_BYTES)
         else:
-            _recent.add(self, MAX_RECENT, MAX_RECENT_BYTES)
+            _recent.add(self, len(self._value), MAX_RECENT, MAX_RECENT_BYTES)
 
     @property
     def shared(self) -> Object:
@@ -308,7 +354,29 @@ class Stored:
     @property
     def content(self) -> Object:
         """The decoded object, perhaps without managedFields."""
-        return self._shared or self.obj
+        return self._shared or self._obj or self._content or self._decode_content()
+
+    def _decode_content(self) -> Object:
+        """Decodes a built-in object without its managedFields. If they cannot be cut out, it returns `obj`."""
+        value = self.value
+        start = value.find(_MANAGED_FIELDS)
+        end = value.find(b"]", start) + 1
+        if start < 0 or end - start < MIN_SKIPPED_BYTES or not value.startswith(_BUILTIN_START):
+            return self.obj
+        remainder = value[:start] + value[end:]
+        try:
+            # If that bracket is in a string or ends an inner list, the remainder has unbalanced quotes or braces.
+            content = self._decode(remainder)
+        except ValueError:
+            return self.obj
+        fields_start = value.find(_METADATA) + len(_METADATA)
+        fields = _encode_metadata_fields(content)
+        if not remainder.startswith(fields, fields_start) or not fields_start < start <= fields_start + len(fields):
+            return self.obj  # These were the managedFields of a template, or another writer has ordered the fields.
+        self._metadata_bytes = len(fields) + end - start
+        self._content = content
+        self._count_read(len(remainder))
+        return content
 
     @property
     def labels(self) -> dict[str, str]:
@@ -333,7 +401,7 @@ class Stored:
         """
         field = self._field
         if field is None or field[0] is not read:
-            field = self._field = read, read(self._shared or self._obj or self._decode_spec())
+            field = self._field = read, read(self._shared or self._obj or self._content or self._decode_spec())
         return field[1]
 
     def _decode_spec(self) -> Object:
@@ -342,6 +410,7 @@ class Stored:
         start = value.find(b',"spec":{')
         # If the rest is valid JSON, its braces are balanced, and so the spec is at the top level.
         if start >= 0:
+            decoding.total_bytes += len(value) - start
             with suppress(ValueError):
                 return orjson.loads(b"{" + value[start + 1 :])
         return self.decode()
@@ -353,13 +422,13 @@ class Stored:
     def peek(self, read: Callable[[Stored], dict[Hashable, None]]) -> dict[Hashable, None]:
         """Returns `read(self)`, and drops the decoded object and the views again if only `read` has needed them."""
         was_decoded = self._obj is not None
-        views = self._views
+        views, content = self._views, self._content
         try:
             return read(self)
         finally:
             self._views = views
             if not was_decoded:
-                self._obj = None
+                self._obj, self._content = None, content
 
     def set_decoded(self, obj: Object) -> None:
         """Sets the decoded object. The caller must not mutate it afterward."""
@@ -369,11 +438,11 @@ class Stored:
 
     def drop_obj(self) -> None:
         """Drops `obj`, but keeps the encoded forms, for objects that clients read and the server does not."""
-        self._obj = None
+        self._obj = self._content = None
 
     def drop_decoded(self) -> None:
         """Drops everything but the stored bytes, for objects that are rarely read again."""
-        self._encoded = self._obj = self._shared = None
+        self._encoded = self._obj = self._content = self._shared = None
         self._views = self._field = None
         self.message = self.spec_message = None
 
@@ -415,8 +484,15 @@ class Stored:
         if self.spec_message is not None and self._obj is not None:  # the other fields will be encoded again
             metadata = {**self._obj["metadata"], "resourceVersion": str(revision)}
             stored._obj = {**self._obj, "metadata": metadata}
-            _recent.add(stored, MAX_RECENT, MAX_RECENT_BYTES)
+            _recent.add(stored, len(stored._value), MAX_RECENT, MAX_RECENT_BYTES)
         if self._shared is not None:
             metadata = {**self._shared["metadata"], "resourceVersion": str(revision)}
             stored._shared = {**self._shared, "metadata": metadata}
         return stored
+
+
+def _encode_metadata_fields(obj: Object) -> bytes:
+    """Returns the JSON of the metadata as a PartialObjectMetadata has it, without the braces and the resourceVersion."""
+    metadata = partial_object(obj)["metadata"].copy()
+    metadata.pop("resourceVersion", None)
+    return orjson.dumps(metadata)[1:-1]

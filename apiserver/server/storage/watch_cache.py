@@ -45,7 +45,7 @@ from apiserver.server.storage.long_work import LongWork
 from apiserver.server.storage.object_store import ObjectStore
 from apiserver.server.storage.pagination import ListPosition, Page, SharedChunks, encode_continue
 from apiserver.server.storage.store_watch import RETRY_S, StoreWatch
-from apiserver.server.storage.stored import Stored
+from apiserver.server.storage.stored import Stored, decoding
 from apiserver.server.storage.watches import (
     NullRenderer,
     Render,
@@ -82,6 +82,9 @@ LIST_KEYS = 10_000
 
 One response with 100,000 objects would block the event loop. The value is upstream's storageWatchListPageSize.
 """
+
+DECODING_WEIGHT = 32
+"""A byte that a scan decodes counts this many times more toward its step, so a step decodes 128 KiB, in about 2 ms."""
 
 
 class PageRequest(NamedTuple):
@@ -492,20 +495,19 @@ class WatchCache:
 
         is_snapshot = False
         items: list[Stored] = []
-        left_bytes = indexes.STEP_BYTES
+        left_bytes, decoded_before = indexes.STEP_BYTES, decoding.total_bytes
         while (stored := next(candidates, None)) is not None:
             if accepts(stored):
                 items.append(stored)
                 if len(items) == limit and stored.key != last_key:
                     return Page(items, revision, _continue_token(revision, prefix, stored.key))
             left_bytes -= stored.size_bytes
-            if left_bytes <= 0:
-                left_bytes = indexes.STEP_BYTES
+            if left_bytes <= DECODING_WEIGHT * (decoding.total_bytes - decoded_before):
                 if not is_snapshot:  # the cache may change from now on
                     candidates = iter(list(candidates))
                     is_snapshot = True
-                self.long_work.count_step()
-                await self.long_work.give_way()
+                await self.long_work.finish_step()
+                left_bytes, decoded_before = indexes.STEP_BYTES, decoding.total_bytes
         return Page(items, revision)
 
     def changes_after(self, revision: int) -> list[CacheEvent] | None:

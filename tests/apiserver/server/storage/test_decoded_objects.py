@@ -1,0 +1,59 @@
+"""What a scan or a Table decodes: no managedFields, and little more than does not fit into the cache."""
+
+from __future__ import annotations
+
+import orjson
+import pytest
+
+from apiserver.objects.meta import Object
+from apiserver.server.storage import stored as stored_module
+from apiserver.server.storage.stored import MIN_SKIPPED_BYTES, Stored, decoding, encode_value
+
+PADDING = "x" * MIN_SKIPPED_BYTES
+MANAGED_FIELDS = [{"manager": PADDING, "fieldsV1": {"f:spec": {}}}]
+
+
+def store(**fields: Object) -> Stored:
+    return Stored(b"key", encode_value({"kind": "Pod", "apiVersion": "v1", **fields}), 7)
+
+
+def test_the_content_is_decoded_without_managed_fields():
+    stored = store(metadata={"name": "a", "managedFields": MANAGED_FIELDS}, spec={"nodeName": "n"})
+    assert stored.content["metadata"] == {"name": "a", "resourceVersion": "7"}
+    assert stored.content["spec"] == {"nodeName": "n"}
+    assert orjson.loads(stored.encode_metadata()) == stored.obj["metadata"]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        pytest.param({"metadata": {"name": "a", "managedFields": [{"manager": PADDING + "]"}]}}, id="in a string"),
+        pytest.param({"metadata": {"name": "a", "managedFields": [{"manager": PADDING, "a": []}]}}, id="inner list"),
+        pytest.param(
+            {"metadata": {"name": "a"}, "spec": {"metadata": {"name": "b", "managedFields": MANAGED_FIELDS}}},
+            id="template",
+        ),
+    ],
+)
+def test_other_layouts_are_decoded_as_a_whole(fields: Object):
+    stored = store(**fields)
+    assert stored.content == stored.decode()
+    assert orjson.loads(stored.encode_metadata()) == stored.decode()["metadata"]
+
+
+def test_a_repeated_scan_just_above_the_limit_decodes_few_objects_again(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(stored_module, "MAX_DECODED", 1000)
+    monkeypatch.setattr(stored_module, "MAX_RECENT", 10)
+    monkeypatch.setattr(
+        stored_module, "_decoded", stored_module._FormCache("_obj", "_content")
+    )  # without other tests' objects
+    objects = [store(metadata={"name": f"{number:04}"}) for number in range(1200)]
+
+    def scan() -> int:
+        before_bytes = decoding.total_bytes
+        assert all(stored.content for stored in objects)
+        return decoding.total_bytes - before_bytes
+
+    first_bytes, *later_bytes = (scan() for _ in range(5))
+    assert max(later_bytes) < first_bytes / 4
+    assert sum(not stored.needs_decoding() for stored in objects) <= 1010

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import atexit
 import gc
-import itertools
 import math
 import os
 import signal
 import tempfile
 from collections.abc import Generator, Iterator
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -23,7 +21,6 @@ from hypothesis import strategies as st
 
 from kvcluster.support.faults import open_streams
 from kvcluster.support.process.listening import raise_open_files_limit
-from kvcluster.support.security import pki
 from kvcluster.version import build_version
 from tests.helpers import waiting  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
 from tests.helpers.hypothesis_constants import ignore_local_constants
@@ -52,17 +49,6 @@ atexit.register(gc.freeze)
 # Go binaries collect no garbage until they use this much memory. kubectl exits earlier, and takes up to a quarter less
 # CPU time.
 os.environ.update(GOGC="off", GOMEMLIMIT="128MiB")
-
-
-def reuse_kubeconfig_keys() -> None:
-    """Each server with TLS creates an RSA key, which takes longer than most tests. Four keys take turns instead."""
-    make_key = pki.make_kubeconfig_key
-    numbers = itertools.cycle(range(4))
-    key_by_number = cache(lambda number: make_key())
-    pki.make_kubeconfig_key = lambda: key_by_number(next(numbers))
-
-
-reuse_kubeconfig_keys()
 
 LONGEST_FILES = ("test_lesson_integration.py", "test_torture.py")
 """The files with tests that take a minute or more."""

@@ -628,10 +628,10 @@ class LocalBackend:
         self, trust: Credentials, user: str, groups: Sequence[str], key: PrivateKey | None = None
     ) -> Credentials:
         """Returns `trust` with a new client certificate for a user, signed by the cluster's certificate authority."""
-        from kvcluster.support.security.pki import KeyPair, issue_client, make_kubeconfig_key
+        from kvcluster.support.security.pki import KeyPair, issue_client, reuse_kubeconfig_key
 
         authority = KeyPair(*self._listener.signing_key_pair)
-        issued = issue_client(authority, user, groups, key=key or make_kubeconfig_key())
+        issued = issue_client(authority, user, groups, key=key or reuse_kubeconfig_key(user, *groups))
         return trust._replace(certificate=issued.certificate, key=issued.key)
 
     async def enforce_rbac(self) -> None:

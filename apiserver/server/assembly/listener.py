@@ -257,10 +257,10 @@ class Listener:
         identity = self.identity
         if not identity.serving or not identity.authority or self._config.access.client_ca_file:
             return self.trust._replace(token=self.admin_token)
-        from kvcluster.support.security.pki import KeyPair, issue_client, make_kubeconfig_key
+        from kvcluster.support.security.pki import KeyPair, issue_client, reuse_kubeconfig_key
 
         authority = KeyPair(identity.authority, identity.authority_key)
-        admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, key=make_kubeconfig_key())
+        admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, key=reuse_kubeconfig_key(ADMIN_NAME, *ADMIN_GROUPS))
         return self.trust._replace(certificate=admin.certificate, key=admin.key)
 
     async def pause(self) -> None:

@@ -53,9 +53,7 @@ _compiled: SizedCache[tuple[CompiledCrd, ...]] = SizedCache()
 
 def load_crd(stored: Stored, declare: Callable[[Object], list[Resource]]) -> tuple[Object, CompiledCrd | None]:
     """Decodes a CRD, and compiles it with `declare` unless it is known. Without accepted names it is not compiled."""
-    key = (current_features(), stored.key)
-    known = _compiled.get(key) or ()
-    for compiled in known:
+    for compiled in _compiled.get((current_features(), stored.key.rpartition(b"/")[2])) or ():
         crd = _decode_with(stored, compiled)
         if crd is not None and (crd.get("status") or {}).get("acceptedNames") == compiled.names:
             return crd, compiled
@@ -63,10 +61,29 @@ def load_crd(stored: Stored, declare: Callable[[Object], list[Resource]]) -> tup
     names = (crd.get("status") or {}).get("acceptedNames") or {}
     if not names.get("plural") or not names.get("kind"):
         return crd, None
-    encoded = shrink_to_fit(orjson.dumps(crd["spec"]))
-    compiled = CompiledCrd(encoded, crd["spec"], deep_copy(names), structural_condition(crd), declare(crd))
-    _compiled.add(key, (compiled, *known[: MAX_SPECS - 1]), len(encoded))
-    return crd, compiled
+    compiled = compile_crd(crd, declare)
+    return {**crd, "spec": compiled.spec}, compiled
+
+
+def compile_crd(crd: Object, declare: Callable[[Object], list[Resource]]) -> CompiledCrd:
+    """Compiles a CRD that has accepted names with `declare`, unless an equal one is known."""
+    key = (current_features(), crd["metadata"]["name"].encode())
+    known = _compiled.get(key) or ()
+    encoded, names = orjson.dumps(crd["spec"]), crd["status"]["acceptedNames"]
+    for compiled in known:
+        if compiled.encoded == encoded and compiled.names == names:
+            return compiled
+    spec, names = orjson.loads(encoded), deep_copy(names)
+    copied = {"metadata": {"name": crd["metadata"]["name"]}, "spec": spec, "status": {"acceptedNames": names}}
+    compiled = CompiledCrd(shrink_to_fit(encoded), spec, names, structural_condition(copied), declare(copied))
+    kept = (compiled, *known[: MAX_SPECS - 1])
+    _compiled.add(key, kept, sum(len(other.encoded) for other in kept))
+    return compiled
+
+
+def forget_crd(name: str) -> None:
+    """Drops what was compiled for a CRD that has been deleted, so that it leaves nothing in memory."""
+    _compiled.add((current_features(), name.encode()), (), 0)
 
 
 def _decode_with(stored: Stored, compiled: CompiledCrd) -> Object | None:

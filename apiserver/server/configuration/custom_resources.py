@@ -41,7 +41,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, format_time, is_condition_true
 from apiserver.server.configuration.api_services import GROUP as API_SERVICES
 from apiserver.server.configuration.api_services import find_repairs, sync_api_services
-from apiserver.server.configuration.compiled_crds import load_crd, share_catalog
+from apiserver.server.configuration.compiled_crds import compile_crd, forget_crd, load_crd, share_catalog
 from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import (
     DeleteOptions,
@@ -325,6 +325,10 @@ class CrdController:
 
     def _declare(self, crds: list[Object]) -> Declared:
         """Returns the resources of the established CRDs. Those of unchanged CRDs are reused."""
+        # First, because the watches and caches of a successor must not be taken for those of a deleted CRD.
+        for uid in self._declared.keys() - {crd["metadata"]["uid"] for crd in crds}:
+            spec = self._declared[uid][0][0]
+            forget_crd(f"{spec['names']['plural']}.{spec['group']}")
         declared: Declared = {}
         for crd in crds:
             if not is_condition_true(crd, "Established"):
@@ -335,7 +339,9 @@ class CrdController:
                 declared[metadata["uid"]] = known
                 continue
             depends_on = (crd["spec"], status["acceptedNames"], bool(metadata.get("deletionTimestamp")))
-            if known is None or known[0] != depends_on:
+            if known is None and not metadata.get("deletionTimestamp"):
+                known = (depends_on, compile_crd(crd, _declare_resources).resources)
+            elif known is None or known[0] != depends_on:
                 known = (depends_on, _build_resources(crd, depends_on, known))
             declared[metadata["uid"]] = known
             if self._settled.get(metadata["uid"]) == version:

@@ -15,7 +15,7 @@ from apiserver.testing.operator.faster_clock import FasterClock, find_faster_clo
 from apiserver.testing.operator.pod.operator_pod import OperatorPod
 from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lines, read_last_lines
 from apiserver.testing.operator.samples import ProcessState
-from kvcluster.support.security.pki import PrivateKey, make_kubeconfig_key
+from kvcluster.support.security.pki import PrivateKey, reuse_kubeconfig_key
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing.unpatched import monotonic
 
@@ -29,6 +29,9 @@ A kubelet's limit of five minutes would outlast the patience.
 """
 
 _run_numbers = itertools.count(1)
+
+_KEY_OWNER = "kvcluster:operator"
+"""The identity whose key all operators under test share. Their certificates name their own users."""
 
 
 class Command(NamedTuple):
@@ -63,7 +66,8 @@ def build_command(
             f'operator {operator!r}: expected an executable and its arguments, such as ["python", "main.py"]'
         )
     arguments, variables = [*map(str, operator)], {name: str(value) for name, value in env.items()}
-    return Command(arguments, variables, make_kubeconfig_key(), find_faster_clock(clock_rate, arguments))
+    key = reuse_kubeconfig_key(_KEY_OWNER)
+    return Command(arguments, variables, key, find_faster_clock(clock_rate, arguments))
 
 
 class Supervisor:

@@ -19,6 +19,7 @@ import datetime
 import ipaddress
 import sys
 from collections.abc import Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -60,6 +61,9 @@ _KEY_USAGES = {
     "cert sign": "key_cert_sign",
     "crl sign": "crl_sign",
 }
+
+MAX_REUSED_KEYS = 256
+"""The identities whose keys `reuse_kubeconfig_key` keeps, at about 2 KB each. A further one replaces the least recently used."""
 
 
 class PkiError(ValueError):
@@ -106,6 +110,15 @@ def issue_serving(authority: KeyPair, names: Sequence[str]) -> KeyPair:
 def make_kubeconfig_key() -> PrivateKey:
     """Creates a client's key for a kubeconfig. It is RSA, because Java clients (fabric8, and so Spark) assume that."""
     return rsa.generate_private_key(65537, 2048)
+
+
+@lru_cache(MAX_REUSED_KEYS)
+def reuse_kubeconfig_key(user: str, *groups: str) -> PrivateKey:
+    """Returns the key that an identity has in all clusters of this process, because a new one takes longer than most tests.
+
+    Each cluster certifies the key with its own authority, so the credentials for one cluster open no other.
+    """
+    return make_kubeconfig_key()
 
 
 def issue_client(

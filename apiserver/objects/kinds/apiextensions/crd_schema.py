@@ -7,9 +7,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import orjson
+
 from apiserver.errors import Cause, Causes
+from apiserver.features import current_features
 from apiserver.objects.kinds.custom.decoding import decode_embedded, validate_embedded
-from apiserver.objects.meta import Object, at, child, deep_copy, forbidden, invalid
+from apiserver.objects.meta import Object, SizedCache, at, child, deep_copy, forbidden, invalid, shrink_to_fit
 from apiserver.objects.meta.structural import (
     WHOLE_OBJECT,
     Schema,
@@ -32,10 +35,26 @@ _ROOT_KEYWORDS = {
 }  # fmt: skip
 """The keywords that the root may have if the status subresource is enabled, with their names in Go."""
 _RESOURCE = Schema({"x-kubernetes-embedded-resource": True})
+_valid: SizedCache[bool] = SizedCache()
+"""The schemas that are known to be valid. Each test of a suite may apply the same large CRDs."""
 
 
 def validate_schema(schema: Object, path: str, *, has_status: bool = False) -> list[Cause]:
     """Returns the errors of an openAPIV3Schema. `has_status` is whether the status subresource is enabled."""
+    try:
+        encoded = shrink_to_fit(orjson.dumps(schema))
+    except TypeError:  # a number or depth that orjson does not support
+        return _find_errors(schema, path, has_status=has_status)
+    key = (current_features(), has_status, encoded)
+    if _valid.get(key):
+        return []
+    causes = _find_errors(schema, path, has_status=has_status)
+    if not causes:
+        _valid.add(key, True, len(encoded))
+    return causes
+
+
+def _find_errors(schema: Object, path: str, *, has_status: bool) -> list[Cause]:
     causes = _validate_root_with_status(schema, path) if has_status else []
     if schema.get("nullable"):
         causes.append(forbidden(child(path, "nullable"), "nullable cannot be true at the root"))

@@ -13,6 +13,8 @@ POD_PARAMETER = "simulatedPod"
 
 Kubernetes has no such parameter. Simulated nodes need it because they share one kubelet, which has all pods of the cluster.
 """
+WORKING_NODES = "simulatedNodes"
+"""A query parameter that asks that shared kubelet for the names of its nodes that work, and the field that lists them."""
 
 
 class ContainerUsage(NamedTuple):

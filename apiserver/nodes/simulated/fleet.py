@@ -220,7 +220,7 @@ class Fleet:
             self._pods, self.rules, self._logs, self._requests, self._clock, self._inputs.build_exec_environment,
             self._has_failed, self._record_failure, self.log_followers,
         )  # fmt: skip
-        return KubeletServer(pods, self._find_pod, on_not_found=pods.on_not_found)
+        return KubeletServer(pods, self._find_pod, on_not_found=pods.on_not_found, list_nodes=self._nodes.list_working)
 
     async def run(self) -> None:
         """Registers the nodes, then simulates them until cancelled."""
@@ -365,6 +365,7 @@ class Fleet:
     def _node_health_changed(self, name: str) -> None:
         """Stops or resumes simulating a node's pods when the node fails or recovers."""
         self._check_running()
+        self._skipper.note_change()  # an HPA polls the usage of the node's pods
         node = self._nodes.find(name)
         if node is None:
             self._requests.node_failed(name)

@@ -19,7 +19,7 @@ from typing import Any, Protocol, TypeVar
 from aiohttp import web
 
 from apiserver.nodes.reports.log_query import RejectedError
-from apiserver.protocols.pod_usage import POD_PARAMETER, PodUsage, encode_summary
+from apiserver.protocols.pod_usage import POD_PARAMETER, WORKING_NODES, PodUsage, encode_summary
 
 SHUTDOWN_S = 0.2
 """How long a stop waits before it aborts requests.
@@ -57,6 +57,7 @@ class KubeletServer:
         handlers: The handlers for additional paths.
         check: Raises RejectedError to deny a request. With None, any client that can connect may do everything.
         on_not_found: Called with a request for any other path, before it gets status 404. It may raise RejectedError.
+        list_nodes: Returns the names of the nodes that work, if several nodes share this kubelet.
     """
 
     def __init__(
@@ -66,7 +67,9 @@ class KubeletServer:
         handlers: Mapping[str, Callable[[], Awaitable[web.Response]]] = {},
         check: Callable[[web.BaseRequest], Awaitable[None]] | None = None,
         on_not_found: Callable[[web.BaseRequest], None] = lambda request: None,
+        list_nodes: Callable[[], list[str]] = list,
     ) -> None:
+        self._list_nodes = list_nodes
         self._access: PodAccess[Any] = access
         self._find_pod = find_pod
         self._handlers = handlers
@@ -112,7 +115,10 @@ class KubeletServer:
                 return await self._access.forward_ports(request, self._get_pod(namespace, pod))
             case "GET", "stats", "summary":
                 usage = await self._access.read_usage(request.query.getall(POD_PARAMETER, ()))
-                return web.json_response(encode_summary(usage))
+                summary = encode_summary(usage)
+                if WORKING_NODES in request.query:
+                    summary[WORKING_NODES] = self._list_nodes()
+                return web.json_response(summary)
             case "GET", *segments if handler := self._handlers.get("/" + "/".join(segments)):
                 return await handler()
         self._on_not_found(request)

@@ -1,6 +1,6 @@
 """The resource metrics API (metrics.k8s.io): CPU and memory usage of pods and nodes, from their kubelets.
 
-Kubelets that do not respond in time are left out. The usage of a node is the sum of its pods' usage.
+A node whose kubelet does not respond in time is left out, with its pods. The usage of a node is the sum of its pods' usage.
 
 Upstream: metrics-server, and the types in metrics/pkg/apis/metrics.
 """
@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from functools import partial
+from typing import NamedTuple
 
 from apiserver.errors import StatusError, not_found
 from apiserver.objects.meta import Object, format_time
-from apiserver.protocols.pod_usage import POD_PARAMETER, ContainerUsage, PodUsage, decode_summary
+from apiserver.protocols.pod_usage import POD_PARAMETER, WORKING_NODES, ContainerUsage, PodUsage, decode_summary
 from apiserver.server.http import (
     Handlers,
     Request,
@@ -38,6 +39,13 @@ With the longest names, the query has 333 kB, which is within the kubelet's limi
 """
 
 
+class Scrape(NamedTuple):
+    """What kubelets have reported: the usage of pods, and which of the nodes that were asked about are up."""
+
+    usage: PodUsage
+    nodes: set[str]
+
+
 async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     for stored in await _collect_metrics(kubelets, registry, target):
         metadata = stored.obj["metadata"]
@@ -56,7 +64,8 @@ async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request,
 async def _select_pods(registry: Registry, target: RequestTarget, label_selector: str) -> list[Object]:
     """Returns the pods that have to be measured for a request, from the watch cache."""
     if target.resource.kind == "NodeMetrics":
-        return await registry.list_cached("pods")
+        pods = await registry.list_cached("pods")
+        return [pod for pod in pods if target.name in ("", pod["spec"].get("nodeName"))]
     resource = registry.catalog.builtin("", "v1", "pods")
     selection = parse_selection(resource, target.namespace, target.name, {"labelSelector": label_selector})
     page = await registry.list(
@@ -68,9 +77,12 @@ async def _select_pods(registry: Registry, target: RequestTarget, label_selector
 async def _collect_metrics(
     kubelets: Kubelets, registry: Registry, target: RequestTarget, label_selector: str = ""
 ) -> list[Stored]:
-    """Returns the metrics of all nodes, or of the running pods that match the target and the selector."""
+    """Returns the metrics of the nodes that match the target, or of the running pods that match it and the selector."""
     selected = await _select_pods(registry, target, label_selector)
-    usage = await _read_kubelets(kubelets, registry, selected)
+    nodes = []
+    if target.resource.kind == "NodeMetrics":
+        nodes = [node for node in await registry.list_cached("nodes") if target.name in ("", node["metadata"]["name"])]
+    usage, working = await _read_kubelets(kubelets, registry, selected, nodes)
     pods = [pod for pod in selected if _key(pod) in usage]
     sample = {"timestamp": format_time(registry.clock.now_s()), "window": WINDOW}
     built: list[tuple[Object, Object]]
@@ -90,7 +102,7 @@ async def _collect_metrics(
         used_on: dict[str, list[ContainerUsage]] = {}
         for pod in pods:
             used_on.setdefault(pod["spec"]["nodeName"], []).extend(usage[_key(pod)].values())
-        nodes = await registry.list_cached("nodes")
+        nodes = [node for node in nodes if node["metadata"]["name"] in working]
         built = [(node, {"usage": _total_usage(used_on.get(node["metadata"]["name"], ()))}) for node in nodes]
     return [_to_stored(target, subject, {**sample, **measurements}) for subject, measurements in built]
 
@@ -116,8 +128,8 @@ def _total_usage(used: Iterable[ContainerUsage]) -> Object:
     }
 
 
-async def _read_kubelets(kubelets: Kubelets, registry: Registry, pods: list[Object]) -> PodUsage:
-    """Collects the usage of at least these pods from the kubelets of their nodes. Simulated nodes share one kubelet."""
+async def _read_kubelets(kubelets: Kubelets, registry: Registry, pods: list[Object], nodes: list[Object]) -> Scrape:
+    """Collects the usage of at least these pods, and finds out which of `nodes` are up. Simulated nodes share one kubelet."""
     by_node: dict[str, list[Object]] = {}
     for pod in pods:
         if node_name := pod["spec"].get("nodeName"):
@@ -127,25 +139,36 @@ async def _read_kubelets(kubelets: Kubelets, registry: Registry, pods: list[Obje
         node = await registry.find_cached("nodes", "", node_name)
         if node is not None and (kubelet := kubelets.locate(node)) is not None:
             by_kubelet.setdefault(kubelet, []).extend(node_pods)
-    responses = await run_all(*(_read_kubelet(kubelets, kubelet, by_kubelet[kubelet]) for kubelet in by_kubelet))
-    return {key: containers for response in responses for key, containers in response.items()}
+    names: dict[Upstream, set[str]] = {}
+    for node in nodes:
+        if (kubelet := kubelets.locate(node)) is not None:
+            names.setdefault(kubelet, set()).add(node["metadata"]["name"])
+            by_kubelet.setdefault(kubelet, [])  # A node without pods has metrics too.
+    scrapes = await run_all(
+        *(_read_kubelet(kubelets, kubelet, by_kubelet[kubelet], names.get(kubelet, set())) for kubelet in by_kubelet)
+    )
+    usage = {key: containers for scrape in scrapes for key, containers in scrape.usage.items()}
+    return Scrape(usage, {name for scrape in scrapes for name in scrape.nodes})
 
 
-async def _read_kubelet(kubelets: Kubelets, kubelet: Upstream, pods: list[Object]) -> PodUsage:
+async def _read_kubelet(kubelets: Kubelets, kubelet: Upstream, pods: list[Object], nodes: set[str]) -> Scrape:
     import aiohttp  # noqa: PLC0415 - aiohttp is slow to load
 
     query = []
     if kubelet.socket and len(pods) <= MAX_NAMED_PODS:
         query = [(POD_PARAMETER, "/".join(_key(pod))) for pod in pods]
+    if kubelet.socket and nodes:
+        query.append((WORKING_NODES, "true"))
     try:
         async with (
             asyncio.timeout(TIMEOUT_S),
             kubelets.open_session(kubelet) as session,
             session.get(f"{kubelet.url}/stats/summary", params=query) as response,
         ):
-            return decode_summary(await response.json())
+            summary = await response.json()
+            return Scrape(decode_summary(summary), nodes.intersection(summary.get(WORKING_NODES, nodes)))
     except (aiohttp.ClientError, OSError, TimeoutError, ValueError, LookupError, StatusError):
-        return {}
+        return Scrape({}, set())
 
 
 def build_handlers(kubelets: Kubelets) -> Handlers:

@@ -122,6 +122,7 @@ class SimulatedPods:
         """Returns the usage of each container and sidecar: from a rule, from the pod's annotations, or else its requests."""
         pods = filter(None, map(self._pods.store.find, keys)) if keys else self._pods.list()
         running = [pod for pod in pods if (pod.get("status") or {}).get("phase") == "Running"]
+        running = [pod for pod in running if not self._has_failed(pod["spec"]["nodeName"])]
         count_shares = cache(self._rules.count_shares)
         usage: dict[tuple[str, str], dict[str, ContainerUsage]] = {}
         for pod in running:

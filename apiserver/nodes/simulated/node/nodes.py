@@ -245,6 +245,10 @@ class SimulatedNodes:
         """Returns the names of the nodes that have failed or whose Node does not exist."""
         return tuple(name for name in self._nodes if self.find(name) is None)
 
+    def list_working(self) -> list[str]:
+        """Returns the names of the nodes that `find_down` leaves out."""
+        return [name for name in self._nodes if self.find(name) is not None]
+
     def keep_down(self, names: Iterable[str]) -> None:
         """Lets these nodes start as failed, so that they do not register."""
         for name in names:

@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from apiserver import LocalCluster
+from tests.helpers.builders import node, pod
 from tests.helpers.processes import kubectl_command
 from tests.helpers.waiting import WAIT_S
 
@@ -58,3 +59,20 @@ def test_both_versions_of_the_api_have_the_same_metrics(kubectl):
     names = "jsonpath={'\\n'}{range .items[*]}{.metadata.name} {.usage.memory}{'\\n'}{end}"
     new, old = (kubectl("get", f"nodes.{version}.metrics.k8s.io", "-o", names) for version in ("v1", "v1beta1"))
     assert new == old == [["node-0", "65536Ki"]]
+
+
+@pytest.mark.kube(nodes=2, time="manual")
+def test_only_working_nodes_and_their_pods_have_metrics(kube: LocalCluster):
+    def measured() -> list[str]:
+        return [item["metadata"]["name"] for kind in ("nodes", "pods") for item in kube.list(f"{kind}.metrics.k8s.io")]
+
+    assert measured() == ["node-0", "node-1"]
+    kube.apply([pod("web", nodeName="node-0"), node("no-kubelet")])
+    kube.advance(1)
+    assert measured() == ["node-0", "node-1", "web"]
+    kube.node("node-0").fail()
+    assert measured() == ["node-1"]
+    assert kube.get("nodes.metrics.k8s.io/node-1")["usage"] == {"cpu": "0n", "memory": "0Ki"}
+    assert kube.get("nodes.metrics.k8s.io/node-0") is None
+    kube.node("node-0").recover()
+    assert measured() == ["node-0", "node-1", "web"]

@@ -152,6 +152,18 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
     return [f"kube: a fake cluster of Kubernetes {version}"] if version else []
 
 
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Says once which objects of the tests have no effect. kvcluster/testing/unused_faults.py adds that to the reports."""
+    limits: set[str] = set()
+    for reports in terminalreporter.stats.values():
+        for report in reports:
+            limits.update(getattr(report, "kvcluster_limits", ()))
+    if limits:
+        terminalreporter.section("kube: objects without an effect")
+    for limit in sorted(limits):
+        terminalreporter.write_line(limit)
+
+
 def _check_real_files() -> None:
     """Raises RuntimeError while pyfakefs is active, before an import under it fails in some obscure way."""
     if "pyfakefs" in sys.modules:

@@ -65,6 +65,7 @@ from apiserver.objects import api
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import Credentials, InProcessTransport, Listener
+from apiserver.server.admission.ignored import INGRESS_WARNING, POLICY_WARNING
 from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
 from apiserver.server.auth.user import ANONYMOUS
 from apiserver.server.fault_injection import ApiFaultInjector
@@ -979,6 +980,7 @@ class LocalBackend:
             if self._server_config.delays == "observed":
                 timeout_hint = "; ".join(filter(None, (OBSERVED_HINT, timeout_hint)))
             client = self.client(user_agent="test/kvcluster")
+            client.on_warning = self._note_warning
             self._commands[plane] = InstallingCommands(
                 client,
                 clock=self._clock,
@@ -988,6 +990,11 @@ class LocalBackend:
                 find_log_gap=self._find_log_gap,
             )
         return self._commands[plane]
+
+    def _note_warning(self, warning: str) -> None:
+        """Keeps the server's warning that an object has no effect. The others, such as deprecations, are the original's."""
+        if warning in (POLICY_WARNING, INGRESS_WARNING):
+            self.ledger.limits[warning] = None
 
     def _find_log_gap(self, pod: Object, container: str, previous: bool) -> LogGaps:
         fleet = self._started_plane.builtin.fleet

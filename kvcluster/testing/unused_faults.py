@@ -62,7 +62,14 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
         pytest.fail(failure, pytrace=False)  # no line of the test has raised it
 
 
-def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    if call.when == "call" and (limits := [limit for checks in _list_checks(item) for limit in checks.limits]):
+        # For the summary. Unlike a warning, that fails no run with `-W error`; and pytest-xdist passes reports on.
+        vars(report)["kvcluster_limits"] = limits
     if call.excinfo is not None:
         # The user's own fixtures check their clusters when they leave the `with` block.
         for checks in _list_checks(item):
@@ -70,3 +77,4 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
                 checks.waive()
     if call.when == "teardown" and CHECKS in item.stash:
         del item.stash[CHECKS]  # pytest keeps all items, which would keep their clusters in memory
+    return report

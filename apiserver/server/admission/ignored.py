@@ -8,17 +8,18 @@ from __future__ import annotations
 
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
 
+POLICY_WARNING = "this cluster does not enforce NetworkPolicies: they have no effect"
+INGRESS_WARNING = "this cluster has no ingress controller, and no IngressClass: the Ingress has no effect"
+
 
 async def _warnings_for_policy(attributes: Attributes) -> None:
-    attributes.options.warn("this cluster does not enforce NetworkPolicies: they have no effect")
+    attributes.options.warn(POLICY_WARNING)
 
 
 async def _warnings_for_ingress(attributes: Attributes) -> None:
     """Warns if there is no IngressClass. An ingress controller that the user installs creates one."""
     if not await attributes.objects.list_cached("ingressclasses.networking.k8s.io"):
-        attributes.options.warn(
-            "this cluster has no ingress controller, and no IngressClass: the Ingress has no effect"
-        )
+        attributes.options.warn(INGRESS_WARNING)
 
 
 IGNORED_OBJECTS = Plugin(

@@ -48,6 +48,11 @@ class Checks:
         """Without a thread, it has only our own bugs: failed checks go to the exception handler of the caller's loop."""
         return self._own_failed_checks if self.thread is None else self.thread.failed_checks
 
+    @property
+    def limits(self) -> list[str]:
+        """The limits of the simulation that the cluster has met. It does not wait for the cluster's loop."""
+        return list(self._ledger.limits)
+
     def collect_bugs(self) -> None:
         """Lets a bug in one of our tasks in the running loop fail the test. The cluster calls it when it starts.
 

@@ -54,11 +54,13 @@ class Ledger:
     Attributes:
         unchecked: The rules that still need a hit, oldest first, whether they have ended or not.
         are_optional: Whether all new rules are optional.
+        limits: Sentences about the limits of the simulation that the cluster has met, as an ordered set. They fail no test.
     """
 
     def __init__(self, *, is_strict: bool = True, skip_delays: Callable[[], Awaitable[None]] | None = None) -> None:
         self.unchecked: dict[CheckedRule, None] = {}
         self.are_optional = False
+        self.limits: dict[str, None] = {}
         self._with_grace: dict[CheckedRule, asyncio.Event] = {}  # each event is set by the rule's hit
         self._is_delayed: dict[CheckedRule, Callable[[], bool]] = {}
         self._missed: dict[CheckedRule, str] = {}  # the rules for which a hit comes too late, with their messages

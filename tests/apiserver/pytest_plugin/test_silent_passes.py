@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.apiserver.pytest_plugin.runs import run_pytest
+from tests.apiserver.pytest_plugin.runs import run_pytest, run_pytest_process
 
 CALLBACKS = """
 import asyncio
@@ -219,3 +219,30 @@ def test_a_failure_of_the_simulation_fails_its_test_and_no_other(tmp_path: Path)
 def test_kube_arguments_allows_failures_of_the_simulation(tmp_path: Path):
     report = run_pytest(tmp_path, SIMULATION + LENIENT, "-rA", "-k", "with_kube or fails_in_the_session")
     assert list_tests(report, "PASSED") == {"test_fails_with_kube", "test_fails_in_the_session"}, report
+
+
+IGNORED_OBJECTS = """
+HEAD = {"apiVersion": "networking.k8s.io/v1", "metadata": {"name": "a"}}
+
+@pytest.mark.parametrize("number", range(2))
+def test_policy(kube, number):
+    kube.apply({**HEAD, "kind": "NetworkPolicy", "spec": {"podSelector": {}}})
+
+def test_ingress_with_a_controller(kube):
+    kube.apply({**HEAD, "kind": "IngressClass", "spec": {"controller": "example.com/proxy"}})
+    kube.settle()
+    kube.apply({**HEAD, "kind": "Ingress", "spec": {"defaultBackend": {"service": {"name": "a", "port": {"number": 80}}}}})
+    kube.apply({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "deprecated"}})
+"""
+
+
+@pytest.mark.parametrize(
+    "options", [(), pytest.param(("-p", "xdist.plugin", "-n", "1"), marks=pytest.mark.integration)]
+)
+def test_the_summary_says_once_which_objects_have_no_effect(tmp_path: Path, options: tuple[str, ...]):
+    run = run_pytest_process if options else run_pytest
+    report = run(tmp_path, IGNORED_OBJECTS, "-W", "error", *options)
+    assert "3 passed" in report
+    assert re.findall(r"objects without an effect =+\n+(.*?)\n=", report, re.S) == [
+        "this cluster does not enforce NetworkPolicies: they have no effect"
+    ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -19,6 +20,7 @@ from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.placement.references import Need, find_references
+from apiserver.objects.placement.volumes import IS_PROVISIONED_LOCALLY, storage_class_of
 
 Explain = Callable[[str, KubeObject], Obstacle | None]
 """ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""
@@ -26,6 +28,8 @@ NO_ADDRESS = "it has no address"
 NO_POD = "it selects no pod"
 ADAPTER_FAILURES = ("FailedGetExternalMetric", "FailedGetObjectMetric", "FailedGetPodsMetric")
 """The reasons of an HPA whose metrics need an adapter. They do not show whether the HPA itself is correct."""
+_AWAITS_PROVISIONER = re.compile(r"by the external provisioner '(?!nodes\.kvcluster/)")
+"""Finds the Event of a PVC that waits for another provisioner than ours."""
 
 
 def _explain_node(_: KnownObjects, __: Explain, node: api.Node) -> Obstacle | None:
@@ -41,6 +45,11 @@ def _explain_pvc(known: KnownObjects, _: Explain, pvc: api.PersistentVolumeClaim
         if not volume:
             return Obstacle("it waits for its first consumer", "", pvc, state=State.NO_CONSUMER)
         explanation = f'it waits for persistentvolume "{volume}"'
+    if _AWAITS_PROVISIONER.search(explanation):
+        explanation += (
+            f" A fake cluster takes the provisioner's place if storageclass/{storage_class_of(pvc)} has the annotation"
+            f' {IS_PROVISIONED_LOCALLY}: "true".'
+        )
     return Obstacle(state, explanation, pvc) if state else None
 
 

@@ -21,7 +21,6 @@ from apiserver.cluster.system_pods import NAMESPACE as SYSTEM
 from apiserver.controllers.initial_objects import (
     CLASS_NAME,
     IS_DEFAULT,
-    IS_PROVISIONED_LOCALLY,
     KIND_PROVISIONER,
 )
 from apiserver.diagnosis.readiness import describe_unready_state
@@ -30,6 +29,7 @@ from apiserver.features import RELEASES
 from apiserver.nodes.simulated.annotations import SIMULATE
 from apiserver.nodes.simulated.containers.node_images import add_loaded_images
 from apiserver.objects import api
+from apiserver.objects.placement.volumes import IS_PROVISIONED_LOCALLY
 
 STORAGE = "local-path-storage"
 DEPLOYMENTS, DAEMON_SETS = "apps/v1/deployments", "apps/v1/daemonsets"

@@ -4,9 +4,10 @@
     PVC requests more ──► the PV is expanded
     PVC deleted ──► PV Released ──► reclaim policy Delete: the directory is removed; Retain: it stays
 
-Local nodes share one host, so a volume can be mounted on any of them. An external node gets its own directory, which
-stays there when the volume is deleted. The requested size is not enforced. The controller also creates the default
-StorageClass. Like the provisioners of other clusters, it is not in kube-controller-manager.
+Local nodes share one host, so a volume can be mounted on any of them that its class allows. In the place of kind's
+provisioner, a volume stays on its first node. An external node gets its own directory, which stays there when the volume
+is deleted. The requested size is not enforced, and nothing is copied from a data source. The controller also creates the
+default StorageClass. Like the provisioners of other clusters, it is not in kube-controller-manager.
 
 Closest counterpart: the local-path-provisioner of kind and k3s.
 """
@@ -19,14 +20,15 @@ from enum import Enum, auto
 from pathlib import Path
 
 from apiserver.client import is_deleting, key_of
-from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
-from apiserver.controllers.initial_objects import IS_PROVISIONED_LOCALLY, KIND_PROVISIONER, build_default_class
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object, patch_status
+from apiserver.controllers.initial_objects import KIND_PROVISIONER, build_default_class
 from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS, VolumeKey
 from apiserver.controllers.volume.expander import needs_expansion
 from apiserver.errors import ignoring
 from apiserver.objects import api
 from apiserver.objects.placement.nodes import is_external_node
 from apiserver.objects.placement.volumes import (
+    IS_PROVISIONED_LOCALLY,
     LOCAL_PROVISIONER,
     PROVISIONED_BY,
     SELECTED_NODE,
@@ -42,6 +44,11 @@ RETRY_S = 15.0
 _SIMULATED_DIR = Path("/simulated")
 _EXTERNAL_NODE_DIR = Path("/var/lib/kvcluster/volumes")
 HOSTNAME = "kubernetes.io/hostname"
+_DATA_SOURCES = {
+    ("", "PersistentVolumeClaim"): "persistentvolumeclaims",
+    ("snapshot.storage.k8s.io", "VolumeSnapshot"): "snapshot.storage.k8s.io/v1/volumesnapshots",
+}
+"""The resources of the data sources that CSI's provisioner reads, by group and kind. It leaves others to a populator."""
 
 
 async def _remove_dir(path: str) -> None:
@@ -126,13 +133,25 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
             message = "volumeAttributesClassName needs a CSI driver, but this provisioner creates hostPath volumes"
             self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
             return
-        if storage_class["provisioner"] == KIND_PROVISIONER and (problem := _find_local_path_problem(claim)):
+        is_kind = storage_class["provisioner"] == KIND_PROVISIONER
+        if is_kind and (problem := _find_local_path_problem(claim)):
             self._recorder.event(claim, "Warning", "ProvisioningFailed", problem)
             return
+        if not is_kind:  # kind's provisioner ignores data sources
+            await self._check_data_source(claim)
         volume = _build_volume(claim, storage_class, self._directory or _SIMULATED_DIR)
         node = self._nodes.get((claim["metadata"].get("annotations") or {}).get(SELECTED_NODE) or "")
-        if node is not None and is_external_node(node):
+        is_external = node is not None and is_external_node(node)
+        if node is not None and (is_kind or is_external):
             _pin_to_node(volume, node)
+        elif topologies := storage_class.get("allowedTopologies"):
+            _limit_to_topologies(volume, topologies)
+        # kind's provisioner drops the options, and an external kubelet would reject them for a hostPath.
+        if storage_class.get("mountOptions") and not (is_kind or is_external):
+            volume["spec"]["mountOptions"] = storage_class["mountOptions"]
+        if is_external:  # Its kubelet creates the directory.
+            path = _EXTERNAL_NODE_DIR / _name_for(claim)
+            volume["spec"]["hostPath"] = {"path": str(path), "type": "DirectoryOrCreate"}
         elif self._directory is not None:
             try:
                 _make_dir(volume)
@@ -145,6 +164,23 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
             await self._client.create(api.PERSISTENT_VOLUMES, volume)
             message = f"Successfully provisioned volume {volume['metadata']['name']}"
             self._recorder.event(claim, "Normal", "ProvisioningSucceeded", message)
+
+    async def _check_data_source(self, claim: api.PersistentVolumeClaim) -> None:
+        """Warns if the PVC to clone, or the snapshot to restore, does not exist.
+
+        CSI's provisioner would wait for it. We go on, because many tests of a restore run without the CRDs of snapshots.
+        """
+        source = claim["spec"].get("dataSourceRef")  # The API server copies `dataSource` to this field.
+        if source is None:
+            return
+        resource = _DATA_SOURCES.get((source.get("apiGroup") or "", source["kind"]))
+        namespace = source.get("namespace") or claim["metadata"]["namespace"]
+        if resource is not None and await find_object(self._client, resource, source["name"], namespace) is None:
+            message = (
+                f'{source["kind"]} "{source["name"]}" not found in namespace "{namespace}": '
+                "this PVC gets an empty volume, but with a CSI driver it would stay Pending"
+            )
+            self._recorder.event(claim, "Warning", "DataSourceNotFound", message)
 
     async def _expand(self, claim: api.PersistentVolumeClaim) -> None:
         """Expands a PV to the size that its PVC requests, and updates the PVC's status, as a CSI resizer does."""
@@ -220,12 +256,20 @@ def _build_volume(
 
 
 def _pin_to_node(volume: api.PersistentVolume, node: api.Node) -> None:
-    """Pins the volume to an external node, whose kubelet creates the directory."""
-    name = volume["metadata"]["name"]
     host = (node["metadata"].get("labels") or {}).get(HOSTNAME, node["metadata"]["name"])
     term: api.NodeSelectorTerm = {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}
-    volume["spec"]["hostPath"] = {"path": str(_EXTERNAL_NODE_DIR / name), "type": "DirectoryOrCreate"}
     volume["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
+
+
+def _limit_to_topologies(volume: api.PersistentVolume, topologies: list[api.TopologySelectorTerm]) -> None:
+    """Lets only the nodes in the allowedTopologies of its class use the volume."""
+    terms: list[api.NodeSelectorTerm] = []
+    for topology in topologies:
+        rules = topology.get("matchLabelExpressions") or ()
+        terms.append(
+            {"matchExpressions": [{"key": rule["key"], "operator": "In", "values": rule["values"]} for rule in rules]}
+        )
+    volume["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": terms}}
 
 
 def _make_dir(volume: api.PersistentVolume) -> None:

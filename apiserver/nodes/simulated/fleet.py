@@ -51,6 +51,7 @@ from apiserver.nodes.simulated.node.node_specs import NodeSpec
 from apiserver.nodes.simulated.node.nodes import RenewLeases, SimulatedNodes, renew_none
 from apiserver.nodes.simulated.pods.attachments import Attachments
 from apiserver.nodes.simulated.pods.container_inputs import ContainerInputs
+from apiserver.nodes.simulated.pods.expansions import VolumeExpansions
 from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.pods.pod_runs import PodRuns
 from apiserver.nodes.simulated.pods.pod_sizes import PodSizes
@@ -167,6 +168,15 @@ class Fleet:
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)
         self._sources = Sources(client, self._clock)
         self._attachments = Attachments(self._pods)
+        self._expansions = VolumeExpansions(
+            client,
+            self._clock,
+            self._informers,
+            self._pods,
+            self._recorder,
+            self._is_simulated,
+            self._nodes.failure.set,
+        )
         references = PodReferenceChecker(client, self._sources, self._attachments)
         steady = SteadyTime(self._clock)
         self._inputs = ContainerInputs(
@@ -248,6 +258,7 @@ class Fleet:
             self.rules.close()
             self._nodes.close()
             await self._nodes.device_status.close()
+            await self._expansions.close()
             await self._inputs.close()
             await self._runs.close()
             await self._recorder.close()
@@ -441,6 +452,7 @@ class Fleet:
 
     def _pod_added(self, pod: api.Pod) -> None:
         self._sizes.adopt(pod)
+        self._expansions.pod_added(pod)
         if self._is_on_own_node(pod):
             self._inputs.adopt(pod)
             self._check_new_pod(pod)
@@ -469,6 +481,7 @@ class Fleet:
         self._logs.pod_changed(pod)
         self._requests.pod_changed(pod)
         self._inputs.pod_changed(pod)
+        self._expansions.pod_changed(pod)
         uid = pod["metadata"]["uid"]
         address = (pod.get("status") or {}).get("podIP")
         if is_finished(pod):

@@ -42,6 +42,12 @@ async def is_exclusive(volume: api.PersistentVolume, find: Find) -> bool:
     return annotations.get(PROVISIONED_BY) == LOCAL_PROVISIONER or UNATTACHED_SOURCES.isdisjoint(spec)
 
 
+def find_users(pods: Informer[api.Pod], claim_key: str) -> list[api.Pod]:
+    """Returns the pods that have a volume for the PVC with this key."""
+    pods.store.add_index(_CLAIM_INDEX, claims_of)  # not earlier, because most fleets have no volumes
+    return pods.store.by_index(_CLAIM_INDEX, claim_key)
+
+
 class Attachments:
     """The exclusive volumes of a fleet. `pods` has all pods that are bound to a node."""
 
@@ -72,10 +78,9 @@ class Attachments:
                 on_release()
 
     def _find_users_elsewhere(self, claim_key: str, node_name: str) -> list[api.Pod]:
-        self._pods.store.add_index(_CLAIM_INDEX, claims_of)  # not earlier, because most fleets have no volumes
         return [
             pod
-            for pod in self._pods.store.by_index(_CLAIM_INDEX, claim_key)
+            for pod in find_users(self._pods, claim_key)
             if pod["spec"]["nodeName"] != node_name and not is_finished(pod)
             if pod["metadata"]["uid"] in self._attached or is_condition_true(pod, "PodReadyToStartContainers")
         ]

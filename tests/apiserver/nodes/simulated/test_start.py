@@ -8,8 +8,9 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from apiserver.controllers.initial_objects import IS_PROVISIONED_LOCALLY, KIND_PROVISIONER
+from apiserver.controllers.initial_objects import KIND_PROVISIONER
 from apiserver.nodes.simulated.containers.node_images import LOADED_IMAGES
+from apiserver.objects.placement.volumes import IS_PROVISIONED_LOCALLY
 from tests.helpers.repetitions import integration_after_rows
 
 MOUNT = {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}

@@ -794,6 +794,11 @@ class AsyncNode:
         self._node.get().recover()
 
     @in_cluster_loop
+    async def reboot(self) -> None:
+        """Kills the node's containers, and brings the node back with a new boot ID. See `Node.reboot`."""
+        await self._node.get().reboot()
+
+    @in_cluster_loop
     async def drain(self, *, force: bool = False, timeout_s: float = WAIT_S) -> None:
         """Cordons the node, evicts its pods, and returns when they are gone. See `Node.drain`."""
         await self._node.get().drain(force=force, timeout_s=timeout_s)
@@ -887,6 +892,22 @@ class Node:
     def recover(self) -> None:
         """Undoes `fail` and `pressure`: the kubelet reports its status, and catches up on the changes to its pods."""
         self._caller.call(self._node.recover)
+
+    @checked
+    def reboot(self) -> None:
+        """Kills the node's containers, and brings the node back with a new boot ID.
+
+        Running containers exit with 255 and the reason Unknown, without hooks or a grace period. Each pod mounts its
+        volumes again, gets a new address, runs its init containers again, and restarts its containers as its restartPolicy
+        says. So a pod with `restartPolicy: Never` fails. The Events are Rebooted and SandboxChanged.
+
+        The reboot takes no time, and ends `fail` and `pressure`. For a longer outage, call `fail` and `advance` first.
+        It returns when the Node has the new boot ID, and the pods have reported their dead containers.
+
+        Raises:
+            ValueError: The node was removed.
+        """
+        self._caller.call(self._node.reboot)
 
     @checked
     def drain(self, *, force: bool = False, timeout_s: float = WAIT_S) -> None:

@@ -183,6 +183,7 @@ class ApiHandler:
                     "recover": ApiMethod(
                         NodeHandle.recover, partial(self._cluster.control.apply_to_node, node, "start")
                     ),
+                    "reboot": ApiMethod(NodeHandle.reboot, partial(self._reboot, node)),
                 }
             case ["nodes", node, device, name]:
                 methods = _methods(self._cluster.fleet.node(node).device(device))
@@ -196,6 +197,12 @@ class ApiHandler:
         if name not in methods:
             raise LookupError(f"there is no method {name!r}; there are: {', '.join(methods)}")
         return methods[name]
+
+    async def _reboot(self, node: str) -> None:
+        await self._cluster.fleet.node(node).reboot()
+        await self._cluster.control.apply_to_node(
+            node, "start"
+        )  # so that a node that had failed is not listed as killed
 
     def _rule(self, id: str) -> FaultRule[Any] | PodRule:
         if id not in self._rules:

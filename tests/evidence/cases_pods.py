@@ -17,6 +17,7 @@ ALWAYS_ACT: dict[Callable[..., object], str] = {
     Node.cordon: "it marks the Node as unschedulable at once",
     Node.drain: "it cordons the Node at once, and raises unless the pods are gone",
     Node.fail: "it stops the kubelet at once, whichever controllers run",
+    Node.reboot: "it gives the Node a new boot ID at once",
     Node.remove: "it deletes the Node at once",
     Pods.finish: "it only sets a test up",
     Pods.keep_running: "it only sets a test up",
@@ -451,6 +452,13 @@ def a_node_under_pressure_rejects_a_pod(kube):
 def a_failed_node_reports_nothing(kube):
     kube.node("node-0").fail()
     kube.node("node-0").pressure()
+
+
+@with_effect(Node.reboot, **ONE_NODE)
+def a_node_gets_a_new_boot_id(kube):
+    before = kube.get("node/node-0")["status"]["nodeInfo"]["bootID"]
+    kube.node("node-0").reboot()
+    assert kube.get("node/node-0")["status"]["nodeInfo"]["bootID"] != before
 
 
 @with_effect(Node.cordon, **ONE_NODE)

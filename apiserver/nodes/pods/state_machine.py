@@ -160,6 +160,14 @@ class PodStateMachine:
         self._not_before_s.clear()
         self._mount_failures = 0
 
+    def repeat_initialization(self) -> None:
+        """Lets the init containers run again, unless a main container is in the present sandbox.
+
+        As on a kubelet, the condition Initialized stays true if a main container has run before.
+        """
+        self.is_initialized = False
+        self.was_initialized = any(tracker.current is not None for tracker in self.of_role("main"))
+
     def on_pod_delete(self) -> None:
         """Handles the pod's removal from the API or from this node."""
         self._is_removed = True
@@ -262,12 +270,8 @@ class PodStateMachine:
     # ------------------------------------------------------------------------------------------------ starting
 
     def _run(self) -> Iterator[PodAction]:
-        sandbox, main = self.sandbox, self.of_role("main")
-        if (
-            sandbox is None
-            and any(tracker.has_exited for tracker in main)
-            and not any(tracker.may_start for tracker in main)
-        ):
+        sandbox = self.sandbox
+        if sandbox is None and not self._needs_sandbox():
             self._terminate(self._context.now_s)
             return
         if not self.has_volumes:
@@ -290,6 +294,14 @@ class PodStateMachine:
                 yield from self._keep_running(tracker)
         if self.is_initialized:
             yield from self._run_main()
+
+    def _needs_sandbox(self) -> bool:
+        """Returns False if an init container has failed for good, or if no main container may start anymore."""
+        for tracker in self.of_role("init"):
+            if tracker.has_exited and not tracker.has_succeeded and not tracker.may_start:
+                return False
+        main = self.of_role("main")
+        return any(tracker.may_start for tracker in main) or not any(tracker.has_exited for tracker in main)
 
     def _run_sandbox(self) -> Iterator[PodAction]:
         """Creates the sandbox of a new pod, or replaces a sandbox that has stopped, along with all its containers."""

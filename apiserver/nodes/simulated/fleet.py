@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
 
@@ -48,7 +48,7 @@ from apiserver.nodes.simulated.kubelet_api.kubelet_requests import KubeletReques
 from apiserver.nodes.simulated.node.addresses import MAX_NODES
 from apiserver.nodes.simulated.node.evictions import find_pressure_rejection
 from apiserver.nodes.simulated.node.node_specs import NodeSpec
-from apiserver.nodes.simulated.node.nodes import RenewLeases, SimulatedNodes, renew_none
+from apiserver.nodes.simulated.node.nodes import RenewLeases, SimulatedNode, SimulatedNodes, renew_none
 from apiserver.nodes.simulated.pods.attachments import Attachments
 from apiserver.nodes.simulated.pods.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.pods.expansions import VolumeExpansions
@@ -269,8 +269,9 @@ class Fleet:
         """Returns a handle to fail, recover or drain a node. Raises ValueError if the fleet has no such node."""
         node = self._nodes.get(name)
         return NodeHandle(
-            node, self._nodes, self._client, self._clock, self._recorder, self._node_health_changed, self._check_running
-        )
+            node, self._nodes, self._client, self._clock, self._recorder, self._node_health_changed, self._lose_sandboxes,
+            self._check_running,
+        )  # fmt: skip
 
     def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> PodSelection:
         """Selects existing and future pods for fault injection. `LocalCluster.pods` documents the arguments."""
@@ -390,6 +391,15 @@ class Fleet:
                     self._pod_changed(pod)
                     if not is_finished(pod):
                         self._runs.restore(pod, node)
+
+    def _lose_sandboxes(self, node: SimulatedNode) -> Callable[[], Awaitable[None]]:
+        """Handles the reboot of a node. Returns a function that waits until the statuses of its pods show that."""
+        self._requests.node_failed(node.name)  # The recovery of the node then breaks their connections.
+        pods = self._pods_on(node.name)
+        with using_features(self._features):
+            for pod in pods:
+                self._runs.lose_sandbox(pod, node)
+        return partial(self._runs.wait_for_statuses, pods)
 
     def _is_simulated(self, pod: api.Pod) -> bool:
         """Returns whether a working node of the fleet runs a pod."""
@@ -511,6 +521,8 @@ class Fleet:
         node = self._nodes.find_present(pod["spec"].get("nodeName") or "")
         if node is not None:
             node.pods.release(pod["metadata"]["uid"])
+            if node.lost_sandboxes:
+                node.lost_sandboxes -= {pod["metadata"]["uid"]}
         self.rules.on_phase_changed(pod)
 
 

@@ -1,9 +1,10 @@
-"""Fault injection for simulated nodes: fail, pressure, recover, cordon and drain.
+"""Fault injection for simulated nodes: fail, pressure, recover, reboot, cordon and drain.
 
     node = fleet.node("node-0")
     node.pressure("memory")  # it reports MemoryPressure, and rejects some new pods
     node.fail()              # its kubelet stops responding: no lease renewals, no pod status, no logs
     node.recover()
+    await node.reboot()      # its containers die, and start again in new sandboxes
     await node.drain()       # as `kubectl drain` does
 
 The controllers react to a failure: after 50 s without a lease renewal, they set the node to Unknown and taint it. Its
@@ -13,7 +14,9 @@ node recovers.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from apiserver.client import Client, EventRecorder, TimerClock
 from apiserver.nodes.reports.node_conditions import describe_transition
@@ -27,6 +30,8 @@ from kvcluster.support.timing.wait_limits import WAIT_S
 
 DETECTION_S = 60.0
 """The time within which the control plane detects a node failure (node-monitor-grace-period is 50 s)."""
+REBOOT_REPORT_S = 5.0
+"""The real time for which `reboot` waits for the node's reports. It runs out only if a fault blocks them."""
 
 
 class NodeHandle:
@@ -39,6 +44,7 @@ class NodeHandle:
         clock: Measures the time until the control plane notices a failure.
         recorder: Records the Events of the node's kubelet.
         on_health_change: Called with the node's name after the node or one of its devices has failed or recovered.
+        lose_sandboxes: Kills the pods of a node in a reboot. Returns a function that waits until their statuses show it.
         check: Called before a request is sent. It may raise.
     """
 
@@ -50,8 +56,10 @@ class NodeHandle:
         clock: TimerClock,
         recorder: EventRecorder,
         on_health_change: Callable[[str], None],
+        lose_sandboxes: Callable[[SimulatedNode], Callable[[], Awaitable[None]]],
         check: Callable[[], None],
     ) -> None:
+        self._lose_sandboxes = lose_sandboxes
         self._check = check
         self._node = node
         self._nodes = nodes
@@ -85,9 +93,12 @@ class NodeHandle:
     def _set_pressure(self, pressure: tuple[str, ...]) -> None:
         changed = sorted(set(pressure) ^ set(self._node.pressure))
         self._nodes.set_pressure(self._node, pressure)
-        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": self.name, "uid": self._node.uid}}
         for condition in changed:
-            self._recorder.event(node, "Normal", *describe_transition(self.name, condition, pressure))
+            self._record_event("Normal", *describe_transition(self.name, condition, pressure))
+
+    def _record_event(self, type: str, reason: str, message: str) -> None:
+        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": self.name, "uid": self._node.uid}}
+        self._recorder.event(node, type, reason, message)
 
     def recover(self) -> None:
         """Undoes `fail` and `pressure`: the kubelet reports its status, and catches up on the changes to its pods."""
@@ -96,6 +107,22 @@ class NodeHandle:
         self._on_health_change(self.name)
         if self._node.pressure:
             self._set_pressure(())
+
+    async def reboot(self) -> None:
+        """Kills the node's containers, and brings the node back with a new boot ID. See `Node.reboot`."""
+        self._check()
+        if not self._node.present:
+            raise ValueError(f"node {self.name} was removed, so it cannot reboot")
+        self._node.failed = False
+        has_reported = self._nodes.reboot(self._node)
+        self._record_event("Warning", "Rebooted", f"Node {self.name} has been rebooted, boot id: {self._node.boot_id}")
+        wait_for_pods = self._lose_sandboxes(self._node)
+        self.recover()
+        # Otherwise a test that now waits for a ready pod would accept its status from before the reboot.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REBOOT_REPORT_S):
+                await wait_for_pods()
+                await has_reported.wait()
 
     async def devices(self, devices: Devices) -> None:
         """Replaces the devices of the node. See `Node.devices`."""

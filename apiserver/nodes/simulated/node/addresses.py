@@ -45,8 +45,10 @@ class PodAddresses:
     def allocate(self, uid: str) -> str:
         """Returns the pod's address, allocating one if it has none. Raises AddressesExhaustedError."""
         known = self._by_uid.get(uid)
-        if known is not None:
-            return known
+        return self.allocate_new(uid) if known is None else known
+
+    def allocate_new(self, uid: str) -> str:
+        """Gives the pod another address than the one that it may have. Raises AddressesExhaustedError."""
         for _ in range(self._count):
             address = str(IPv4Address(self._first + self._next))
             self._next = (self._next + 1) % self._count

@@ -51,7 +51,13 @@ def build_addresses(name: str, address: str) -> list[api.NodeAddress]:
     return [{"type": "InternalIP", "address": address}, {"type": "Hostname", "address": name}]
 
 
-def build_status(name: str, index: int, capacity: Mapping[str, str], address: str, now_s: float) -> api.NodeStatus:
+def build_boot_id(index: int, reboots: int) -> str:
+    return f"{reboots:016x}{index:016x}"
+
+
+def build_status(
+    name: str, index: int, capacity: Mapping[str, str], address: str, now_s: float, reboots: int = 0
+) -> api.NodeStatus:
     """Builds the Node's status. `capacity` overrides and extends CAPACITY."""
     resources = {**CAPACITY, **capacity}
     handler: api.NodeRuntimeHandler = {"features": {"recursiveReadOnlyMounts": True, "userNamespaces": True}}
@@ -66,7 +72,7 @@ def build_status(name: str, index: int, capacity: Mapping[str, str], address: st
         "nodeInfo": {
             "machineID": identity,
             "systemUUID": f"{identity[:8]}-{identity[8:12]}-{identity[12:16]}-{identity[16:20]}-{identity[20:]}",
-            "bootID": identity,
+            "bootID": build_boot_id(index, reboots),
             "kernelVersion": "6.12.0-simulated",
             "osImage": "Simulated Linux",
             "containerRuntimeVersion": "simulated://1.0.0",

@@ -33,6 +33,8 @@ class NodeSpec:
     capacity: Mapping[str, str]
     devices: NodeDevices
     pressure: tuple[str, ...] = ()
+    reboots: int = 0
+    lost_sandboxes: frozenset[str] = frozenset()
 
 
 def build_registered_node(spec: NodeSpec, capacity: Mapping[str, str], socket: str, now_s: float) -> api.Node:
@@ -40,7 +42,8 @@ def build_registered_node(spec: NodeSpec, capacity: Mapping[str, str], socket: s
     built = build_node(spec.name, spec.index, {**spec.devices.labels, **spec.labels}, pod_network(spec.index))
     built["metadata"]["annotations"] |= socket_annotations(socket)
     capacity = {**capacity, **spec.devices.capacity, **spec.capacity}
-    return {**built, "status": build_status(spec.name, spec.index, capacity, node_address(spec.index), now_s)}
+    status = build_status(spec.name, spec.index, capacity, node_address(spec.index), now_s, spec.reboots)
+    return {**built, "status": status}
 
 
 def draw_renewal_delay_s(random: Random) -> float:

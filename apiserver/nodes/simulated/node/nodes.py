@@ -52,7 +52,7 @@ from apiserver.nodes.simulated.devices.device_driver import DeviceDriver, dry_ru
 from apiserver.nodes.simulated.devices.device_status import DeviceStatus
 from apiserver.nodes.simulated.devices.devices import DeviceSource, Key
 from apiserver.nodes.simulated.node.addresses import PodAddresses, node_address, pod_network
-from apiserver.nodes.simulated.node.node_objects import build_addresses
+from apiserver.nodes.simulated.node.node_objects import build_addresses, build_boot_id
 from apiserver.nodes.simulated.node.node_specs import (
     GROUP_INTERVAL_S,
     NodeSpec,
@@ -116,14 +116,16 @@ class SimulatedNode:
         uid: The UID of that object.
         failed: Whether its kubelet is down.
         pressure: The types of its pressure conditions that are true, such as "MemoryPressure".
+        reboots: How often it has rebooted.
+        lost_sandboxes: The UIDs of the pods that have lost their sandbox in a reboot, and have no new one yet.
         group: The group with which it renews its lease next; None if it has none.
         unwritten_s: The monotonic time of a skipped heartbeat that is still to be written, or None.
         detection_timer: A timer that fires when the control plane has noticed the failure.
     """
 
     __slots__ = (
-        "address", "capacity", "detection_timer", "devices", "failed", "group", "index", "labels", "name", "pods", "present",
-        "pressure", "published", "registration", "uid", "unwritten_s",
+        "address", "capacity", "detection_timer", "devices", "failed", "group", "index", "labels", "lost_sandboxes", "name",
+        "pods", "present", "pressure", "published", "reboots", "registration", "uid", "unwritten_s",
     )  # fmt: skip
 
     def __init__(self, spec: NodeSpec, registration: NodeRegistration, variant: int) -> None:
@@ -138,10 +140,21 @@ class SimulatedNode:
         self.present = False
         self.failed = False
         self.pressure = spec.pressure
+        self.reboots, self.lost_sandboxes = spec.reboots, spec.lost_sandboxes
         self.group: int | None = None
         self.unwritten_s: float | None = None
         self.detection_timer: TimerHandle | None = None
         self.uid = ""
+
+    @property
+    def boot_id(self) -> str:
+        return build_boot_id(self.index, self.reboots)
+
+    def describe(self) -> NodeSpec:
+        """Returns the spec of the node as it is now. The spec shares the node's devices."""
+        return NodeSpec(
+            self.name, self.index, self.labels, self.capacity, self.devices, self.pressure, self.reboots, self.lost_sandboxes
+        )  # fmt: skip
 
 
 def _find_last_renewal_s(written_s: float, now_s: float) -> float:
@@ -194,6 +207,7 @@ class SimulatedNodes:
         self._renew = renew
         self.features = features
         self._overwritten: set[str] = set()  # The nodes that must restore their status.
+        self._rebooting: dict[str, asyncio.Event] = {}  # The nodes that have yet to report their new boot ID.
         self._driver = DeviceDriver(client, informers, self._pool_changed)
         self.failure = FirstFailure()
         """The error of a background task, which ends the run of the fleet."""
@@ -229,10 +243,7 @@ class SimulatedNodes:
 
     def node_specs(self) -> list[NodeSpec]:
         """Returns the specs of the nodes with their current devices, for `replace` in another fleet."""
-        return [
-            NodeSpec(node.name, node.index, node.labels, node.capacity, copy(node.devices), node.pressure)
-            for node in self._nodes.values()
-        ]
+        return [replace(node.describe(), devices=copy(node.devices)) for node in self._nodes.values()]
 
     def replace(self, node_specs: Iterable[NodeSpec]) -> None:
         """Replaces the initial nodes with these, which an earlier fleet may have registered. Call it before `register`."""
@@ -310,7 +321,7 @@ class SimulatedNodes:
         """Registers a node again, with its labels, capacity and devices, if its Node object was deleted."""
         known = self._nodes.get(name)
         if known is not None and not known.present:
-            await self._register(self._add(NodeSpec(name, known.index, known.labels, known.capacity, known.devices)))
+            await self._register(self._add(replace(known.describe(), pressure=())))
 
     async def register(self) -> None:
         """Registers every node that has not failed, a few at a time. Waits and raises as NodeRegistration does."""
@@ -397,7 +408,15 @@ class SimulatedNodes:
     async def _report(self, node: SimulatedNode, stored: api.Node, at_s: float) -> None:
         conditions = build_node_conditions(at_s, pressure=node.pressure)
         status: api.NodeStatus = {"conditions": conditions, "addresses": build_addresses(node.name, node.address)}
+        if node.reboots:
+            status["nodeInfo"] = {"bootID": node.boot_id}
         await node.registration.report(stored, status)
+
+    def reboot(self, node: SimulatedNode) -> asyncio.Event:
+        """Gives a node a new boot ID for its next heartbeat. Returns an event that is set when its Node has that ID."""
+        node.reboots += 1
+        self._overwritten.add(node.name)
+        return self._rebooting.setdefault(node.name, asyncio.Event())
 
     def set_pressure(self, node: SimulatedNode, pressure: tuple[str, ...]) -> None:
         """Replaces the pressure conditions of a node, which reports them with a heartbeat at once."""
@@ -477,7 +496,10 @@ class SimulatedNodes:
             node.uid, node.present = stored["metadata"]["uid"], True
         status = stored.get("status") or {}
         has_addresses = status.get("addresses") == build_addresses(node.name, node.address)
-        if has_addresses and has_conditions(status, node.pressure):
+        has_boot_id = not node.reboots or (status.get("nodeInfo") or {}).get("bootID") == node.boot_id
+        if has_boot_id and node.name in self._rebooting:
+            self._rebooting.pop(node.name).set()
+        if has_addresses and has_boot_id and has_conditions(status, node.pressure):
             self._overwritten.discard(node.name)
         else:
             self._overwritten.add(node.name)
@@ -499,6 +521,7 @@ class SimulatedNodes:
         So a test can replace all its nodes at once, and an autoscaler can use new names forever.
         """
         self._overwritten.discard(name)
+        self._rebooting.pop(name, None)
         self._largest_size = max(self._largest_size, len(self._nodes) - len(self._deleted))
         self._deleted[name] = None
         while len(self._deleted) > self._largest_size:
@@ -602,6 +625,5 @@ class SimulatedNodes:
 
     async def _build(self, node: SimulatedNode) -> api.Node:
         """Builds the Node with its status."""
-        spec = NodeSpec(node.name, node.index, node.labels, node.capacity, node.devices)
         with using_features(self.features):  # a handle calls this in the task of a test
-            return build_registered_node(spec, self._capacity, self.socket, self._clock.now_s())
+            return build_registered_node(node.describe(), self._capacity, self.socket, self._clock.now_s())

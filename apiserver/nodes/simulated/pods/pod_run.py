@@ -105,16 +105,29 @@ class PodRun:
         self._status = StatusWriter(context.client, context.clock, pod, context.requests)
         if self.state_machine.is_over:
             return
-        if is_condition_true(pod, "PodReadyToStartContainers"):
-            self._restore(pod)
+        has_sandbox = is_condition_true(pod, "PodReadyToStartContainers")
+        if node.reboots and self._has_lost_sandbox(has_reported_sandbox=has_sandbox):
+            self._restore(pod, is_lost=True)
+        elif has_sandbox:
+            self._restore(pod, is_lost=False)
         else:
             self._setup.admit(pod)
 
-    def _restore(self, pod: api.Pod) -> None:
+    def _has_lost_sandbox(self, *, has_reported_sandbox: bool) -> bool:
+        """Returns whether a reboot has ended the pod's sandbox, and its status shows no new one yet."""
+        machine = self.state_machine
+        if machine.pod["metadata"]["uid"] in self._pod.node.lost_sandboxes:
+            return True
+        return not has_reported_sandbox and any(tracker.current is not None for tracker in machine.trackers.values())
+
+    def _restore(self, pod: api.Pod, *, is_lost: bool) -> None:
         """Resumes from the status that an earlier run has written."""
         statuses = {status["name"]: status for field in STATUS_FIELDS for status in pod["status"].get(field) or ()}
         self._setup.restore(statuses)
         self._runtime.restore(pod, statuses)
+        if is_lost:
+            self._runtime.lose_sandbox(self._timers.now_s)
+            self._setup.admit(pod)  # The volumes are mounted again, and their sources may be gone.
         self._runtime.report(self._timers.now_s)
 
     # ------------------------------------------------------------------------------------------------ for PodRuns
@@ -183,6 +196,20 @@ class PodRun:
         if not self._pod.shows_every_state or self._pace.is_waiting or not self._is_within_sync():
             self._write_status()
         self._timers.schedule(self._list_due(now_s), self.settle, now_s, is_waiting=self._pace.is_waiting)
+
+    @property
+    def latest_pod(self) -> api.Pod:
+        """The pod with the latest states of its containers, which the informer may not have yet."""
+        pod = self.state_machine.pod
+        if self._is_status_stored:
+            return pod
+        status: api.PodStatus = {**self._status.accepted, **self._status.status}
+        status["conditions"] = self._status.accepted.get("conditions") or []  # The next patch is relative to these.
+        return {**pod, "status": status}
+
+    async def wait_for_status(self) -> None:
+        """Waits for the write that is in progress."""
+        await self._status.finish()
 
     @property
     def is_sending(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from math import inf
 
 from apiserver.client import TimerClock, TimerHandle, controller_of, is_deleting, is_finished, key_of
@@ -18,6 +18,7 @@ from apiserver.nodes.simulated.node.nodes import SimulatedNode
 from apiserver.nodes.simulated.pods.pod_run import PodRun
 from apiserver.nodes.simulated.pods.simulated_pod import RunContext
 from apiserver.objects import api
+from apiserver.objects.meta import is_condition_true
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
 
@@ -77,7 +78,7 @@ class PodRuns:
             else:
                 timer = self._context.clock.call_later(self._jitter_s(), self._start, uid, node)
             self._new[uid] = pod, timer
-        elif not self._keep_steady(pod):
+        elif (uid in node.lost_sandboxes and not is_finished(pod)) or not self._keep_steady(pod):
             self.restore(pod, node)
 
     def _clock_for_rejection(self, pod: api.Pod) -> TimerClock:
@@ -100,6 +101,25 @@ class PodRuns:
             return
         run = self._runs.get(uid) or self._open(pod, node)
         self._step(run, pod, lambda pod: run.settle())
+
+    def lose_sandbox(self, pod: api.Pod, node: SimulatedNode) -> None:
+        """Handles the reboot of a pod's node. The next run of the pod finds its containers dead."""
+        uid = pod["metadata"]["uid"]
+        run = self._runs.get(uid)
+        if run is None:
+            if is_condition_true(pod, "PodReadyToStartContainers") and not is_finished(pod):
+                node.lost_sandboxes |= {uid}
+        elif run.state_machine.sandboxes and not run.state_machine.is_over:
+            node.lost_sandboxes |= {uid}
+            self.stop(pod)
+            self._open(run.latest_pod, node)
+
+    async def wait_for_statuses(self, pods: Iterable[api.Pod]) -> None:
+        """Waits for the writes of these pods that are in progress."""
+        for pod in pods:
+            run = self._runs.get(pod["metadata"]["uid"])
+            if run is not None:
+                await run.wait_for_status()
 
     def retry_pulls(self, pod: api.Pod) -> None:
         """Handles a change of the images on the pod's node."""

@@ -31,6 +31,10 @@ from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
 EXIT_VISIBLE_S = 0.1
 """How long a container's exit is visible at least, before the container is restarted."""
 KILLED = 137
+LOST_CODE, LOST_REASON = 255, "Unknown"
+"""What containerd reports for a container that was running before a reboot."""
+LOST_SANDBOX = "lost"
+"""The ID of any sandbox from an earlier boot of the node."""
 UNHEALTHY = "Readiness probe failed: HTTP probe failed with statuscode: 503"
 
 
@@ -80,12 +84,14 @@ class PodRuntime:
         """Restores the containers from the status that an earlier run has written."""
         metadata, status = pod["metadata"], pod["status"]
         uid, address = metadata["uid"], status.get("podIP") or ""
-        self._sandboxes = [
-            Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, self._pod.machine.started_s)
-        ]
+        sandbox_id, started_s = self._pod.sandbox_id, self._pod.machine.started_s
+        self._sandboxes = [Sandbox(sandbox_id, metadata["name"], metadata["namespace"], uid, address, True, started_s)]
         for tracker in self._pod.machine.trackers.values():
             if tracker.current is not None:
-                container = tracker.current._replace(sandbox_id=uid)
+                container = tracker.current._replace(sandbox_id=sandbox_id)
+                if self._pod.node.reboots and container.state == "exited" and not container.id.startswith(sandbox_id):
+                    container = container._replace(sandbox_id=LOST_SANDBOX)
+                    self._pod.machine.repeat_initialization()
                 self._containers[container.id] = container
                 if container.state == "running" and not statuses[tracker.name]["ready"]:
                     self._unready.add(tracker.name)
@@ -150,6 +156,20 @@ class PodRuntime:
         """The IP address of a pod that has a sandbox."""
         return self._sandboxes[-1].ip
 
+    def lose_sandbox(self, now_s: float) -> None:
+        """Ends the restored sandbox and its containers, as a reboot does. Call `report` afterward."""
+        self._sandboxes = [sandbox._replace(id=LOST_SANDBOX, is_ready=False) for sandbox in self._sandboxes]
+        for id, container in self._containers.items():
+            lost = container._replace(sandbox_id=LOST_SANDBOX)
+            if container.state == "running":
+                lost = lost._replace(state="exited", finished_s=now_s, exit_code=LOST_CODE, reason=LOST_REASON)
+                self._pod.context.inputs.stop(self._pod.machine.pod, container.name)
+            self._containers[id] = lost
+        self._unready.clear()
+        self._pod.machine.repeat_initialization()
+        # As on a kubelet, a status with the dead containers comes first, so clients see that the pod is not ready.
+        self._pace.enter_state(now_s + self._pod.context.delays.pod_start_s, pauses=True)
+
     def stop_sandbox(self, action: PodAction, now_s: float) -> None:
         self._sandboxes = [
             sandbox._replace(is_ready=sandbox.is_ready and sandbox.id != action.id) for sandbox in self._sandboxes
@@ -162,12 +182,12 @@ class PodRuntime:
 
     def start(self, action: PodAction, now_s: float) -> None:
         """Starts a container. Call `report` afterward."""
-        tracker, uid = self._pod.machine.trackers[action.name], self._pod.machine.pod["metadata"]["uid"]
-        id = f"{uid}/{action.name}/{action.attempt}" if action.attempt else f"{uid}/{action.name}"
+        tracker, sandbox_id = self._pod.machine.trackers[action.name], self._pod.sandbox_id
+        id = f"{sandbox_id}/{action.name}/{action.attempt}" if action.attempt else f"{sandbox_id}/{action.name}"
         granted, image = self._pod.machine.size.allocated_resources(tracker), tracker.requested_image
         differs_from_spec = granted != (tracker.spec.get("resources") or {})
         self._containers[id] = Container(
-            id, uid, action.name, action.attempt, "running", action.detail, now_s, now_s,
+            id, sandbox_id, action.name, action.attempt, "running", action.detail, now_s, now_s,
             annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if differs_from_spec else {IMAGE: image},
         )  # fmt: skip
         if is_too_little_memory(granted):

@@ -178,11 +178,16 @@ class PodSetup:
             return ActionFailure("", f"rpc error: code = Unknown desc = {STARVED}")
         metadata = self._pod.machine.pod["metadata"]
         uid, is_on_host = metadata["uid"], self._pod.machine.pod["spec"].get("hostNetwork")
+        node = self._pod.node
+        allocate = node.pods.allocate_new if action.attempt else node.pods.allocate
         try:
-            address = self._pod.node.address if is_on_host else self._pod.node.pods.allocate(uid)
+            address = node.address if is_on_host else allocate(uid)
         except AddressesExhaustedError as error:
             return ActionFailure("", str(error))
-        sandbox = Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, now_s, action.attempt)
+        if node.lost_sandboxes:
+            node.lost_sandboxes -= {uid}
+        id = self._pod.sandbox_id
+        sandbox = Sandbox(id, metadata["name"], metadata["namespace"], uid, address, True, now_s, action.attempt)
         for behavior in self._pod.behaviors.values():
             if len(behavior.set_by.get("start_s", ())) > 1:
                 self._pod.context.on_effect(Effect.IS_RELEASED, behavior)

@@ -78,6 +78,15 @@ class SimulatedPod:
         self.shows_every_state = context.delays.pod_state_s > 0
         self.has_start_events = context.delays.pod_start_s > 0
 
+    @property
+    def sandbox_id(self) -> str:
+        """The ID of the pod's sandbox in the present boot of its node.
+
+        The IDs of the containers begin with it. So a status shows which init containers have yet to run again after a reboot.
+        """
+        uid = self.machine.pod["metadata"]["uid"]
+        return f"{uid}.{self.node.reboots}" if self.node.reboots else uid
+
     def refresh_behaviors(self) -> None:
         """Finds the behaviors again, after a step of the pod itself may have changed them."""
         self.behaviors = self.find_behaviors(self.machine.pod)

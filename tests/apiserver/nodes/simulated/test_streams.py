@@ -342,6 +342,18 @@ def test_the_streams_of_a_failed_node_get_nothing_more_and_break_when_it_recover
     assert read_log(kube) == ["early", "late"]
 
 
+@pytest.mark.integration
+def test_a_reboot_breaks_the_streams_of_its_node(kube):
+    script = "echo early; sleep 3000"
+    start_pod(kube, script)
+    with open_log(kube, follow="true") as log, open_exec(kube, "sh", "-c", script) as session:
+        assert (log.readline(), receive(session)) == (b"early\n", (STDOUT, "early\n"))
+        kube.node("node-0").reboot()
+        assert log.read() == b""
+        with pytest.raises(WebSocketConnectionClosedException):
+            session.recv_data()
+
+
 # Dialogues ------------------------------------------------------------------------------------------------------------
 
 

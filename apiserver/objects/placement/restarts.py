@@ -44,3 +44,8 @@ def can_restart_all(spec: api.PodSpec | Object) -> bool:
     return any(
         rule["action"] == RESTART_ALL for container in containers for rule in container.get("restartPolicyRules") or ()
     )
+
+
+def may_leave_terminated(spec: api.PodSpec | Object, container: api.Container | Object, exit_code: int) -> bool:
+    """Whether the API server lets the status of a container change from `terminated` to another state."""
+    return can_restart_all(spec) or should_restart(container, exit_code, spec.get("restartPolicy", "Always"))

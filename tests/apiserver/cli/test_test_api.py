@@ -142,13 +142,14 @@ def test_the_pods_of_a_lost_node_are_replaced(kube: Kube):
     kube("wait", reference="deployment/web", until="Available")
 
 
-def test_the_control_api_and_the_test_api_agree_on_a_failed_node(kube: Kube):
+@pytest.mark.parametrize("method", ["recover", "reboot"])
+def test_the_control_api_and_the_test_api_agree_on_a_failed_node(kube: Kube, method: str):
     def list_stopped() -> dict[str, str]:
         return send(f"{kube.url}/kvcluster/members", method="GET")[1]["stopped"]
 
     kube("nodes/node-0/fail")
     assert list_stopped() == {"node-0": "kill"}
-    kube("nodes/node-0/recover")
+    kube(f"nodes/node-0/{method}")
     assert list_stopped() == {}
 
 

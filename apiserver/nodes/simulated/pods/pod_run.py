@@ -58,6 +58,7 @@ from apiserver.nodes.simulated.pods.simulated_pod import RUNTIME, RunContext, Si
 from apiserver.nodes.simulated.pods.step_timers import SHORT_S, Due, StepTimers
 from apiserver.objects import api
 from apiserver.objects.meta import format_time, is_condition_true, parse_time
+from apiserver.objects.placement.restarts import may_leave_terminated
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.steady_time import SteadyTime
 
@@ -222,6 +223,8 @@ class PodRun:
             return False  # A stopped run would not learn that the missing object has appeared.
         if self._images.slow_pull is not None:
             return False  # No status shows since when the pull has been running.
+        if self._has_hidden_init_container:
+            return False
         if self._timers.has_next_step or self._tasks or self._pace.is_waiting or self._is_held:
             return False
         return self._is_status_stored
@@ -452,7 +455,7 @@ class PodRun:
             return written
         if self.state_machine.eviction_message and not self.state_machine.is_over:
             return written  # A kubelet reports an eviction only when the containers have stopped.
-        if self._is_status_frozen:
+        if self._is_status_frozen or self._has_hidden_init_container:
             return written
         host = HostInfo(self._pod.node.address, RUNTIME)
         status = build_status(self.state_machine, host, self._timers.now_s, partial(_write_time, self._context.steady))
@@ -494,6 +497,25 @@ class PodRun:
             return True
         # A pod with an endless hook becomes idle, and its status is then the only record of its sandbox.
         return any(action.detail == "postStart" for action in self._hooks.list_finite())
+
+    @property
+    def _has_hidden_init_container(self) -> bool:
+        """Whether an init container runs again after a reboot, or waits to, and no status may show that.
+
+        Unless its pod has `restartPolicy: Always`, a container that has completed must stay `terminated`. So a kubelet drops
+        the pod's statuses until the container has exited again. Upstream: checkContainerStateTransition.
+        """
+        if not self._pod.node.reboots:
+            return False
+        machine = self.state_machine
+        for status in self._status.status.get("initContainerStatuses") or ():
+            terminated, tracker = (status.get("state") or {}).get("terminated"), machine.trackers.get(status["name"])
+            if terminated is None or tracker is None:
+                continue
+            has_left = tracker.is_running or (tracker.waiting is not None and not machine.is_terminating)
+            if has_left and not may_leave_terminated(machine.pod["spec"], tracker.spec, terminated["exitCode"]):
+                return True
+        return False
 
     @property
     def _is_status_frozen(self) -> bool:

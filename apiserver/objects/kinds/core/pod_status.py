@@ -20,7 +20,7 @@ from apiserver.objects.kinds.fields import (
     warnings_for_ip,
 )
 from apiserver.objects.meta import Object, check_dns1123_subdomain, duplicate, forbidden, immutable, invalid, missing
-from apiserver.objects.placement.restarts import can_restart_all, should_restart
+from apiserver.objects.placement.restarts import may_leave_terminated
 
 _NEGATIVE = "must be a non-negative integer"
 _KNOWN_CONDITIONS = frozenset(("PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"))
@@ -141,7 +141,7 @@ def _may_restart(spec: Object, field: str, name: str | None, exit_code: int) -> 
     if field == "ephemeralContainers":
         return False
     container: Object = next((candidate for candidate in spec.get(field) or () if candidate["name"] == name), {})
-    return can_restart_all(spec) or should_restart(container, exit_code, spec.get("restartPolicy", "Always"))
+    return may_leave_terminated(spec, container, exit_code)
 
 
 def _validate_users(statuses: list[Object], path: str, spec: Object) -> Causes:

@@ -168,6 +168,15 @@ def test_the_main_container_waits_for_all_init_containers_again(kube: LocalClust
     ]
 
 
+def test_with_on_failure_no_status_shows_an_init_container_that_runs_again(kube: LocalCluster):
+    start(kube, restartPolicy="OnFailure", initContainers=[shell("setup", "sleep 10")])
+    kube.node("node-0").reboot()
+    kube.advance(5)
+    assert summarize(kube) == ("Running", {"setup": ("Completed", 0), "main": ("Unknown", 0)})
+    kube.advance(10)
+    assert summarize(kube) == ("Running", {"setup": ("Completed", 1), "main": ("running", 1)})
+
+
 @pytest.mark.integration
 def test_snapshots_keep_the_boot(kube: LocalCluster):
     start(kube)

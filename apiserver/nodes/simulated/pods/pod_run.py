@@ -103,6 +103,7 @@ class PodRun:
         self._tasks: set[asyncio.Task[None]] = set()  # the actions whose requests are in flight
         self._is_closed = False
         self._is_held = False  # whether the next step waits for the StateGate
+        self._skips_gate = False  # whether the next step reports a reboot, which waits for no client
         self._status = StatusWriter(context.client, context.clock, pod, context.requests)
         if self.state_machine.is_over:
             return
@@ -127,6 +128,7 @@ class PodRun:
         self._setup.restore(statuses)
         self._runtime.restore(pod, statuses)
         if is_lost:
+            self._skips_gate = True
             self._runtime.lose_sandbox(self._timers.now_s)
             self._setup.admit(pod)  # The volumes are mounted again, and their sources may be gone.
         self._runtime.report(self._timers.now_s)
@@ -178,7 +180,9 @@ class PodRun:
         if self._is_closed:
             return
         gate = self._context.gate
-        if gate is not None:
+        if self._skips_gate:
+            self._skips_gate = False
+        elif gate is not None:
             self._is_held = not self._is_status_stored or gate("pod", self.state_machine.pod, self.settle)
             if self._is_held:
                 return

@@ -85,6 +85,15 @@ def test_a_pod_is_not_ready_between_its_sandboxes(kube: LocalCluster):
     assert changed == {"PodReadyToStartContainers", "Ready", "ContainersReady"}
 
 
+@pytest.mark.parametrize("delays", integration_after(1, ["realistic", "observed"]))
+def test_no_pod_is_ready_when_the_call_returns(delays: str):
+    with LocalCluster(time="manual", delays=delays) as kube:
+        start(kube)
+        kube.node("node-0").reboot()
+        assert summarize(kube) == ("Running", {"main": ("Unknown", 0)})
+        assert not is_condition_true(kube.get("pod/web"), "Ready")
+
+
 def test_the_restart_policy_decides_what_runs_again(kube: LocalCluster):
     sidecar = shell("proxy", restartPolicy="Always")
     start(kube, "never", restartPolicy="Never", initContainers=[sidecar])

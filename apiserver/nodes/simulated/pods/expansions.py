@@ -24,6 +24,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.errors import ORDINARY_ERRORS
+from apiserver.nodes.pods import list_used_volumes
 from apiserver.nodes.simulated.pods.attachments import find_users
 from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true, parse_quantity
@@ -131,16 +132,10 @@ class VolumeExpansions:
 
 
 def _has_mounted(pod: api.Pod, claim: api.PersistentVolumeClaim) -> bool:
-    """Returns whether a pod has mounted a PVC of its namespace. A kubelet skips a volume that no container uses."""
+    """Returns whether a pod has mounted a PVC of its namespace."""
     if is_finished(pod) or not is_condition_true(pod, "PodReadyToStartContainers"):
         return False
-    used: set[str] = set()
-    for container in (*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]):
-        used.update(mount["name"] for mount in container.get("volumeMounts") or ())
-        used.update(device["name"] for device in container.get("volumeDevices") or ())
-    names = [
-        pvc_name_of(volume, pod["metadata"]["name"]) for volume in pod["spec"]["volumes"] if volume["name"] in used
-    ]
+    names = [pvc_name_of(volume, pod["metadata"]["name"]) for volume in list_used_volumes(pod)]
     return claim["metadata"]["name"] in names
 
 

@@ -1,11 +1,13 @@
 """The cases of the benchmarks. A new case also needs its two marker lines in benchmarks/README.md."""
 
 from benchmarks.cases import (
+    catch_up,
     fleet,
     growth_apiserver,
     growth_store,
     kubernetes,
     large_store,
+    lists,
     memory,
     namespaces,
     ordinary,
@@ -21,10 +23,12 @@ from benchmarks.cases import (
 CASES = (
     ordinary.CASE,
     watchers.CASE,
+    catch_up.CASE,
     replication.CASE,
     memory.CASE,
     large_store.CASE,
     *kubernetes.CASES,
+    lists.CASE,
     fleet.CASE,
     tail.CASE,
     simulate.CASE,

@@ -179,7 +179,7 @@ def _build_status(system_pod: SystemPod, pod: api.Pod, node: Object) -> api.PodS
         {"hostIP": addresses[0], "podIP": addresses[0], "podIPs": [{"ip": addresses[0]}]} if addresses else {}
     )
     now = format_time(unpatched.time())
-    conditions = build_pod_conditions(pod, "Running", now, has_sandbox=True, uninitialized=(), unready=unready)
+    conditions = build_pod_conditions(pod, "Running", now, uninitialized=(), unready=unready)
     return {
         "phase": "Running",
         "startTime": created,

@@ -28,6 +28,9 @@ CHANGES: dict[str, int] = {
     "DeviceTaintEffectNone": 35,  # device taints accept the effect None
     "ZeroValuesOnlyRequired": 36,  # a missing maxReplicas, handler or attacher is Required, not Invalid
     "ConditionStatusRequired": 37,  # a missing status of a condition is Required, not Unsupported
+    # Nodes.
+    "SandboxReportedBeforePull": 36,  # PodReadyToStartContainers is True during a pull; kubernetes/kubernetes#134660
+    "SandboxConditionSaysWhy": 37,  # while it is False, it has a reason and a message; kubernetes/kubernetes#135300
     # Tables.
     "SecretsColumnRemoved": 35,  # from the table of ServiceAccounts; only known to be newer than 1.34
     "DefinitionColumns": 37,  # the table of CRDs has their group, scope and versions

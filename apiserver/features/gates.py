@@ -394,7 +394,9 @@ GATES: dict[str, Gate] = {
     "ExtendWebSocketsToKubelet": Gate({"1.36": BETA}, requires="NodeDeclaredFeatures"),
     "ExternalServiceAccountTokenSigner": Gate({"1.34": BETA, "1.36": GA_LOCKED}),
     "GangScheduling": Gate({"1.35": ALPHA, "1.37": NO_GATE_OFF}, requires="GenericWorkload"),
-    "GitRepoVolumeDriver": Gate({"1.34": DEPRECATED_OFF, "1.36": DEPRECATED_LOCKED_OFF}),
+    "GitRepoVolumeDriver": Gate(
+        {"1.34": DEPRECATED_OFF, "1.36": DEPRECATED_LOCKED_OFF}, rules="A simulated pod with a gitRepo volume starts."
+    ),
     "GracefulNodeShutdown": Gate({"1.34": BETA}),
     "GracefulNodeShutdownBasedOnPodPriority": Gate({"1.34": BETA}, requires="GracefulNodeShutdown"),
     "HonorPVReclaimPolicy": Gate({"1.34": GA_LOCKED, "1.36": NO_GATE_ON}),

@@ -14,6 +14,7 @@ environment         the environment variables of a container
 variable_references the expansion of `$(NAME)`, and its limit
 pod_fields          the downward API
 volume_files        the contents of ConfigMap, Secret, downward API and projected volumes; PVC lookup
+pod_certificates    requests and renews the certificates of projected volumes
 atomic_writer       writes those contents to a directory atomically
 hosts               the host name and the /etc/hosts of a pod
 
@@ -45,11 +46,13 @@ from apiserver.nodes.pods.variable_references import (
 )
 from apiserver.nodes.pods.volume_files import (
     FILE_KINDS,
+    CertificateSources,
     File,
     Files,
     Sources,
     VolumeError,
     build_files,
+    check_git_repo,
     find_bound_volume,
     mount_failure,
 )

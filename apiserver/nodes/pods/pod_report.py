@@ -79,7 +79,7 @@ def build_status(
             pod,
             outcome,
             now,
-            has_sandbox=machine.sandbox is not None and not machine.is_over,
+            sandbox=_sandbox_condition(machine),
             uninitialized=[]
             if _is_initialized(machine) or outcome == "Succeeded"
             else _unready_names(machine, "init", "sidecar"),
@@ -116,6 +116,15 @@ def phase_of(machine: PodStateMachine) -> str:
         return "Succeeded" if all_succeeded and not machine.reason else "Failed"
     has_run = all(tracker.has_run for tracker in machine.of_role("main"))
     return "Running" if _is_initialized(machine) and has_run else "Pending"
+
+
+def _sandbox_condition(machine: PodStateMachine) -> ConditionStatus:
+    if machine.sandbox is not None and not machine.is_over:
+        return ConditionStatus("True")
+    if not is_enabled("SandboxConditionSaysWhy"):
+        return ConditionStatus("False")
+    message = "pod sandbox is not ready" if machine.sandboxes else "no pod sandbox exists"
+    return ConditionStatus("False", "PodSandboxNotReady", message)
 
 
 def _phase_for_conditions(machine: PodStateMachine, phase: str) -> str:

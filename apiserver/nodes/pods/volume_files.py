@@ -9,21 +9,25 @@ from base64 import b64decode
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple, cast
 
 from apiserver.client import Client, Informer, InformerFactory, ObjectT, TimerClock
 from apiserver.client.resources import name_selector
 from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusError, ignoring
+from apiserver.features import is_enabled
 from apiserver.nodes.pods.container_fields import list_containers
 from apiserver.nodes.pods.environment import Find
+from apiserver.nodes.pods.pod_certificates import Credential, PodCertificates
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.objects import api
+from apiserver.objects.meta.selectors import label_selector_of
 from apiserver.objects.placement.volumes import is_prebound_to, pvc_name_of
 
 FILE_KINDS: Final = ("configMap", "secret", "downwardAPI", "projected")
 DEFAULT_MODE = 0o644
+_BETA_TRUST_BUNDLES = cast("api.Resource[api.ClusterTrustBundle]", "certificates.k8s.io/v1beta1/clustertrustbundles")
 
 
 class Sources:
@@ -37,12 +41,16 @@ class Sources:
         self._client = client
         self._informers = InformerFactory(client, clock)
         self._users: dict[Informer[Any], dict[str, Callable[[], object]]] = {}
+        self._bundle_resource: api.Resource[api.ClusterTrustBundle] | None = None
+        self._credential_users: dict[str, tuple[str, Callable[[], object]]] = {}  # each with the UID of its pod
+        self.certificates = PodCertificates(client, clock, self._informers, self._on_credential_change)
 
     async def __aenter__(self) -> Sources:
         self._informers.start()
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        await self.certificates.close()
         await self._informers.stop()
 
     async def find(self, resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
@@ -60,6 +68,36 @@ class Sources:
         Calls `on_change` after each later change, until `unregister_pod` is called with the pod's `uid`.
         """
         informer = self._informers.informer(resource, namespace=namespace, field_selector=name_selector(name))
+        await self._watch(uid, on_change, informer)
+        return informer.get(name, namespace)
+
+    async def list_trust_bundles(
+        self, uid: str, on_change: Callable[[], object] | None
+    ) -> list[api.ClusterTrustBundle]:
+        """Returns all ClusterTrustBundles. With `on_change`, it watches them as `get_and_watch` does."""
+        if self._bundle_resource is None:  # Before 1.37, they are served as v1beta1 or not at all.
+            for resource in (api.CLUSTER_TRUST_BUNDLES, _BETA_TRUST_BUNDLES):
+                with ignoring("NotFound"):
+                    await self._client.list_all(resource)
+                    self._bundle_resource = resource
+                    break
+            else:
+                raise VolumeError("the API server does not serve ClusterTrustBundles")
+        if on_change is not None:
+            await self._watch(uid, on_change, self._informers.informer(self._bundle_resource))
+        bundles, _ = await self._client.list_all(self._bundle_resource)  # The cache of the watch may lag.
+        return bundles
+
+    def watch_credentials(self, uid: str, on_change: Callable[[], object], pod_uid: str) -> None:
+        """Calls `on_change` whenever the pod gets a new credential, until `unregister_pod` is called with `uid`."""
+        self._credential_users[uid] = pod_uid, on_change
+
+    def _on_credential_change(self, changed_uid: str) -> None:
+        for pod_uid, on_change in list(self._credential_users.values()):
+            if pod_uid == changed_uid:
+                on_change()
+
+    async def _watch(self, uid: str, on_change: Callable[[], object], informer: Informer[Any]) -> None:
         users = self._users.get(informer)
         if users is None:
             users = self._users[informer] = {}
@@ -68,10 +106,10 @@ class Sources:
         users.setdefault(uid, lambda: None)
         await informer.synced()
         users[uid] = on_change
-        return informer.get(name, namespace)
 
     def unregister_pod(self, uid: str) -> None:
         """Stops the watches that only this pod needs."""
+        self._credential_users.pop(uid, None)
         for informer, users in list(self._users.items()):
             users.pop(uid, None)
             if not users:
@@ -82,6 +120,25 @@ class Sources:
 def _call_all(callbacks: Mapping[str, Callable[[], object]], _: object) -> None:
     for callback in list(callbacks.values()):
         callback()
+
+
+class CertificateSources(NamedTuple):
+    """Provides the clusterTrustBundle and podCertificate sources of projected volumes.
+
+    With `on_change`, it watches what it has provided, until `sources.unregister_pod` is called with `uid`.
+    """
+
+    sources: Sources
+    uid: str = ""
+    on_change: Callable[[], object] | None = None
+
+    async def list_bundles(self) -> list[api.ClusterTrustBundle]:
+        return await self.sources.list_trust_bundles(self.uid, self.on_change)
+
+    def find_credential(self, pod: api.Pod, volume_name: str, index: int) -> Credential:
+        if self.on_change is not None:
+            self.sources.watch_credentials(self.uid, self.on_change, pod["metadata"]["uid"])
+        return self.sources.certificates.find(pod["metadata"]["uid"], volume_name, index)
 
 
 class File(NamedTuple):
@@ -138,13 +195,30 @@ def mount_failure(volume: api.Volume, error: Exception) -> RuntimeFailure:
     return RuntimeFailure("FailedMount", f'MountVolume.SetUp failed for volume "{volume["name"]}" : {cause}')
 
 
-async def build_files(downward: DownwardApiSource, volume: api.Volume, find: Find, issue: IssueToken) -> Files:
+def check_git_repo() -> None:
+    """Raises VolumeError if kubelets do not mount gitRepo volumes, which the API still accepts."""
+    if not is_enabled("GitRepoVolumeDriver"):
+        advice = "if necessary, it may be re-enabled by enabling the feature-gate `GitRepoVolumeDriver`"
+        raise VolumeError(f"git-repo volume plugin has been disabled; {advice}")
+
+
+async def build_files(
+    downward: DownwardApiSource, volume: api.Volume, find: Find, issue: IssueToken, certificates: CertificateSources
+) -> Files:
     """Returns the files of a volume by path. Raises VolumeError."""
     namespace = downward.pod["metadata"]["namespace"]
     if "projected" in volume:
         files: Files = {}
-        for source in volume["projected"].get("sources") or ():
-            files |= await _projected_files(downward, source, _default_mode(volume["projected"]), find, issue)
+        mode = _default_mode(volume["projected"])
+        for index, source in enumerate(volume["projected"].get("sources") or ()):
+            if "clusterTrustBundle" in source:
+                anchors = _select_anchors(source["clusterTrustBundle"], await certificates.list_bundles())
+                files[source["clusterTrustBundle"]["path"]] = File(anchors, mode)
+            elif "podCertificate" in source:
+                credential = certificates.find_credential(downward.pod, volume["name"], index)
+                files |= _credential_files(source["podCertificate"], credential, mode)
+            else:
+                files |= await _projected_files(downward, source, mode, find, issue)
         return files
     if "configMap" in volume:
         config_map = volume["configMap"]
@@ -185,6 +259,37 @@ async def _projected_files(
     if kind == "secret":
         return await _secret_files(namespace, source["secret"].get("name") or "", source["secret"], mode, find)
     raise VolumeError(f"the source {kind} is not supported")
+
+
+def _select_anchors(source: api.ClusterTrustBundleProjection, bundles: list[api.ClusterTrustBundle]) -> bytes:
+    """Returns the distinct certificates of the selected bundles. Upstream: pkg/kubelet/clustertrustbundle."""
+    from apiserver.objects.kinds.certificates import x509  # noqa: PLC0415 - cryptography is slow to load
+
+    if "name" in source:
+        selected = [bundle for bundle in bundles if bundle["metadata"]["name"] == source["name"]]
+        problem = (
+            f'while getting ClusterTrustBundle: clustertrustbundle.certificates.k8s.io "{source["name"]}" not found'
+        )
+    else:
+        selector = label_selector_of(source.get("labelSelector"))  # Without one, no bundle matches.
+        of_signer = [bundle for bundle in bundles if bundle["spec"].get("signerName") == source.get("signerName")]
+        selected = [bundle for bundle in of_signer if selector.matches(bundle["metadata"].get("labels"))]
+        problem = "combination of signerName and labelSelector matched zero ClusterTrustBundles"
+    if not selected and not source.get("optional"):
+        raise VolumeError(problem)
+    anchors = {block.content for bundle in selected for block in x509.pem_blocks(bundle["spec"]["trustBundle"])}
+    return x509.encode_certificates(sorted(anchors))  # A kubelet shuffles them.
+
+
+def _credential_files(source: api.PodCertificateProjection, credential: Credential, mode: int) -> Files:
+    if credential.problem:
+        raise VolumeError(credential.problem)
+    contents = (
+        (source.get("credentialBundlePath"), credential.key + credential.chain),
+        (source.get("keyPath"), credential.key),
+        (source.get("certificateChainPath"), credential.chain),
+    )
+    return {path: File(content, mode) for path, content in contents if path}
 
 
 async def _config_map_files(namespace: str, source: _ConfigMapSource, mode: int, find: Find) -> Files:

@@ -116,14 +116,15 @@ def build_pod_conditions(
     phase: str,
     now: str,
     *,
-    has_sandbox: bool,
+    sandbox: ConditionStatus = ConditionStatus("True"),
     uninitialized: Sequence[str],
     unready: Sequence[str],
     others: Mapping[str, ConditionStatus] = {},
 ) -> list[api.PodCondition]:
     """Builds the pod's conditions at the timestamp `now`.
 
-    `uninitialized` and `unready` are container names in spec order. `others` are further conditions, by type.
+    `uninitialized` and `unready` are container names in spec order. `sandbox` is PodReadyToStartContainers, and
+    `others` are further conditions, by type.
     """
     is_terminal = phase in _TERMINAL
     initialized = ConditionStatus("True", "PodCompleted" if phase == "Succeeded" else "")
@@ -139,7 +140,7 @@ def build_pod_conditions(
     first = ("DisruptionTarget", *RESIZE_CONDITIONS)  # the kubelet's order
     conditions = {
         **{type: others[type] for type in first if type in others},
-        "PodReadyToStartContainers": ConditionStatus(str(has_sandbox)),
+        "PodReadyToStartContainers": sandbox,
         "Initialized": initialized,
         "Ready": readiness_of(pod) if containers_ready.status == "True" else containers_ready,
         "ContainersReady": containers_ready,
@@ -148,6 +149,17 @@ def build_pod_conditions(
     }
     generation = pod["metadata"].get("generation", 1)
     return [_condition(type, readiness, now, generation) for type, readiness in conditions.items()]
+
+
+def with_ready_sandbox(status: api.PodStatus, pod: api.Pod, now: str) -> api.PodStatus:
+    """Returns the status with a true PodReadyToStartContainers, and without the address. Upstream: OnPodSandboxReady."""
+    ready = _condition("PodReadyToStartContainers", ConditionStatus("True"), now, pod["metadata"].get("generation", 1))
+    conditions = list(status.get("conditions") or ())
+    for index, condition in enumerate(conditions):
+        if condition["type"] == ready["type"] and condition["status"] != "True":
+            conditions[index] = ready
+            return {**status, "conditions": conditions}
+    return status
 
 
 def preserve_transition_times(status: api.PodStatus | api.NodeStatus, before: api.PodStatus | api.NodeStatus) -> None:

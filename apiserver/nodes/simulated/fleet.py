@@ -387,6 +387,7 @@ class Fleet:
             for pod in self._pods_on(name):
                 if node is None:
                     self._runs.stop(pod)
+                    self._sources.certificates.forget(pod["metadata"]["uid"])
                 else:
                     self._pod_changed(pod)
                     if not is_finished(pod):
@@ -499,8 +500,11 @@ class Fleet:
             node.pods.mark_reusable(uid)
             self._sizes.remove(pod)
             self._attachments.release(pod)
-        elif address and not pod["spec"].get("hostNetwork"):
-            node.pods.record(uid, address)
+            self._sources.certificates.forget(uid)
+        else:
+            if address and not pod["spec"].get("hostNetwork"):
+                node.pods.record(uid, address)
+            self._sources.certificates.track(pod)
         if not self._inputs.is_adopting(pod):
             self._runs.update(pod, node, old)
 
@@ -516,6 +520,7 @@ class Fleet:
         self.rules.on_pod_ended(pod)
         self._runs.remove(pod)
         self._inputs.remove(pod)
+        self._sources.certificates.forget(pod["metadata"]["uid"])
         self._sizes.remove(pod)
         self._attachments.release(pod)
         node = self._nodes.find_present(pod["spec"].get("nodeName") or "")

@@ -21,11 +21,13 @@ from apiserver.client import Client, ObjectT, TimerClock, TimerHandle
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.nodes.pods import (
     FILE_KINDS,
+    CertificateSources,
     DownwardApiSource,
     Files,
     Sources,
     VolumeError,
     build_files,
+    check_git_repo,
     find_bound_volume,
     list_used_volumes,
     mount_failure,
@@ -108,6 +110,8 @@ class Volumes:
 
     async def mount(self, downward: DownwardApiSource) -> None:
         """Creates the volumes that containers use. Raises RuntimeFailure with the message for the kubelet's event."""
+        self._uid = downward.pod["metadata"]["uid"]
+        self._sources.certificates.track(downward.pod)
         for volume in list_used_volumes(downward.pod):
             if volume["name"] in self:
                 continue  # An ephemeral container must not wait for a ConfigMap that was deleted after the pod's start.
@@ -174,7 +178,8 @@ class Volumes:
                     )
 
     def close(self) -> None:
-        """Stops the object watches and the token renewal."""
+        """Stops the object watches, and the renewal of tokens and certificates."""
+        self._sources.certificates.forget(self._uid)
         self._sources.unregister_pod(self._uid)
         if self._renewal is not None:
             self._renewal.cancel()
@@ -193,7 +198,6 @@ class Volumes:
         group = (downward.pod["spec"].get("securityContext") or {}).get("fsGroup")
         path.mkdir(parents=True, exist_ok=True)
         if _has_files(volume):
-            self._uid = downward.pod["metadata"]["uid"]
             self.updated.add(volume["name"])
 
             async def find(resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
@@ -203,7 +207,8 @@ class Volumes:
                 return await self._token(downward.pod, source)
 
             has_group = group is not None and await self._runtime.set_group(str(path), group)
-            files = await build_files(downward, volume, find, issue)
+            certificates = CertificateSources(self._sources, self._uid, self._on_change)
+            files = await build_files(downward, volume, find, issue, certificates)
             if group is not None:
                 files = _make_group_readable(files, world_readable=not has_group)
             write_files(path, files)
@@ -218,6 +223,8 @@ class Volumes:
                 self._memory_options[volume["name"]] = options = f"size={size},{ownership}"
                 await self._runtime.mount_memory(str(path), options)
         elif "image" not in volume:
+            if "gitRepo" in volume:
+                check_git_repo()
             kind = next((kind for kind in volume if kind != "name"), "")
             raise VolumeError(f"volumes of type {kind} are not supported")
         return path

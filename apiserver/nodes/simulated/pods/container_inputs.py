@@ -22,7 +22,7 @@ from weakref import WeakValueDictionary
 
 from apiserver.client import Informer, InformerFactory, ObjectT, ServerUnreachableError, key_of
 from apiserver.errors import ORDINARY_ERRORS, StatusError
-from apiserver.nodes.pods import DownwardApiSource, Sources
+from apiserver.nodes.pods import CertificateSources, DownwardApiSource, Sources
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated import shell
 from apiserver.nodes.simulated.containers.command_outcomes import (
@@ -226,7 +226,8 @@ class ContainerInputs:
 
         earlier = run.volumes
         run.volumes, run.has_stale_files = earlier or {}, False
-        volumes = await read_volumes(run.downward, run.container, find, earlier)
+        certificates = CertificateSources(self._sources, run.watch_key, partial(self._files_changed, run))
+        volumes = await read_volumes(run.downward, run.container, find, certificates, earlier)
         if run.volumes is None:  # The container has exited meanwhile.
             self._sources.unregister_pod(run.watch_key)
         else:
@@ -384,7 +385,9 @@ class ContainerInputs:
         with suppress(StatusError, ServerUnreachableError):  # The files stay unknown.
             # Without a record of the start, a mount with a subPath is unknown, because it keeps its first content.
             earlier = (run.volumes if run is not None else None) or {}
-            volumes = await read_volumes(downward, container, self._sources.find, earlier)
+            volumes = await read_volumes(
+                downward, container, self._sources.find, CertificateSources(self._sources), earlier
+            )
             inputs = inputs._replace(files=((0.0, place_files(pod, container, volumes)), (EXEC_KNOWN_S, None)))
         environment = environment_of(pod, container, self._steady.to_wall_s(self._steady.now_s()), inputs, command)
         texts = [*command, *(text for _, text in (shell.value_at(inputs.files, 0.0) or shell.Files()).texts)]

@@ -6,7 +6,7 @@ import posixpath
 import stat
 import sys
 
-from apiserver.nodes.pods import FILE_KINDS, DownwardApiSource, File, Find, VolumeError, build_files
+from apiserver.nodes.pods import FILE_KINDS, CertificateSources, DownwardApiSource, File, Find, VolumeError, build_files
 from apiserver.nodes.simulated.shell import UNKNOWN, Files
 from apiserver.objects import api
 
@@ -32,7 +32,11 @@ def list_file_mounts(pod: api.Pod, container: api.Container) -> list[tuple[api.V
 
 
 async def read_volumes(
-    downward: DownwardApiSource, container: api.Container, find: Find, earlier: Volumes | None
+    downward: DownwardApiSource,
+    container: api.Container,
+    find: Find,
+    certificates: CertificateSources,
+    earlier: Volumes | None,
 ) -> Volumes:
     """Reads the container's mounts. `earlier` is the last result for the same run of the container, or None.
 
@@ -49,7 +53,7 @@ async def read_volumes(
         files = (earlier or {}).get(mount["mountPath"])
         if earlier is None or not mount.get("subPath"):
             try:
-                built = await build_files(downward, volume, find, issue_token)
+                built = await build_files(downward, volume, find, issue_token, certificates)
                 files = {
                     path: file if len(file.content) <= MAX_FILE_BYTES else File(b"\0") for path, file in built.items()
                 }
@@ -76,7 +80,8 @@ def place_files(pod: api.Pod, container: api.Container, volumes: Volumes) -> Fil
         if sub_path == "." and not inner_mounts:
             directories.append(f"{root}/")
         sources = (volume.get("projected") or {}).get("sources") or ()
-        has_secrets = has_secrets or "secret" in volume or any("secret" in source for source in sources)
+        projects_secrets = any("secret" in source or "podCertificate" in source for source in sources)
+        has_secrets = has_secrets or "secret" in volume or projects_secrets
         for name, file in volumes[mount["mountPath"]].items():
             relative_path = posixpath.relpath(f"/{name}", f"/{sub_path}")
             path = _absolute(f"{root}/{relative_path}")

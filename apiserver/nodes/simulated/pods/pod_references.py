@@ -13,12 +13,14 @@ from apiserver.client import Client, ObjectT
 from apiserver.errors import ServerUnreachableError, StatusError, not_found
 from apiserver.nodes.pods import (
     FILE_KINDS,
+    CertificateSources,
     DownwardApiSource,
     Find,
     Sources,
     VolumeError,
     build_environment,
     build_files,
+    check_git_repo,
     expand_sub_path,
     find_bound_volume,
     list_used_volumes,
@@ -124,8 +126,11 @@ class PodReferenceChecker:
                         exclusive[f"{claim['namespace']}/{claim['name']}"] = bound["metadata"]["name"]
                 elif "csi" in volume:
                     await _check_inline_driver(volume, find)
+                elif "gitRepo" in volume:
+                    check_git_repo()
                 else:
-                    await build_files(_downward_source(pod), volume, find, issue)
+                    certificates = CertificateSources(self._sources, pod["metadata"]["uid"], on_change)
+                    await build_files(_downward_source(pod), volume, find, issue, certificates)
             except (VolumeError, StatusError, ServerUnreachableError) as error:
                 raise mount_failure(volume, error) from error
         return exclusive
@@ -177,7 +182,7 @@ def _stub_file_key_ref(variable: api.EnvVar) -> api.EnvVar:
 def _is_checked(volume: api.Volume) -> bool:
     if volume["name"].startswith(TOKEN_VOLUME_PREFIX):
         return False
-    return any(kind in volume for kind in (*FILE_KINDS, *PVC_SOURCES, "csi"))
+    return any(kind in volume for kind in (*FILE_KINDS, *PVC_SOURCES, "csi", "gitRepo"))
 
 
 async def _check_inline_driver(volume: api.Volume, find: Find) -> None:

@@ -27,6 +27,7 @@ from typing import Final
 
 from apiserver.client import ServerUnreachableError
 from apiserver.errors import ORDINARY_ERRORS, StatusError
+from apiserver.features import is_enabled
 from apiserver.nodes.pods import (
     ActionFailure,
     DownwardApiSource,
@@ -41,7 +42,7 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.pods.container_fields import STATUS_FIELDS
 from apiserver.nodes.reports.assumptions import Outcome
-from apiserver.nodes.reports.pod_conditions import preserve_timestamps
+from apiserver.nodes.reports.pod_conditions import preserve_timestamps, with_ready_sandbox
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.containers.behaviors import Behavior
 from apiserver.nodes.simulated.containers.command_outcomes import environment_of, expand_command
@@ -110,7 +111,7 @@ class PodRun:
         has_sandbox = is_condition_true(pod, "PodReadyToStartContainers")
         if node.reboots and self._has_lost_sandbox(has_reported_sandbox=has_sandbox):
             self._restore(pod, is_lost=True)
-        elif has_sandbox:
+        elif has_sandbox and not _has_only_announced_sandbox(pod["status"]):
             self._restore(pod, is_lost=False)
         else:
             self._setup.admit(pod)
@@ -459,8 +460,16 @@ class PodRun:
             return written
         if self.state_machine.eviction_message and not self.state_machine.is_over:
             return written  # A kubelet reports an eviction only when the containers have stopped.
-        if self._is_status_frozen or self._has_hidden_init_container:
+        if self._has_hidden_init_container:
             return written
+        if self._is_status_frozen:
+            if is_enabled("SandboxReportedBeforePull"):
+                now = _write_time(self._context.steady, self._timers.now_s)
+                return with_ready_sandbox(written, self.state_machine.pod, now)
+            return written
+        is_set_up_again = not self.state_machine.sandboxes and not self.state_machine.is_terminating
+        if is_set_up_again and _has_only_announced_sandbox(written):
+            return written  # For clients, the sandbox of the earlier run still exists.
         host = HostInfo(self._pod.node.address, RUNTIME)
         status = build_status(self.state_machine, host, self._timers.now_s, partial(_write_time, self._context.steady))
         self._setup.add_device_health(status)
@@ -525,12 +534,19 @@ class PodRun:
     def _is_status_frozen(self) -> bool:
         """Whether a slow pull keeps the status as it is.
 
-        A kubelet writes the status before it starts containers, and not again until it has handled them all. So neither a
-        new sandbox shows, nor a container that it has just started. But an ephemeral container has yet to get its status.
+        A kubelet writes the status before it starts containers, and not again until it has handled them all. So neither the
+        pod's address shows, nor a container that it has just started. But an ephemeral container has yet to get its status.
         """
         if self._images.slow_pull is None or not self._pod.shows_every_state:
             return False
         return self.state_machine.trackers[self._images.slow_pull.action.name].role != "ephemeral"
+
+
+def _has_only_announced_sandbox(status: api.PodStatus) -> bool:
+    """Returns whether the status is from the pod's first pull. It lacks the address and the devices that a restore needs."""
+    if status.get("phase") != "Pending" or status.get("podIP"):
+        return False
+    return is_condition_true({"status": status}, "PodReadyToStartContainers")
 
 
 def _read_time(steady: SteadyTime, timestamp: str) -> float:

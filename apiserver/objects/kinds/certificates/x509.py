@@ -1,4 +1,4 @@
-"""Parses the PEM blocks, X.509 certificates and PKCS #10 requests that API objects contain.
+"""Parses and creates the PEM blocks, X.509 certificates and PKCS #10 requests that API objects contain.
 
 Import this module lazily: it loads `cryptography`, which takes longer than loading all kinds.
 
@@ -8,17 +8,21 @@ Upstream: Go's encoding/pem, crypto/x509 and crypto/tls.
 from __future__ import annotations
 
 import re
-from base64 import b64decode
+from base64 import b64decode, b64encode
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-from cryptography.hazmat.primitives.serialization import load_der_private_key
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_der_private_key
 from cryptography.x509 import (
     BasicConstraints,
     Certificate,
     CertificateSigningRequest,
+    CertificateSigningRequestBuilder,
     ExtensionNotFound,
+    Name,
     load_der_x509_certificate,
     load_der_x509_csr,
 )
@@ -44,6 +48,34 @@ def pem_blocks(pem: str) -> list[PemBlock]:
         except ValueError:
             continue
     return blocks
+
+
+def encode_certificates(certificates: Iterable[bytes]) -> bytes:
+    """Returns DER certificates as PEM blocks."""
+    lines = []
+    for certificate in certificates:
+        encoded = b64encode(certificate).decode()
+        lines.append(f"-----BEGIN {CERTIFICATE}-----\n")
+        lines += [f"{encoded[start : start + 64]}\n" for start in range(0, len(encoded), 64)]
+        lines.append(f"-----END {CERTIFICATE}-----\n")
+    return "".join(lines).encode()
+
+
+def generate_stub_request(kind: str) -> tuple[bytes, bytes]:
+    """Returns a new private key in PEM, and a PKCS #10 request in DER that has nothing but its public key.
+
+    `kind` is the keyType of a podCertificate projection, such as "ECDSAP256".
+    """
+    key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
+    if kind == "ED25519":
+        key = ed25519.Ed25519PrivateKey.generate()
+    elif kind.startswith("RSA"):
+        key = rsa.generate_private_key(65537, int(kind.removeprefix("RSA")))
+    else:
+        curves = {"ECDSAP256": ec.SECP256R1(), "ECDSAP384": ec.SECP384R1(), "ECDSAP521": ec.SECP521R1()}
+        key = ec.generate_private_key(curves[kind])
+    request = CertificateSigningRequestBuilder(Name([])).sign(key, None if kind == "ED25519" else SHA256())
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()), request.public_bytes(Encoding.DER)
 
 
 def parse_der_certificate(content: bytes) -> Certificate | None:

@@ -17,6 +17,7 @@ from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusErro
 from apiserver.nodes.pods import (
     CONFIG_ERROR,
     FILE_KINDS,
+    CertificateSources,
     DownwardApiSource,
     Sources,
     VolumeError,
@@ -134,7 +135,8 @@ class PodVolumes:
             downward, metadata = self._downward, self._downward.pod["metadata"]
             if pod := await self._find(api.PODS, metadata["namespace"], metadata["name"]):
                 downward = downward._replace(pod={**downward.pod, "metadata": pod["metadata"]})
-            files = await build_files(downward, volume, self._find, self._issue)
+            certificates = CertificateSources(self._sources, "operator", self._is_stale.set)
+            files = await build_files(downward, volume, self._find, self._issue, certificates)
             # The files belong to this user, whereas a pod may read them as a member of their group.
             self._files[volume["name"]] = {name: file._replace(mode=file.mode | 0o400) for name, file in files.items()}
             return self._write_files(volume["name"])

@@ -98,10 +98,11 @@ def test_a_held_sidecar_keeps_the_pod_from_being_initialized(kube):
 def test_containers_start_in_the_order_of_the_spec(kube, delays):
     with kube.pods(container="main").hold():
         launch(kube, containers=[container("z", "nginx"), MAIN, container("a", "nginx")])
-        # A kubelet reports neither the first container nor the sandbox until it has handled all containers.
+        # A kubelet reports neither the first container nor the pod's address until it has handled all containers.
         first = "running" if delays == "fast" else "ContainerCreating"
         assert read_states(kube) == {"z": first, "main": "ContainerCreating", "a": "ContainerCreating"}
-        assert ("PodReadyToStartContainers" in list_true_conditions(kube)) == (delays == "fast")
+        assert ("podIP" in kube.get("pod/p")["status"]) == (delays == "fast")
+        assert "PodReadyToStartContainers" in list_true_conditions(kube)
     kube.advance(5)
     started = {each["name"]: each["state"]["running"] for each in kube.get("pod/p")["status"]["containerStatuses"]}
     assert started["z"]["startedAt"] < started["main"]["startedAt"] == started["a"]["startedAt"]

@@ -12,11 +12,13 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.config import ExtraMount
-from apiserver.errors import service_unavailable
+from apiserver.errors import ignoring, service_unavailable
 from apiserver.nodes.pods.atomic_writer import File, write_files
 from apiserver.nodes.pods.volume_files import Sources
 from apiserver.sandbox.safe_open import make_dir, set_group
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, event_messages, state_of
+from tests.helpers.signers import REFRESH_S, ROOTS, SIGNER, issue, trust_bundle
+from tests.helpers.waiting import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("default_version")
 
@@ -108,8 +110,9 @@ async def test_a_pod_waits_for_a_missing_config_map(api, client, start_kubelet, 
     [
         ({"nfs": {"server": "nas", "path": "/"}}, "volumes of type nfs are not supported"),
         (
-            {"projected": {"sources": [{"clusterTrustBundle": {"name": "ca", "path": "ca.pem"}}]}},
-            "the source clusterTrustBundle is not supported",
+            {"gitRepo": {"repository": "https://example.com/site.git"}},
+            "git-repo volume plugin has been disabled; if necessary, it may be re-enabled by enabling the feature-gate "
+            "`GitRepoVolumeDriver`",
         ),
     ],
 )
@@ -118,6 +121,43 @@ async def test_a_pod_waits_if_its_volume_is_not_supported(api, client, start_kub
     await client.create("pods", bound_pod(**volumes({"name": "data", **volume})))
     text = f'FailedMount: MountVolume.SetUp failed for volume "data" : {message}'
     await eventually(lambda: text in event_messages(api))
+
+
+async def test_trust_bundles_and_pod_certificates_are_mounted_and_follow_their_objects(
+    api, client, clock, runtime, start_kubelet, eventually
+):
+    account = {"metadata": {"name": "default", "namespace": "default"}}
+    with ignoring("AlreadyExists"):
+        await client.create("serviceaccounts", account)
+    await start_kubelet()
+    bundle_source = {"clusterTrustBundle": {"name": "roots", "optional": True, "path": "roots"}}
+    certificate_source = {
+        "podCertificate": {"signerName": SIGNER, "keyType": "ED25519", "certificateChainPath": "chain"}
+    }
+    volume = {"name": "tls", "projected": {"sources": [bundle_source, certificate_source]}}
+    await client.create("pods", bound_pod(**volumes(volume)))
+
+    async def sign() -> str:
+        requests_resource = "certificates.k8s.io/v1/podcertificaterequests"
+        async with asyncio.timeout(WAIT_S):
+            while True:
+                requests, _ = await client.list_all(requests_resource)
+                for request in requests:
+                    if not request.get("status"):
+                        status = issue(request, clock.now_s())
+                        await client.update_status(requests_resource, {**request, "status": status})
+                        return status["certificateChain"]
+                await asyncio.sleep(0)
+
+    first = await sign()
+    await eventually(lambda: "running" in state_of(api), step_s=0.1)
+    directory = mounted(runtime)["/tls"]
+    assert contents(directory) == {"roots": "", "chain": first}
+    await client.create("certificates.k8s.io/v1/clustertrustbundles", trust_bundle("roots", ROOTS[0]))
+    await eventually(lambda: contents(directory)["roots"] == ROOTS[0])
+    clock.advance(REFRESH_S)
+    second = await sign()
+    await eventually(lambda: contents(directory)["chain"] == second)
 
 
 async def test_images_are_volumes_that_containers_can_only_read(api, client, runtime, start_kubelet, eventually):

@@ -5,7 +5,8 @@ Code checks a feature by name, never a version number:
     if is_enabled("HPAScaleToZero"):
         ...
 
-gates.py has the feature gates of Kubernetes. changes.py names the changes that had no gate. lifetimes.py has the
+gates.py has the feature gates of Kubernetes, and support.py says which of them are implemented.
+changes.py names the changes that had no gate. lifetimes.py has the
 admission plugins and API versions that flags accept only in some versions. removed_apis.py has the API versions that
 Kubernetes no longer serves, and beta_apis.py those that can be enabled. delays.py has the delays of Kubernetes
 that a cluster imitates on request.

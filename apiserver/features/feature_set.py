@@ -19,6 +19,7 @@ from typing import Literal, cast
 
 from apiserver.features.changes import CHANGES
 from apiserver.features.gates import GATES, Stage
+from apiserver.features.support import IMPLEMENTED, MISSING
 from kvcluster.support.configuration.go_flags import parse_bool
 from kvcluster.support.errors import ConfigError
 
@@ -64,7 +65,7 @@ class FeatureSet:
     def find_unsupported(self, served: Set[str] = frozenset()) -> list[str]:
         """Returns the gates, as "Name=value", that were set to a value that is not fully supported here.
 
-        `served` has the plural names of the served resources. A gate whose resources are served is supported.
+        `served` has the plural names of the served resources. An implemented gate also needs its resources.
         """
         names = [name for name in self.states if self._is_unsupported(name, served)]
         return [f"{name}={str(self.enabled[name]).lower()}" for name in names]
@@ -72,11 +73,15 @@ class FeatureSet:
     def _is_unsupported(self, name: str, served: Set[str]) -> bool:
         gate, is_on = GATES[name], self.enabled[name]
         is_changed = is_on != self.states[name].is_on_by_default
-        if gate.is_missing:
-            return is_on and (is_changed or name in self.overrides)
-        if gate.resources and set(gate.resources.split()) <= served:
-            return False
-        return is_changed and not (gate.can_be_enabled if is_on else gate.can_be_disabled)
+        gap = MISSING.get(name)
+        if not is_on:
+            is_absent = gap is not None and not gap.is_partial
+            return is_changed and not (gate.can_be_disabled or is_absent)
+        if gap is not None:
+            return is_changed or name in self.overrides
+        # Code that never asks for a gate has the feature in all versions, or in none.
+        is_switched = name in IMPLEMENTED and gate.can_be_disabled and set(gate.resources.split()) <= served
+        return is_changed and not is_switched
 
     def _override(self, overrides: Mapping[str, bool]) -> None:
         """Applies the values of --feature-gates. A gate's own value wins over AllAlpha and AllBeta."""

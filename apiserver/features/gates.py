@@ -1,5 +1,7 @@
 """The feature gates of Kubernetes: their stage and default in each served version, and the features that they guard.
 
+support.py says which of those features exist here.
+
 Upstream: pkg/features/kube_features.go.
 """
 
@@ -59,8 +61,6 @@ class Gate(NamedTuple):
     """
     rules: str = ""
     """A description of any other behavior that the gate enables. Its implementation calls `is_enabled`."""
-    is_missing: bool = False
-    """Whether the feature is not implemented here, although it is client-visible by default in some version."""
 
     def state_in(self, version: str) -> GateState:
         """Returns the state in a version such as "1.35"."""
@@ -75,13 +75,9 @@ class Gate(NamedTuple):
         return bool(self.resources or self.fields or self.rules)
 
     @property
-    def can_be_enabled(self) -> bool:
-        """Whether enabling the gate is supported.
-
-        A feature is implemented only if the newest version enables it by default, and its resources only as GA.
-        """
-        *_, newest = self.history.values()
-        return self.can_be_disabled and not self.resources and newest.is_on_by_default
+    def is_ever_on(self) -> bool:
+        """Whether some served version enables the gate by default."""
+        return any(state.is_on_by_default for state in self.history.values())
 
 
 GATES: dict[str, Gate] = {
@@ -118,7 +114,6 @@ GATES: dict[str, Gate] = {
         {"1.35": BETA_OFF, "1.36": BETA},
         fields="CustomResourceDefinition.status.observedGeneration "
         "CustomResourceDefinition.status.conditions.*.observedGeneration",
-        is_missing=True,
     ),
     "CrossNamespaceVolumeDataSource": Gate({"1.34": ALPHA}, rules="A PVC keeps a dataSourceRef that has a namespace."),
     "CSIServiceAccountTokenSecrets": Gate(
@@ -335,11 +330,11 @@ GATES: dict[str, Gate] = {
     "AllowParsingUserUIDFromCertAuth": Gate({"1.34": BETA}),
     "AllowServiceExternalIPs": Gate({"1.34": NO_GATE_ON, "1.36": GA}),
     "AllowServiceLBStatusOnNonLB": Gate({"1.34": DEPRECATED_LOCKED_OFF, "1.35": NO_GATE_OFF}),
-    "AllowUnsafeMalformedObjectDeletion": Gate({"1.34": ALPHA, "1.37": BETA}, is_missing=True),
+    "AllowUnsafeMalformedObjectDeletion": Gate({"1.34": ALPHA, "1.37": BETA}),
     "AnonymousAuthConfigurableEndpoints": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "AnyVolumeDataSource": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "APIResponseCompression": Gate({"1.34": BETA}),
-    "APIServerIdentity": Gate({"1.34": BETA}, is_missing=True),
+    "APIServerIdentity": Gate({"1.34": BETA}),
     "APIServerTracing": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "APIServerWebhookAuthenticationToken": Gate({"1.37": ALPHA}),
     "APIServingWithRoutine": Gate({"1.34": ALPHA}),
@@ -355,9 +350,9 @@ GATES: dict[str, Gate] = {
     "ClientsPreferCBOR": Gate({"1.34": ALPHA}),
     "CloudControllerManagerWatchBasedRoutesReconciliation": Gate({"1.35": ALPHA}),
     "CloudControllerManagerWebhook": Gate({"1.34": ALPHA}),
-    "ComponentFlagz": Gate({"1.34": ALPHA, "1.36": BETA}, is_missing=True),
+    "ComponentFlagz": Gate({"1.34": ALPHA, "1.36": BETA}),
     "ComponentSLIs": Gate({"1.34": GA_LOCKED, "1.35": NO_GATE_ON}),
-    "ComponentStatusz": Gate({"1.34": ALPHA, "1.36": BETA}, is_missing=True),
+    "ComponentStatusz": Gate({"1.34": ALPHA, "1.36": BETA}),
     "CompositePodGroup": Gate({"1.37": ALPHA}, requires="GenericWorkload TopologyAwareWorkloadScheduling"),
     "ConcurrentWatchObjectDecode": Gate({"1.34": BETA_OFF, "1.37": BETA}),
     "ConsistentListFromCache": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
@@ -439,7 +434,7 @@ GATES: dict[str, Gate] = {
     "LogarithmicScaleDown": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "LoggingAlphaOptions": Gate({"1.34": ALPHA}),
     "LoggingBetaOptions": Gate({"1.34": BETA}),
-    "ManifestBasedAdmissionControlConfig": Gate({"1.36": ALPHA, "1.37": BETA}, is_missing=True),
+    "ManifestBasedAdmissionControlConfig": Gate({"1.36": ALPHA, "1.37": BETA}),
     "MatchLabelKeysInPodAffinity": Gate({"1.34": GA_LOCKED}),
     "MatchLabelKeysInPodTopologySpreadSelectorMerge": Gate(
         {"1.34": BETA}, requires="MatchLabelKeysInPodTopologySpread"
@@ -456,7 +451,7 @@ GATES: dict[str, Gate] = {
     "NodeLifecycleConditions": Gate({"1.37": ALPHA}),
     "NodeLogQuery": Gate({"1.34": BETA_OFF, "1.36": GA_LOCKED}),
     "NodeSwap": Gate({"1.34": GA_LOCKED}),
-    "NominatedNodeNameForExpectation": Gate({"1.34": ALPHA, "1.35": BETA}, is_missing=True),
+    "NominatedNodeNameForExpectation": Gate({"1.34": ALPHA, "1.35": BETA}),
     "OpenAPIEnums": Gate({"1.34": BETA}),
     "OpportunisticBatching": Gate({"1.35": BETA}),
     "OrderedNamespaceDeletion": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
@@ -516,7 +511,7 @@ GATES: dict[str, Gate] = {
     "StatefulSetAutoDeletePVC": Gate({"1.34": GA_LOCKED, "1.35": NO_GATE_ON}),
     "StatefulSetRecreateStrategy": Gate({"1.37": ALPHA}),
     "StatefulSetSemanticRevisionComparison": Gate({"1.34": BETA}),
-    "StorageCapacityScoring": Gate({"1.34": ALPHA, "1.37": BETA}, is_missing=True),
+    "StorageCapacityScoring": Gate({"1.34": ALPHA, "1.37": BETA}),
     "StorageNamespaceIndex": Gate({"1.34": DEPRECATED_ON}),
     "StorageVersionAPI": Gate({"1.34": ALPHA}, requires="APIServerIdentity"),
     "StorageVersionHash": Gate({"1.34": BETA}),

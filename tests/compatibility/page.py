@@ -1,4 +1,4 @@
-"""Generates the tables of supported Kubernetes APIs in docs/compatibility.md.
+"""Generates the tables of supported Kubernetes APIs and feature gates in docs/compatibility.md.
 
 `python -m tests.compatibility.page` updates the page. A test compares the page with a new result.
 """
@@ -6,17 +6,19 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
 import orjson
 
+from apiserver.features.support import IMPLEMENTED, INVISIBLE, MISSING
 from tests.compatibility.options import probe_options
 from tests.compatibility.probes import NO, YES, Prober, Resource, run_server
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "compatibility.md"
-BEGIN, END = "<!-- probes: begin -->", "<!-- probes: end -->"
+BEGIN, END = "<!-- {}: begin -->", "<!-- {}: end -->"
 
 ITEM_VERBS = ("create", "get", "list", "watch", "update", "patch", "delete", "deletecollection")
 FORMATS = ("table", "metadata", "protobuf")
@@ -96,15 +98,33 @@ async def _render_options(prober: Prober) -> list[str]:
     return lines
 
 
-def read_page() -> str:
-    """The generated tables that the page contains now."""
-    return PAGE.read_text().partition(BEGIN)[2].partition(END)[0].strip()
+def render_gates() -> str:
+    """Returns the tables of the feature gates that some version enables by default."""
+    gates_by_gap: dict[str, list[str]] = {}
+    for name, gap in MISSING.items():
+        gates_by_gap.setdefault(gap.what, []).append(name)
+    lines = ["| missing gate | what is absent |", "|---|---|"]
+    lines += [f"| {_list_gates(names)} | {what} |" for what, names in gates_by_gap.items()]
+    lines += ["", "| state | gates |", "|---|---|"]
+    lines += [f"| implemented | {_list_gates(IMPLEMENTED)} |", f"| invisible to clients | {_list_gates(INVISIBLE)} |"]
+    return "\n".join(lines)
 
 
-def write_page(text: str) -> None:
-    head, _, rest = PAGE.read_text().partition(BEGIN)
-    PAGE.write_text(f"{head}{BEGIN}\n{text}\n{END}{rest.partition(END)[2]}")
+def _list_gates(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in sorted(names, key=str.lower))
+
+
+def read_page(section: str = "probes") -> str:
+    """The generated tables that a section of the page contains now."""
+    return PAGE.read_text().partition(BEGIN.format(section))[2].partition(END.format(section))[0].strip()
+
+
+def write_page(section: str, text: str) -> None:
+    begin, end = BEGIN.format(section), END.format(section)
+    head, _, rest = PAGE.read_text().partition(begin)
+    PAGE.write_text(f"{head}{begin}\n{text}\n{end}{rest.partition(end)[2]}")
 
 
 if __name__ == "__main__":
-    write_page(asyncio.run(render()))
+    write_page("probes", asyncio.run(render()))
+    write_page("gates", render_gates())

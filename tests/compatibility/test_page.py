@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from tests.compatibility.page import NO, read_page, render
+from tests.compatibility.page import NO, read_page, render, render_gates
 
 
 @pytest.mark.integration
 async def test_the_page_is_up_to_date():
     assert await render() == read_page(), "run `make compatibility` and check the changes"
+
+
+def test_the_tables_of_gates_are_up_to_date():
+    assert render_gates() == read_page("gates"), "run `make compatibility` and check the changes"
 
 
 def test_unsupported_features_have_a_reason():

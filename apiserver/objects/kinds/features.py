@@ -125,7 +125,7 @@ def _build_tree(features: FeatureSet, kind: str) -> _Tree:
     disabled = {name: gate.fields for name, gate in GATES.items() if gate.fields and not features.enabled[name]}
     disabled |= {path: path for path in _REMOVED.split()}
     tree: _Tree = {}
-    paths = [(path.split("."), gate) for gate, fields in disabled.items() for path in _expand(fields, kind)]
+    paths = [(path.split("."), gate) for gate, fields in disabled.items() for path in expand_paths(fields, kind)]
     for (*parents, field), gate in sorted(paths, reverse=True):  # a disabled field replaces its own subtree
         node = tree
         for step in parents:
@@ -134,14 +134,14 @@ def _build_tree(features: FeatureSet, kind: str) -> _Tree:
     return tree
 
 
-def _expand(paths: str, kind: str) -> Iterator[str]:
+def expand_paths(paths: str, kind: str) -> Iterator[str]:
     """Yields each place in an object of the kind where one of the paths occurs."""
     for path in paths.split():
         start, _, rest = path.partition(".")
         if start == kind:
             yield rest
         elif start in _TYPES:
-            yield from (f"{prefix}.{rest}" for prefix in _expand(_TYPES[start], kind))
+            yield from (f"{prefix}.{rest}" for prefix in expand_paths(_TYPES[start], kind))
 
 
 def _find_uses(obj: Object, tree: _Tree) -> list[_Use]:

@@ -7,6 +7,7 @@ NetworkPolicies.
 from __future__ import annotations
 
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
+from apiserver.server.admission.missing_features import MISSING_FEATURES
 
 POLICY_WARNING = "this cluster does not enforce NetworkPolicies: they have no effect"
 INGRESS_WARNING = "this cluster has no ingress controller, and no IngressClass: the Ingress has no effect"
@@ -27,5 +28,6 @@ IGNORED_OBJECTS = Plugin(
     validate=(
         PluginStep(_warnings_for_policy, (CREATE,), ("networkpolicies.networking.k8s.io",)),
         PluginStep(_warnings_for_ingress, (CREATE,), ("ingresses.networking.k8s.io",)),
+        MISSING_FEATURES,
     ),
 )

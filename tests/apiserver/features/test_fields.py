@@ -13,7 +13,7 @@ import yaml
 from apiserver.config import ApiServerConfig
 from apiserver.features import GATES, RELEASES, KubernetesVersion, find_features, using_features
 from apiserver.objects.kinds.builtin import catalog_of
-from apiserver.objects.kinds.features import _expand
+from apiserver.objects.kinds.features import expand_paths
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, Type, deep_copy
 from apiserver.server import ApiServer
@@ -118,7 +118,7 @@ def test_a_gate_needs_only_its_requirements_to_keep_its_fields(name: str):
     version = next(iter(GATES[name].history))
     with using_features(find_features(version, dict.fromkeys(with_requirements(name, version), True))):
         for resource in list_stored_resources(version):
-            if fields := {f"{resource.kind}.{path}" for path in _expand(GATES[name].fields, resource.kind)}:
+            if fields := {f"{resource.kind}.{path}" for path in expand_paths(GATES[name].fields, resource.kind)}:
                 assert fields.isdisjoint(find_dropped(resource))
 
 
@@ -156,7 +156,9 @@ async def test_the_server_stores_the_fields_of_every_gate(version: KubernetesVer
     lost = []
     for name in find_features(version).states:
         for field in GATES[name].fields.split():
-            places = [(each, path) for each in list_stored_resources(version) for path in _expand(field, each.kind)]
+            places = [
+                (each, path) for each in list_stored_resources(version) for path in expand_paths(field, each.kind)
+            ]
             is_known = any(find_field(list_known_fields(resource), path) for resource, path in places)
             if is_known and not any(find_field(stored.get(resource.kind, set()), path) for resource, path in places):
                 lost.append(f"{name}: {field}")
@@ -170,5 +172,5 @@ def test_each_field_in_the_table_of_gates_exists_in_some_version():
             find_field(list_known_fields(resource), path)
             for version in reversed(RELEASES)
             for resource in list_stored_resources(version)
-            for path in _expand(field, resource.kind)
+            for path in expand_paths(field, resource.kind)
         ), field

@@ -229,7 +229,8 @@ async def test_a_volume_in_memory_has_the_smallest_limit(
     await start_kubelet(capacity={"memory": "3Mi"})
     cache = {"name": "cache", "emptyDir": {"medium": "Memory", **({"sizeLimit": size_limit} if size_limit else {})}}
     limits = {"resources": {"limits": {"memory": pod_limit}, "requests": {"memory": "0"}}} if pod_limit else {}
-    await client.create("pods", bound_pod(container=limits, volumes=[cache]))
+    mounts = [{"name": "cache", "mountPath": "/cache"}]
+    await client.create("pods", bound_pod(container={**limits, "volumeMounts": mounts}, volumes=[cache]))
     await eventually(lambda: runtime.running() == ["web"])
     (mounted_with,) = [call for call in runtime.calls if call.startswith("mount_memory")]
     assert mounted_with.startswith(f"mount_memory size={size},mode=")

@@ -66,6 +66,7 @@ from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import Credentials, InProcessTransport, Listener
 from apiserver.server.admission.ignored import INGRESS_WARNING, POLICY_WARNING
+from apiserver.server.admission.missing_features import MISSING_FEATURE
 from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
 from apiserver.server.auth.user import ANONYMOUS
 from apiserver.server.fault_injection import ApiFaultInjector
@@ -993,7 +994,7 @@ class LocalBackend:
 
     def _note_warning(self, warning: str) -> None:
         """Keeps the server's warning that an object has no effect. The others, such as deprecations, are the original's."""
-        if warning in (POLICY_WARNING, INGRESS_WARNING):
+        if warning in (POLICY_WARNING, INGRESS_WARNING) or MISSING_FEATURE in warning:
             self.ledger.limits[warning] = None
 
     def _find_log_gap(self, pod: Object, container: str, previous: bool) -> LogGaps:

@@ -399,6 +399,9 @@ class Fleet:
         pods = self._pods_on(node.name)
         with using_features(self._features):
             for pod in pods:
+                self._sources.certificates.forget(pod["metadata"]["uid"])  # A kubelet keeps the keys only in memory.
+                if not is_finished(pod) and not is_mirror(pod):
+                    self._sources.certificates.track(pod)
                 self._runs.lose_sandbox(pod, node)
         return partial(self._runs.wait_for_statuses, pods)
 

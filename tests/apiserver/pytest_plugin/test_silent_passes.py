@@ -233,6 +233,7 @@ def test_ingress_with_a_controller(kube):
     kube.settle()
     kube.apply({**HEAD, "kind": "Ingress", "spec": {"defaultBackend": {"service": {"name": "a", "port": {"number": 80}}}}})
     kube.apply({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "deprecated"}})
+    kube.apply({**HEAD, "apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver", "spec": {"seLinuxMount": True}})
 """
 
 
@@ -244,5 +245,6 @@ def test_the_summary_says_once_which_objects_have_no_effect(tmp_path: Path, opti
     report = run(tmp_path, IGNORED_OBJECTS, "-W", "error", *options)
     assert "3 passed" in report
     assert re.findall(r"objects without an effect =+\n+(.*?)\n=", report, re.S) == [
+        "spec.seLinuxMount: this cluster lacks a part of the feature SELinuxMountReadWriteOncePod: SELinux labels of volumes\n"
         "this cluster does not enforce NetworkPolicies: they have no effect"
     ]

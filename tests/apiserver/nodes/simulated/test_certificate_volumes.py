@@ -31,10 +31,12 @@ def kube(running: LocalCluster) -> Iterator[LocalCluster]:
     running.reset()
 
 
-def launch(kube: LocalCluster, *sources: Object, script: str = "cat /tls/pem; sleep infinity") -> None:
+def launch(
+    kube: LocalCluster, *sources: Object, script: str = "cat /tls/pem; sleep infinity", policy: str = "Never"
+) -> None:
     main = container("c", "busybox", command=["sh", "-c", script], volumeMounts=[{"name": "tls", "mountPath": "/tls"}])
     volume = {"name": "tls", "projected": {"sources": list(sources)}}
-    kube.create(pod(containers=[main], volumes=[volume], restartPolicy="Never"))
+    kube.create(pod(containers=[main], volumes=[volume], restartPolicy=policy))
     kube.advance(1)
 
 
@@ -170,3 +172,15 @@ def test_a_deleted_request_is_replaced_after_ten_minutes(kube):
     (request,) = list_pending(kube)
     sign(kube, request)
     assert read_phase(kube) == "Running"
+
+
+def test_a_pod_needs_a_new_certificate_after_a_reboot(kube):
+    launch(kube, {"podCertificate": CERTIFICATE}, policy="Always")
+    sign(kube, *list_pending(kube))
+    assert read_phase(kube) == "Running"
+    kube.node("node-0").reboot()
+    kube.advance(30)
+    assert not kube.get("pod/p")["status"]["containerStatuses"][0]["ready"]
+    sign(kube, *list_pending(kube))
+    kube.advance(30)
+    assert kube.get("pod/p")["status"]["containerStatuses"][0]["ready"]

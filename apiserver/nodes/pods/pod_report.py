@@ -13,7 +13,7 @@ from apiserver.nodes.pods.container_fields import (
     StatusField,
 )
 from apiserver.nodes.pods.container_tracker import IMAGE, KILLED, LOST_MESSAGE, STATUS_UNKNOWN, ContainerTracker
-from apiserver.nodes.pods.pod_size import without_pod_level
+from apiserver.nodes.pods.pod_size import as_in_runtime, without_pod_level
 from apiserver.nodes.pods.state_machine import EVICTED, PodStateMachine
 from apiserver.nodes.reports.pod_conditions import ConditionStatus, build_pod_conditions, preserve_timestamps
 from apiserver.nodes.reports.resizing import total_resources
@@ -168,9 +168,7 @@ def _container_status(
         image = full_name(current.annotations[IMAGE])
     else:
         image = tracker.spec.get("image", "")
-    wanted = machine.size.allocated_resources(tracker)
     state, last = _states(machine, tracker, runtime, write_time)
-    resources = tracker.resources if tracker.is_running else wanted
     status: api.ContainerStatus = {
         "name": tracker.name,
         "image": image,
@@ -178,12 +176,17 @@ def _container_status(
         "ready": tracker.is_ready,
         "started": tracker.is_started,
         "restartCount": current.attempt if current is not None else 0,
-        "resources": without_pod_level(resources),
         "state": state,
         "lastState": last,
     }
-    if wanted.get("requests"):
-        status["allocatedResources"] = wanted["requests"]
+    if tracker.role == "ephemeral":  # A kubelet sets these flags where it probes, and it never probes such a container.
+        status["ready"] = False
+        del status["started"]
+    if current is not None:  # Only a container that the runtime has created has resources.
+        wanted = machine.size.allocated_resources(tracker)
+        status["resources"] = as_in_runtime(tracker.resources) if tracker.is_running else without_pod_level(wanted)
+        if wanted.get("requests"):
+            status["allocatedResources"] = wanted["requests"]
     if tracker.spec.get("volumeMounts"):
         status["volumeMounts"] = [_mount(mount) for mount in tracker.spec["volumeMounts"]]
     if current is not None and current.id:

@@ -15,6 +15,7 @@ from apiserver.nodes.pods.container_tracker import POD, ContainerTracker
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.resizing import Resizing, reported_resources
 from apiserver.objects import api
+from apiserver.objects.meta import BINARY_SI, format_quantity, parse_quantity
 
 
 class _WithPodLevel(TypedDict, total=False):
@@ -100,6 +101,25 @@ def with_pod_resources(pod: api.Pod, status: api.ContainerStatus) -> api.Contain
         return status
     resources: _WithPodLevel = {**status["resources"], POD: reported_resources(pod)}
     return {**status, "resources": resources}
+
+
+def as_in_runtime(resources: api.ResourceRequirements) -> api.ResourceRequirements:
+    """Returns the resources for the status of a running container, in which a memory limit of 64M reads 62500Ki."""
+    own = without_pod_level(resources)
+    limit = (own.get("limits") or {}).get("memory")
+    if limit is not None and not limit.endswith("i") and parse_quantity(limit) % 1024 == 0:
+        own["limits"] = {**own["limits"], "memory": format_quantity(parse_quantity(limit), BINARY_SI)}
+    return own
+
+
+def as_in_spec(container: api.Container, status: api.ContainerStatus) -> api.ContainerStatus:
+    """Undoes `as_in_runtime` in a status that an earlier kubelet has written, so that it does not look like a resize."""
+    reported = (status.get("resources") or {}).get("limits") or {}
+    wanted = ((container.get("resources") or {}).get("limits") or {}).get("memory")
+    limit = reported.get("memory")
+    if wanted is None or limit is None or limit == wanted or parse_quantity(limit) != parse_quantity(wanted):
+        return status
+    return {**status, "resources": {**status["resources"], "limits": {**reported, "memory": wanted}}}
 
 
 def pod_level_of(resources: AnyObject) -> api.ResourceRequirements:

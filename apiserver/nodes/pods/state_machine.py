@@ -28,7 +28,7 @@ from apiserver.nodes.pods.container_fields import (
     name_used_volumes,
 )
 from apiserver.nodes.pods.container_tracker import ContainerTracker, ReadTime, Role, WaitingState
-from apiserver.nodes.pods.pod_size import PodSize, with_pod_resources
+from apiserver.nodes.pods.pod_size import PodSize, as_in_spec, with_pod_resources
 from apiserver.nodes.pods.running_containers import RunningContainers
 from apiserver.nodes.reports.pod_conditions import format_delay, format_pod
 from apiserver.nodes.reports.restarts import BackOff
@@ -512,9 +512,8 @@ class PodStateMachine:
                 else:
                     is_sidecar = role == "init" and container.get("restartPolicy") == "Always"
                     own_role: Role = "sidecar" if is_sidecar else role
-                    self.trackers[name] = ContainerTracker(
-                        container, own_role, policy, known.get(name), self._read_time
-                    )
+                    adopted = as_in_spec(container, known[name]) if name in known else None
+                    self.trackers[name] = ContainerTracker(container, own_role, policy, adopted, self._read_time)
                     if self.awaits_new_volumes(self.trackers[name]):
                         self.has_volumes = False
                         self._mount = PodAction("mount", attempt=self._mount.attempt + 1)

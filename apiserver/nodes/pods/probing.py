@@ -110,4 +110,5 @@ def find_port(container: api.Container, action: api.HTTPGetAction | api.TCPSocke
     for declared in container.get("ports") or ():
         if declared.get("name") == port:
             return int(declared["containerPort"])
-    raise ValueError(f"couldn't find port: {port} in container {container['name']}")
+    # A kubelet finally tries the name as a number, and reports only that error.
+    raise ValueError(f'strconv.Atoi: parsing "{port}": invalid syntax')

@@ -301,7 +301,7 @@ async def _config_map_files(namespace: str, source: _ConfigMapSource, mode: int,
         raise VolumeError(f'configmap "{name}" not found')
     data = {key: text.encode() for key, text in (config_map.get("data") or {}).items()}
     data |= {key: b64decode(encoded) for key, encoded in (config_map.get("binaryData") or {}).items()}
-    return _select_keys("config", data, source, mode)
+    return _select_keys("configmap references non-existent config key", data, source, mode)
 
 
 async def _secret_files(namespace: str, name: str, source: _SecretSource, mode: int, find: Find) -> Files:
@@ -311,10 +311,10 @@ async def _secret_files(namespace: str, name: str, source: _SecretSource, mode: 
             return {}
         raise VolumeError(f'secret "{name}" not found')
     data = {key: b64decode(encoded) for key, encoded in (secret.get("data") or {}).items()}
-    return _select_keys("secret", data, source, mode)
+    return _select_keys("references non-existent secret key", data, source, mode)
 
 
-def _select_keys(noun: str, data: Mapping[str, bytes], source: _ConfigMapSource | _SecretSource, mode: int) -> Files:
+def _select_keys(problem: str, data: Mapping[str, bytes], source: _ConfigMapSource | _SecretSource, mode: int) -> Files:
     if not source.get("items"):
         return {key: File(content, mode) for key, content in data.items()}
     files = {}
@@ -322,7 +322,7 @@ def _select_keys(noun: str, data: Mapping[str, bytes], source: _ConfigMapSource 
         if selected["key"] in data:
             files[selected["path"]] = File(data[selected["key"]], selected.get("mode", mode))
         elif not source.get("optional"):
-            raise VolumeError(f"references non-existent {noun} key: {selected['key']}")
+            raise VolumeError(f"{problem}: {selected['key']}")
     return files
 
 

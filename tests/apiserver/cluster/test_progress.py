@@ -89,7 +89,7 @@ REASONS = {
     "deployment/guarded": 'failed calling webhook "guard.example.com": .*service "guard" not found',
     "deployment/extra -n small": "exceeded quota: team, requested: pods=1",
     "deployment/configured": 'configmap "site" not found',
-    "deployment/probed": "Readiness probe errored .*couldn't find port: web in container main",
+    "deployment/probed": 'Readiness probe errored .*parsing "web": invalid syntax',
     "service/shop": "it selects no pod: no pod has the labels app=shopp",
 }
 

@@ -133,7 +133,7 @@ async def test_a_probe_fails_if_the_server_does_not_respond_in_time():
 async def test_a_probe_of_an_unknown_port_cannot_be_run():
     """Its failure has the reason Error, so the state of the container is unknown."""
     failure = await run_handler(target(), {"httpGet": {"port": "metrics"}}, 60)
-    assert failure == ActionFailure("Error", "couldn't find port: metrics in container web")
+    assert failure == ActionFailure("Error", 'strconv.Atoi: parsing "metrics": invalid syntax')
 
 
 UNKNOWN = "error: health rpc probe failed: unknown service"

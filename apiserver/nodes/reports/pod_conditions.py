@@ -174,6 +174,9 @@ def preserve_transition_times(status: api.PodStatus | api.NodeStatus, before: ap
 def preserve_timestamps(status: api.PodStatus, before: api.PodStatus) -> None:
     """Copies a pod's start time, and the transition times of its unchanged conditions, from `before`."""
     preserve_transition_times(status, before)
+    for condition in status.get("conditions") or ():
+        if condition["type"] in RESIZE_CONDITIONS:
+            condition["lastProbeTime"] = condition["lastTransitionTime"]
     if "startTime" in status and before.get("startTime"):
         status["startTime"] = before["startTime"]
 
@@ -185,6 +188,8 @@ def _condition(type: str, state: ConditionStatus, now: str, generation: int) -> 
         "lastTransitionTime": now,
         "observedGeneration": generation,
     }
+    if type in RESIZE_CONDITIONS:
+        condition["lastProbeTime"] = now
     if state.reason:
         condition["reason"] = state.reason
     if state.message:

@@ -11,10 +11,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
+from apiserver.features import is_enabled
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.pod_conditions import RESIZE_IN_PROGRESS, ConditionStatus
 from apiserver.objects import api
-from apiserver.objects.meta import Object, encode, format_quantity, parse_quantity, quantity_format
+from apiserver.objects.meta import AnyObject, Object, encode, format_quantity, parse_quantity, quantity_format
 from apiserver.objects.placement.quotas import add_usage
 from apiserver.objects.placement.resizing import RESIZE_PENDING, allocated_spec
 from apiserver.objects.placement.resources import pod_quantities, pod_requests, qos_class, resource_list_of
@@ -53,13 +54,13 @@ class Resizing:
         """
         self.rejection = rejection
         if rejection is not None:
-            if self._pending != rejection[:2]:
+            if self._pending != rejection[:2] and is_enabled("ResizeEventsForEachStep"):
                 title = f"Pod resize {rejection.cause}"
                 yield ResizeEvent("Warning", f"Resize{rejection.reason}", _message(title, pod, rejection.message))
             self._pending = rejection[:2]
             return
         self._pending = None
-        if not is_done and not self._is_in_progress:
+        if not is_done and not self._is_in_progress and is_enabled("ResizeEventsForEachStep"):
             yield ResizeEvent("Normal", "ResizeStarted", _message("Pod resize started", pod))
         elif is_done and self._is_in_progress:
             self.error = ""
@@ -142,17 +143,27 @@ def resize_rank(pod: api.Pod) -> tuple[bool, int, bool, str]:
     return grows, -(spec.get("priority") or 0), qos_class(spec) != "Guaranteed", since[0] if since else "9"
 
 
+def _in_go_order(resources: AnyObject) -> Object:
+    ordered: Object = {
+        field: dict(sorted(resources[field].items())) for field in ("limits", "requests") if resources.get(field)
+    }
+    if resources.get("claims"):
+        ordered["claims"] = resources["claims"]
+    return ordered
+
+
 def _message(title: str, pod: api.Pod, error: str = "") -> str:
     """Formats an event message: the title, followed by the resources of the pod's containers as JSON."""
     summary: Object = {
         field: [
-            {"name": container["name"], "resources": container.get("resources") or {}}
+            {"name": container["name"], "resources": _in_go_order(container.get("resources") or {})}
             for container in pod["spec"][field]
         ]
         for field in ("initContainers", "containers")
         if pod["spec"].get(field)
     }
-    summary["generation"] = pod["metadata"].get("generation", 1)
+    if is_enabled("ResizeEventsForEachStep"):
+        summary["generation"] = pod["metadata"].get("generation", 1)
     if error:
         summary["error"] = error
     return f"{title}: {encode(summary).decode()}"

@@ -9,8 +9,10 @@ from typing import NamedTuple
 
 from apiserver.objects import api
 
+DEFAULT_DOMAIN = "cluster.local"
 MAX_HOSTNAME = 63
 """The length of a DNS label. As in the kubelet, a longer pod name is truncated."""
+MAX_KERNEL_HOSTNAME = 64
 _HOSTS = """# Kubernetes-managed hosts file.
 127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
@@ -25,7 +27,7 @@ class ClusterDns(NamedTuple):
     """The cluster's DNS settings. If `server` is "", there is no cluster DNS, and pods use the host's resolver."""
 
     server: str = ""
-    domain: str = "cluster.local"
+    domain: str = DEFAULT_DOMAIN
 
 
 def hostname_of(pod: api.Pod) -> str:
@@ -33,6 +35,25 @@ def hostname_of(pod: api.Pod) -> str:
         return str(pod["spec"]["hostnameOverride"])
     name: str = pod["spec"].get("hostname") or pod["metadata"]["name"]
     return name[:MAX_HOSTNAME].rstrip("-.")
+
+
+def kernel_hostname_of(pod: api.Pod, domain: str = DEFAULT_DOMAIN) -> str:
+    """Returns what `hostname` prints in a pod without hostNetwork. With setHostnameAsFQDN, it includes the pod's domain."""
+    spec = pod["spec"]
+    if not (spec.get("setHostnameAsFQDN") and spec.get("subdomain")):
+        return hostname_of(pod)
+    return f"{hostname_of(pod)}.{spec['subdomain']}.{pod['metadata']['namespace']}.svc.{domain}"
+
+
+def find_hostname_problem(pod: api.Pod, domain: str = DEFAULT_DOMAIN) -> str:
+    """Returns why the pod gets no sandbox with its hostname, or ""."""
+    if not pod["spec"].get("setHostnameAsFQDN") or pod["spec"].get("hostNetwork"):
+        return ""
+    name = kernel_hostname_of(pod, domain)
+    if len(name) <= MAX_KERNEL_HOSTNAME:
+        return ""
+    limit = f"{MAX_KERNEL_HOSTNAME} characters is the max, {len(name)} characters requested"
+    return f"failed to construct FQDN from pod hostname and cluster domain, FQDN {name} is too long ({limit})"
 
 
 def hosts_file(pod: api.Pod, address: str, domain: str) -> str:

@@ -18,7 +18,8 @@ from apiserver.nodes.pods import (
     ClusterDns,
     SizeLimit,
     expand_words,
-    hostname_of,
+    find_hostname_problem,
+    kernel_hostname_of,
     max_expansion_of,
     pod_level_of,
 )
@@ -28,6 +29,7 @@ from apiserver.nodes.runtime import (
     Limits,
     Mount,
     PortMapping,
+    RuntimeFailure,
     SandboxConfig,
     Security,
     SecurityProfile,
@@ -46,6 +48,9 @@ SECCOMP_DIR = "/var/lib/kubelet/seccomp"
 
 
 def sandbox_config(pod: api.Pod, attempt: int, logs: Path, dns: ClusterDns, host_dns: DnsConfig) -> SandboxConfig:
+    """Raises RuntimeFailure if the pod's hostname is too long."""
+    if problem := find_hostname_problem(pod, dns.domain):
+        raise RuntimeFailure("", problem)
     metadata, spec = pod["metadata"], pod["spec"]
     containers = [container for field in SPEC_FIELDS for container in spec.get(field) or ()]
     sysctls = (spec.get("securityContext") or {}).get("sysctls") or ()
@@ -53,7 +58,7 @@ def sandbox_config(pod: api.Pod, attempt: int, logs: Path, dns: ClusterDns, host
         metadata["name"],
         metadata["namespace"],
         metadata["uid"],
-        "" if spec.get("hostNetwork") else hostname_of(pod),
+        "" if spec.get("hostNetwork") else kernel_hostname_of(pod, dns.domain),
         str(logs),
         attempt,
         host_network=bool(spec.get("hostNetwork")),

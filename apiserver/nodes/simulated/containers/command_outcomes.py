@@ -29,7 +29,7 @@ from apiserver.nodes.pods import (
     expand,
     expand_words,
     field_value,
-    hostname_of,
+    kernel_hostname_of,
     max_expansion_of,
 )
 from apiserver.nodes.pods.probing import PROBE_FIELDS
@@ -259,7 +259,7 @@ def _read_facts(pod: api.Pod, container: api.Container, inputs: Inputs) -> _Cont
         image=image,
         variables=tuple(variables),
         has_other_variables=has_unknown_sources or image not in _BASE_IMAGES,
-        hostname=UNKNOWN if pod["spec"].get("hostNetwork") else hostname_of(pod),
+        hostname=UNKNOWN if pod["spec"].get("hostNetwork") else kernel_hostname_of(pod),
         max_expansion=max_expansion_of(pod),
         inputs=inputs,
         has_secrets=_has_secrets(container, inputs),

@@ -8,7 +8,14 @@ from math import inf
 from apiserver.client import ServerUnreachableError
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
-from apiserver.nodes.pods import ActionFailure, PodAction, VolumeError, list_used_volumes, mount_failure
+from apiserver.nodes.pods import (
+    ActionFailure,
+    PodAction,
+    VolumeError,
+    find_hostname_problem,
+    list_used_volumes,
+    mount_failure,
+)
 from apiserver.nodes.runtime import RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.containers.behaviors import FAILED_MOUNT, FAILED_SANDBOX, Behavior
 from apiserver.nodes.simulated.containers.usage import STARVED, has_too_little_memory_for_sandbox
@@ -172,7 +179,7 @@ class PodSetup:
 
     def create_sandbox(self, action: PodAction, now_s: float) -> Sandbox | ActionFailure:
         """Returns a sandbox with an address, or why the pod gets none."""
-        if cause := self._fail_setup(FAILED_SANDBOX):
+        if cause := self._fail_setup(FAILED_SANDBOX) or find_hostname_problem(self._pod.machine.pod):
             return ActionFailure("", cause)
         if has_too_little_memory_for_sandbox(self._pod.machine.pod["spec"]):
             return ActionFailure("", f"rpc error: code = Unknown desc = {STARVED}")

@@ -9,7 +9,7 @@ actions             the actions and events that the state machine returns
 pod_report          builds the pod's status from the state machine
 status_writer       writes that status to the API server
 container_fields    the fields that list the containers of a pod, and the volumes that containers use
-container_checks    checks of the image name and runAsNonRoot before a container starts
+container_checks    checks of the image name, pull secrets and runAsNonRoot before a container starts
 environment         the environment variables of a container
 variable_references the expansion of `$(NAME)`, and its limit
 pod_fields          the downward API
@@ -21,9 +21,14 @@ hosts               the host name and the /etc/hosts of a pod
 Upstream: pkg/kubelet and pkg/kubelet/kuberuntime.
 """
 
-from apiserver.nodes.pods.actions import ActionFailure, PodAction
+from apiserver.nodes.pods.actions import ActionFailure, PodAction, PodEvent
 from apiserver.nodes.pods.atomic_writer import write_files
-from apiserver.nodes.pods.container_checks import check_user, needs_non_root_image, validate_image_name
+from apiserver.nodes.pods.container_checks import (
+    check_pull_secrets,
+    check_user,
+    needs_non_root_image,
+    validate_image_name,
+)
 from apiserver.nodes.pods.container_fields import SPEC_FIELDS, list_used_volumes
 from apiserver.nodes.pods.container_tracker import IMAGE, RESOURCES
 from apiserver.nodes.pods.environment import Find, build_environment, expand_sub_path

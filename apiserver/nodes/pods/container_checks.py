@@ -1,4 +1,4 @@
-"""Checks of a container's image name and runAsNonRoot before it starts. Pure functions.
+"""Checks of a container's image name, pull secrets and runAsNonRoot before it starts.
 
 Upstream: pkg/kubelet/kuberuntime/security_context.go and pkg/kubelet/images.
 """
@@ -6,8 +6,11 @@ Upstream: pkg/kubelet/kuberuntime/security_context.go and pkg/kubelet/images.
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 
-from apiserver.nodes.pods.actions import ActionFailure
+from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.nodes.pods.actions import ActionFailure, PodEvent
+from apiserver.nodes.pods.environment import Find
 from apiserver.nodes.pods.variable_references import CONFIG_ERROR
 from apiserver.nodes.reports.pod_conditions import format_pod
 from apiserver.nodes.runtime import RuntimeFailure
@@ -29,6 +32,25 @@ def validate_image_name(image: str) -> ActionFailure | None:
         return None
     reason = f'couldn\'t parse image name "{image}": invalid reference format'
     return ActionFailure("InvalidImageName", f'Failed to apply default image tag "{image}": {reason}')
+
+
+async def check_pull_secrets(pod: api.Pod, find: Find) -> PodEvent | None:
+    """Returns the warning about the pod's imagePullSecrets that cannot be read, or None. The pod starts anyway."""
+    missing = []
+    for reference in pod["spec"].get("imagePullSecrets") or ():
+        name, secret = reference.get("name"), None
+        if not name:
+            continue
+        with suppress(StatusError, ServerUnreachableError):
+            secret = await find(api.SECRETS, pod["metadata"]["namespace"], name)
+        if secret is None:
+            missing.append(name)
+    if not missing:
+        return None
+    problem = f"Unable to retrieve some image pull secrets ({', '.join(missing)})"
+    return PodEvent(
+        "Warning", "FailedToRetrieveImagePullSecret", f"{problem}; attempting to pull the image may not succeed."
+    )
 
 
 def needs_non_root_image(pod: api.Pod, container: api.Container) -> bool:

@@ -41,6 +41,7 @@ from apiserver.nodes.pods import (
     StatusWriter,
     build_environment,
     build_status,
+    check_pull_secrets,
     check_user,
     expand_sub_path,
     hook_of,
@@ -254,6 +255,8 @@ class PodWorker:
             case "mount":
                 await self._volumes.mount(self._downward_source())
                 await self._prepare_devices()
+                if warning := await check_pull_secrets(pod, self._context.sources.find):
+                    self._record(*warning)
             case "run_sandbox":
                 dns = self._context.dns
                 sandbox = await runtime.run_sandbox(

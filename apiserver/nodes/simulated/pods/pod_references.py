@@ -16,11 +16,13 @@ from apiserver.nodes.pods import (
     CertificateSources,
     DownwardApiSource,
     Find,
+    PodEvent,
     Sources,
     VolumeError,
     build_environment,
     build_files,
     check_git_repo,
+    check_pull_secrets,
     expand_sub_path,
     find_bound_volume,
     list_used_volumes,
@@ -51,6 +53,9 @@ class PodReferenceChecker:
     def unregister_pod(self, uid: str) -> None:
         """Stops watching the objects that the pod was missing."""
         self._sources.unregister_pod(uid)
+
+    async def check_pull_secrets(self, pod: api.Pod) -> PodEvent | None:
+        return await check_pull_secrets(pod, self._sources.find)
 
     # ------------------------------------------------------------------------------------------------ environment
 
@@ -84,7 +89,9 @@ class PodReferenceChecker:
     # ------------------------------------------------------------------------------------------------ volumes and devices
 
     def has_volumes(self, pod: api.Pod) -> bool:
-        """Returns whether the pod has devices, or volumes whose contents come from other objects."""
+        """Returns whether the pod has devices, pull secrets, or volumes whose contents come from other objects."""
+        if pod["spec"].get("imagePullSecrets"):
+            return True
         if pod["spec"].get("resourceClaims") or "extendedResourceClaimStatus" in (pod.get("status") or {}):
             return True
         # Most pods have only their token, and are done after the first test.

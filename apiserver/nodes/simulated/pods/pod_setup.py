@@ -165,6 +165,8 @@ class PodSetup:
     async def mount(self, retry: Callable[[], None]) -> None:
         """Simulates mounting the pod's volumes and preparing its devices. Raises as `check_volumes` does."""
         self._devices = await self._pod.context.references.check_volumes(self._pod.machine.pod, self._pod.node, retry)
+        if warning := await self._pod.context.references.check_pull_secrets(self._pod.machine.pod):
+            self._pod.record_event(*warning)
 
     def add_device_health(self, status: api.PodStatus) -> None:
         """Adds the prepared devices and their health to the containers in `status`."""

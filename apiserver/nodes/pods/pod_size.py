@@ -15,7 +15,7 @@ from apiserver.nodes.pods.container_tracker import POD, ContainerTracker
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.resizing import Resizing, reported_resources
 from apiserver.objects import api
-from apiserver.objects.meta import BINARY_SI, format_quantity, parse_quantity
+from apiserver.objects.meta import format_quantity, parse_quantity, quantity_format
 
 
 class _WithPodLevel(TypedDict, total=False):
@@ -108,7 +108,7 @@ def as_in_runtime(resources: api.ResourceRequirements) -> api.ResourceRequiremen
     own = without_pod_level(resources)
     limit = (own.get("limits") or {}).get("memory")
     if limit is not None and not limit.endswith("i") and parse_quantity(limit) % 1024 == 0:
-        own["limits"] = {**own["limits"], "memory": format_quantity(parse_quantity(limit), BINARY_SI)}
+        own["limits"] = {**own["limits"], "memory": format_quantity(parse_quantity(limit), quantity_format("1Ki"))}
     return own
 
 

@@ -1,6 +1,7 @@
 """Conditions, events and admission checks that real and simulated nodes share.
 
 pod_conditions   pod conditions, and whether they are up to date
+container_events the messages of the events at a container's start
 node_conditions  node conditions
 device_claims    checks that a pod may use its ResourceClaims
 log_query        the options and errors of log requests

@@ -12,6 +12,7 @@ from fnmatch import fnmatchcase
 
 from apiserver.client import Object
 from apiserver.nodes.pods import Find, validate_image_name
+from apiserver.nodes.reports.container_events import describe_present_image
 from apiserver.nodes.runtime import PullSecret, Runtime, RuntimeFailure, full_name
 from apiserver.objects import api
 from kvcluster.support.timing.clock import Clock
@@ -41,8 +42,7 @@ async def get_image(
     if policy != "Always":
         present = await runtime.find_image(name)
         if present is not None:
-            message = f'Container image "{name}" already present on machine and can be accessed by the pod'
-            record("Normal", "Pulled", message)
+            record("Normal", "Pulled", describe_present_image(name))
             return present.id
     if policy == "Never":
         message = f'Container image "{name}" is not present with pull policy of Never'

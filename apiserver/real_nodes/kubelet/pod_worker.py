@@ -48,6 +48,7 @@ from apiserver.nodes.pods import (
     hosts_file,
     max_expansion_of,
 )
+from apiserver.nodes.reports.container_events import describe_start
 from apiserver.nodes.reports.pod_conditions import format_os_error, preserve_timestamps
 from apiserver.nodes.runtime import Container, Limits, Mount, Runtime, RuntimeFailure
 from apiserver.objects import api
@@ -356,9 +357,10 @@ class PodWorker:
             id = await context.runtime.create_container(sandbox.id, config)
         except RuntimeFailure as error:
             raise RuntimeFailure(error.reason or "CreateContainerError", error.message) from error
-        self._record("Normal", "Created", "Container created", action.name)
+        created, started = describe_start(action.name)
+        self._record("Normal", "Created", created, action.name)
         await context.runtime.start_container(id)
-        self._record("Normal", "Started", "Container started", action.name)
+        self._record("Normal", "Started", started, action.name)
 
     async def _resize(self, action: PodAction, limits: Limits) -> None:
         """Changes the limits of a running container. Rejects a memory limit below its usage, which would kill it."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.features import is_enabled
 from apiserver.nodes.pods import ActionFailure, PodAction
+from apiserver.nodes.reports.container_events import describe_present_image
 from apiserver.nodes.runtime import full_name
 from apiserver.nodes.simulated.containers.image_names import not_found
 from apiserver.nodes.simulated.containers.node_images import NEVER_PULL, find_image_failure
@@ -108,9 +108,7 @@ class PodImages:
             self._pod.record_event("Normal", "Pulling", f'Pulling image "{image}"', name)
             message = _describe_pull(image, 0.0)
         else:
-            message = f'Container image "{image}" already present on machine'
-            if is_enabled("PulledEventNamesAccess"):
-                message += " and can be accessed by the pod"
+            message = describe_present_image(image)
         self._pod.record_event("Normal", "Pulled", message, name)
 
     def _is_pull_slow(self, name: str) -> bool:

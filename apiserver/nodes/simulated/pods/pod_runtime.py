@@ -6,9 +6,9 @@ import json
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from math import inf
 
-from apiserver.features import is_enabled
 from apiserver.nodes.pods import IMAGE, RESOURCES, ActionFailure, PodAction
 from apiserver.nodes.reports.assumptions import Outcome
+from apiserver.nodes.reports.container_events import describe_start
 from apiserver.nodes.reports.termination_messages import build_termination_message
 from apiserver.nodes.runtime import Container, Sandbox
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
@@ -199,10 +199,7 @@ class PodRuntime:
         if "postStart" not in (tracker.spec.get("lifecycle") or {}):
             self.show_running(action.name, now_s)
         if self._pod.has_start_events:
-            if is_enabled("ContainerEventsWithoutName"):
-                created, started = "Container created", "Container started"
-            else:
-                created, started = f"Created container: {action.name}", f"Started container {action.name}"
+            created, started = describe_start(action.name)
             self._pod.record_event("Normal", "Created", created, action.name)
             self._pod.record_event("Normal", "Started", started, action.name)
 

@@ -31,7 +31,20 @@ def validate_image_name(image: str) -> ActionFailure | None:
     if _REFERENCE.fullmatch(image):
         return None
     reason = f'couldn\'t parse image name "{image}": invalid reference format'
+    repository = _repository_of(image)
+    if repository != repository.lower():
+        reason += f": repository name ({repository}) must be lowercase"
     return ActionFailure("InvalidImageName", f'Failed to apply default image tag "{image}": {reason}')
+
+
+def _repository_of(image: str) -> str:
+    """Returns an image's name without its registry and its tag, even if that name is invalid."""
+    host, slash, path = image.partition("/")
+    if not slash or not ("." in host or ":" in host or host == "localhost" or host != host.lower()):
+        host, path = "docker.io", image
+    if host in ("docker.io", "index.docker.io") and "/" not in path:
+        path = f"library/{path}"
+    return path.partition(":")[0]
 
 
 async def check_pull_secrets(pod: api.Pod, find: Find) -> PodEvent | None:

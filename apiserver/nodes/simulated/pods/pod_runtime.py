@@ -201,7 +201,8 @@ class PodRuntime:
         if self._pod.has_start_events:
             created, started = describe_start(action.name)
             self._pod.record_event("Normal", "Created", created, action.name)
-            self._pod.record_event("Normal", "Started", started, action.name)
+            if not self.has_start_error(self._containers[id]):
+                self._pod.record_event("Normal", "Started", started, action.name)
 
     def find_probed(self) -> list[Container]:
         """Returns the containers that can move on to their next stage."""
@@ -295,6 +296,8 @@ class PodRuntime:
                 message = describe_missing_program(self._pod.machine.trackers[container.name].spec["command"])
             else:
                 message = self._build_termination_message(container, exit_code, status, now_s)
+            if reason == START_ERROR.reason:
+                self._pod.record_event("Warning", "Failed", f"Error: {message}", container.name)
             assumed = self._pod.behaviors[container.name].assumed
             has_exited_by_itself = now_s >= container.started_s + self._pod.behaviors[container.name].end.after_s
             if assumed is not None and has_exited_by_itself:

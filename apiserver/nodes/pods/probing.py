@@ -5,8 +5,10 @@ Upstream: pkg/kubelet/prober.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Literal
 
+from apiserver.nodes.reports.pod_conditions import format_delay
 from apiserver.objects import api
 
 ProbeKind = Literal["startup", "readiness", "liveness"]
@@ -94,6 +96,11 @@ class ProbeState:
         if self._count >= threshold:
             self.result = succeeded
         return True
+
+
+def describe_timeout(command: Sequence[str], timeout_s: float) -> str:
+    """Returns the failure of an exec probe that has taken too long."""
+    return f'command timed out: "{" ".join(command)}" timed out after {format_delay(timeout_s)}'
 
 
 def hook_of(container: api.Container, name: str) -> api.LifecycleHandler:

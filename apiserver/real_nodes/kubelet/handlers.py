@@ -21,6 +21,7 @@ from apiserver.nodes.pods import (
     PROBE_ERROR,
     ActionFailure,
     SizeLimit,
+    describe_timeout,
     expand_words,
     find_port,
     variables_for_probes,
@@ -82,7 +83,7 @@ async def run_handler(
             return None
     except TimeoutError:
         if "exec" in handler:
-            return ActionFailure("", f'command "{" ".join(handler["exec"].get("command") or ())}" timed out')
+            return ActionFailure("", describe_timeout(handler["exec"].get("command") or (), timeout_s))
         return ActionFailure("", f"{_destination(target, handler)}: {TIMED_OUT}")
     except OSError as error:
         cause = format_os_error(error)

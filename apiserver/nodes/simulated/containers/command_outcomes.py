@@ -55,6 +55,8 @@ MAX_ALTERNATIVES = 8
 """How many unknown conditions of a failing script are tried with the opposite status. Each try interprets the script."""
 MAX_EPHEMERAL_COST = MAX_COST // 4
 """The budget of a pod's ephemeral containers. It is separate, so that adding one changes no other prediction."""
+MAX_FAILURE_OUTPUT = 1024
+"""The characters that a prediction keeps of the output of a failing command."""
 ROUNDING_S = 1e-6
 """More than the error of a float that holds the seconds since the epoch."""
 
@@ -114,6 +116,7 @@ class Prediction(NamedTuple):
         abandoned_s: The time after its start at which a limit has ended the interpretation; inf if none has.
         hosts: The host names that it looks up.
         writes_message: Whether it writes to the container's terminationMessagePath.
+        output: The beginning of what it writes, if it fails. A failed probe reports that.
     """
 
     end: Exit
@@ -124,6 +127,7 @@ class Prediction(NamedTuple):
     abandoned_s: float = inf
     hosts: tuple[str, ...] = ()
     writes_message: bool = False
+    output: str = ""
 
 
 Predictions = Mapping[str, Prediction]
@@ -484,7 +488,10 @@ def predict(
     end = Exit(result.after_s, result.exit_code)
     may_serve = result.may_serve and not result.exit_code
     assumptions, writes_message = tuple(result.assumptions), bool(result.message_outputs)
-    return Prediction(end, assumptions, may_serve, failing, budget.spent, result.abandoned_s, hosts, writes_message)
+    output = "".join(output.text for output in result.outputs)[:MAX_FAILURE_OUTPUT] if result.exit_code else ""
+    return Prediction(
+        end, assumptions, may_serve, failing, budget.spent, result.abandoned_s, hosts, writes_message, output
+    )
 
 
 def find_probe_failure(container: api.Container, predictions: Predictions, kind: str) -> Exit | None:

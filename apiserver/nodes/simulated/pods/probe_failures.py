@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from apiserver.nodes.pods import PROBE_ERROR, ActionFailure, find_port
-from apiserver.nodes.pods.probing import PROBE_FIELDS
+from apiserver.nodes.pods.probing import PROBE_FIELDS, describe_timeout
 from apiserver.nodes.simulated.containers.command_outcomes import START_ERROR, Predictions, find_probe_failure
+from apiserver.nodes.simulated.shell import UNKNOWN
 from apiserver.objects import api
 
 
@@ -18,9 +19,13 @@ def find_exec_failure(container: api.Container, predictions: Predictions, kind: 
     end = find_probe_failure(container, predictions, kind)
     if end is None:
         return None
+    probe = container[PROBE_FIELDS[kind]]
+    command, timeout_s = probe["exec"]["command"], probe.get("timeoutSeconds") or 1
     if end == START_ERROR:
-        return ActionFailure(PROBE_ERROR, describe_missing_program(container[PROBE_FIELDS[kind]]["exec"]["command"]))
-    return ActionFailure("", f"command exited with code {end.exit_code}" if end.exit_code else "command timed out")
+        return ActionFailure(PROBE_ERROR, describe_missing_program(command))
+    if end.after_s > timeout_s:
+        return ActionFailure("", describe_timeout(command, timeout_s))
+    return ActionFailure("", predictions[PROBE_FIELDS[kind]].output.replace(UNKNOWN, "<unknown>"))
 
 
 def describe_missing_program(command: list[str]) -> str:

@@ -73,7 +73,7 @@ def test_a_container_that_may_work_is_ready(cluster: LocalCluster, name: str) ->
 
 def test_the_reasons_are_reported(cluster: LocalCluster) -> None:
     messages = [event["message"] for event in cluster.events("pod/readiness")]
-    assert "Readiness probe failed: command exited with code 1" in messages
+    assert "Readiness probe failed: " in messages
     exited = status_of(cluster, "one-word")["lastState"]["terminated"]
     assert (exited["exitCode"], exited["reason"]) == (128, "StartError")
     assert exited["message"] == 'exec: "sleep 3600": executable file not found in $PATH'

@@ -6,7 +6,7 @@ Upstream: pkg/kubelet/kuberuntime.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, StepContext
 from apiserver.nodes.pods.container_tracker import ContainerTracker, Termination
@@ -27,9 +27,11 @@ class RunningContainers:
     """Handles the running containers of a PodStateMachine.
 
     `context` is shared with the state machine. `size` provides the pod's latest spec and its allocated resources.
+    `trackers` has all containers of the pod.
     """
 
-    def __init__(self, context: StepContext, size: PodSize) -> None:
+    def __init__(self, context: StepContext, size: PodSize, trackers: Mapping[str, ContainerTracker]) -> None:
+        self._trackers = trackers
         self._context = context
         self._size = size
 
@@ -111,14 +113,24 @@ class RunningContainers:
         """Decides whether a running container has to be restarted."""
         if tracker.has_outdated_image:
             tracker.is_replaced = True
-            self._kill(tracker, f"Container {tracker.name} definition changed, will be restarted", self.grace_s)
+            self._kill(tracker, self._describe_kill(tracker, "definition changed"), self.grace_s)
             return
         failed = next((probe for probe in tracker.probes if probe.is_over and not probe.result), None)
         if failed is None:
             return
         grace_s = float(failed.spec.get("terminationGracePeriodSeconds") or self.grace_s)
-        suffix = ", will be restarted" if tracker.restart_policy in RESTARTING_POLICIES else ""
-        self._kill(tracker, f"Container {tracker.name} failed {failed.kind} probe{suffix}", grace_s)
+        self._kill(tracker, self._describe_kill(tracker, f"failed {failed.kind} probe"), grace_s)
+
+    def _describe_kill(self, tracker: ContainerTracker, cause: str) -> str:
+        """Returns the message of the event Killing."""
+        if tracker.role == "sidecar":
+            return f"Init container {tracker.name} {cause}"
+        if tracker.is_replaced or tracker.restart_policy in RESTARTING_POLICIES:
+            return f"Container {tracker.name} {cause}, will be restarted"
+        others = [other for other in self._trackers.values() if other.role == "main" and other is not tracker]
+        if any(other.is_running or other.may_start for other in others):
+            return f"Container {tracker.name} {cause}"
+        return f"Stopping container {tracker.name}"  # Nothing else remains, so a kubelet stops the whole pod.
 
     def _resize(self, tracker: ContainerTracker) -> Iterator[PodAction]:
         """Resizes a running container to the resources of its spec, or restarts it with them."""

@@ -113,7 +113,7 @@ class PodStateMachine:
         self._not_before_s: dict[Verb, float] = {}
         self._mount = _FIRST_MOUNT  # An earlier mount, which may still be in progress, lacks some volumes.
         self._mount_failures = 0
-        self._running = RunningContainers(self._context, self.size)
+        self._running = RunningContainers(self._context, self.size, self.trackers)
         self._restarts = BackOff()  # for restarts of all containers
         self._add_containers()
 

@@ -66,6 +66,7 @@ class ContainerTracker:
         previous: The run before that.
         waiting: Why it is not running. It is reported instead of the last termination.
         is_busy: Whether its image is being pulled, or it is being started.
+        follows_kill: Whether the latest pull or start was for the successor of a container that the kubelet has killed.
         image: The ID of the pulled image.
         requested_image: The name of the image at the time of the latest pull or start. The spec may have changed since.
         is_replaced: Whether it is stopped for a new image. It then gets one attempt to start, whatever its policy is.
@@ -84,6 +85,7 @@ class ContainerTracker:
         "_adopted",
         "_discarded_attempt",
         "current",
+        "follows_kill",
         "image",
         "is_busy",
         "is_replaced",
@@ -115,7 +117,7 @@ class ContainerTracker:
         self.role = role
         self.restart_policy = _policy(spec, role, pod_policy)
         self.waiting: WaitingState | None = None
-        self.is_busy = False
+        self.is_busy = self.follows_kill = False
         self.image = self.requested_image = ""
         self.is_replaced = False
         self.not_before_s = 0.0

@@ -248,6 +248,17 @@ class PodStateMachine:
         return self._is_removed or "deletionTimestamp" in self.pod["metadata"]
 
     @property
+    def is_replacing_container(self) -> bool:
+        """Whether the successor of a killed container is being started.
+
+        A kubelet kills and starts in one sync, and writes no status in between. So a pod without a readiness probe stays
+        ready through a failed liveness probe, a resize or a new image.
+        """
+        return not self.is_terminating and any(
+            tracker.is_busy and tracker.follows_kill for tracker in self.trackers.values()
+        )
+
+    @property
     def sandbox(self) -> Sandbox | None:
         """The newest sandbox, if it is ready for containers."""
         return self.sandboxes[-1] if self.sandboxes and self.sandboxes[-1].is_ready else None
@@ -366,6 +377,7 @@ class PodStateMachine:
         if any(self.trackers[name].is_busy for name in self.slow_pulls):
             return
         tracker.is_busy = True
+        tracker.follows_kill = tracker.kill_deadline_s is not None
         tracker.requested_image = tracker.spec.get("image", "")
         if not tracker.image:
             yield PodAction("pull", tracker.name)

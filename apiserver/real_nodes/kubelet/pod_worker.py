@@ -417,7 +417,7 @@ class PodWorker:
 
     def _build_status(self) -> api.PodStatus:
         written = self._status.status
-        if self.state_machine.has_final_status:
+        if self.state_machine.has_final_status or self.state_machine.is_replacing_container:
             return written
         status = build_status(self.state_machine, self._context.host, self._context.clock.now_s())
         containers = status.get("containerStatuses") or []

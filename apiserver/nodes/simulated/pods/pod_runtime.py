@@ -317,10 +317,15 @@ class PodRuntime:
         visible_s = self._pod.context.delays.pod_state_s
         if any(self._pod.machine.trackers[container.name].may_start for container in containers):
             visible_s = max(visible_s, EXIT_VISIBLE_S)
-        # A kubelet stops a container and starts its successor with a new image in one sync, so that exit is never a state.
-        are_replaced = all(self._pod.machine.trackers[container.name].is_replaced for container in containers)
+        are_replaced = all(self._is_replaced_at_once(container.name, now_s) for container in containers)
         if visible_s and not was_terminating and not are_replaced:
             self._pace.enter_state(now_s + visible_s, pauses=True)
+
+    def _is_replaced_at_once(self, name: str, now_s: float) -> bool:
+        """A kubelet kills a container and starts its successor in one sync, so without a backoff that exit is never a state."""
+        tracker = self._pod.machine.trackers[name]
+        is_killed = tracker.kill_deadline_s is not None and tracker.post_start != "failed"
+        return is_killed and tracker.may_start and tracker.starts.ready_s(now_s) <= now_s
 
     def remove(self, container_id: str) -> None:
         del self._containers[container_id]

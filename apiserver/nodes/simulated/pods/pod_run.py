@@ -142,8 +142,17 @@ class PodRun:
         metadata = pod["metadata"]
         behaviors = self._pod.find_behaviors(pod)
         is_same = all(before.get(field) == metadata.get(field) for field in RELEVANT_METADATA)
+        was_deleted = self.state_machine.is_deleted
         self.state_machine.update(pod)
         self._status.observe(pod)
+        if (
+            self.state_machine.is_deleted
+            and not was_deleted
+            and self._pod.shows_every_state
+            and not self.state_machine.sandboxes
+        ):
+            # A kubelet acknowledges the deletion with a status of its own, even if it has nothing to stop.
+            self._pace.enter_state(self._timers.now_s, pauses=True)
         has_new_status = self._status.is_overwritten or pod["spec"].get("readinessGates") or is_finished_early(pod)
         if is_same and behaviors == self._pod.behaviors and not has_new_status and not self._is_held:
             return

@@ -39,6 +39,8 @@ from apiserver.objects.meta import int_value, milli_value
 from apiserver.real_nodes.devices import ContainerDevices
 
 _OOM_SCORES = {"Guaranteed": -997, "BestEffort": 1000}
+MAX_NAMESERVERS = 3
+"""The nameservers that the resolver of the C library reads. A pod gets no more."""
 DEFAULT_TERMINATION_PATH = "/dev/termination-log"
 SECCOMP_DIR = "/var/lib/kubelet/seccomp"
 """The host directory with the seccomp profiles of type Localhost."""
@@ -54,6 +56,7 @@ def sandbox_config(pod: api.Pod, attempt: int, logs: Path, dns: ClusterDns, host
     metadata, spec = pod["metadata"], pod["spec"]
     containers = [container for field in SPEC_FIELDS for container in spec.get(field) or ()]
     sysctls = (spec.get("securityContext") or {}).get("sysctls") or ()
+    resolver = dns_config(pod, dns, host_dns)
     return SandboxConfig(
         metadata["name"],
         metadata["namespace"],
@@ -67,7 +70,7 @@ def sandbox_config(pod: api.Pod, attempt: int, logs: Path, dns: ClusterDns, host
         shares_pid_namespace=bool(spec.get("shareProcessNamespace")),
         needs_user_namespace=spec.get("hostUsers") is False,
         is_privileged=any((container.get("securityContext") or {}).get("privileged") for container in containers),
-        dns=dns_config(pod, dns, host_dns),
+        dns=resolver._replace(servers=resolver.servers[:MAX_NAMESERVERS]),
         ports=[
             PortMapping(
                 port["containerPort"], port["hostPort"], port.get("protocol") or "TCP", port.get("hostIP") or ""

@@ -56,6 +56,7 @@ from apiserver.real_nodes.devices import DeviceManager, PluginAllocationError
 from apiserver.real_nodes.kubelet.configs import (
     DEFAULT_TERMINATION_PATH,
     container_config,
+    dns_config,
     limits_of,
     sandbox_config,
 )
@@ -259,10 +260,13 @@ class PodWorker:
                 if warning := await check_pull_secrets(pod, self._context.sources.find):
                     self._record(*warning)
             case "run_sandbox":
-                dns = self._context.dns
-                sandbox = await runtime.run_sandbox(
-                    sandbox_config(pod, action.attempt, self.logs, dns, read_resolver())
-                )
+                dns, resolver = self._context.dns, read_resolver()
+                config = sandbox_config(pod, action.attempt, self.logs, dns, resolver)
+                if len(dns_config(pod, dns, resolver).servers) > len(config.dns.servers):
+                    omitted = "Nameserver limits were exceeded, some nameservers have been omitted"
+                    applied = f"the applied nameserver line is: {' '.join(config.dns.servers)}"
+                    self._record("Warning", "DNSConfigForming", f"{omitted}, {applied}")
+                sandbox = await runtime.run_sandbox(config)
                 for problem in sandbox.port_problems:
                     self._record("Warning", "PortNotOpened", problem)
             case "pull":

@@ -107,10 +107,10 @@ def build_process_spec(pod: SandboxConfig, ip: str, config: ContainerConfig, ima
 
 
 def _network_files(pod: SandboxConfig, ip: str) -> dict[str, str]:
-    lines = [f"nameserver {server}" for server in pod.dns.servers]
-    for word, values in (("search", pod.dns.searches), ("options", pod.dns.options)):
-        if values:
-            lines.append(f"{word} {' '.join(values)}")
+    lines = [f"search {' '.join(pod.dns.searches)}"] if pod.dns.searches else []
+    lines += [f"nameserver {server}" for server in pod.dns.servers]
+    if pod.dns.options:
+        lines.append(f"options {' '.join(pod.dns.options)}")
     return {
         "/etc/hostname": pod.hostname + "\n",
         "/etc/hosts": f"127.0.0.1 localhost\n::1 localhost\n{ip or '127.0.1.1'} {pod.hostname}\n",

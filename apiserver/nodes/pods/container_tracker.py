@@ -74,6 +74,7 @@ class ContainerTracker:
         starts: The backoff between starts.
         pulls: The backoff between pulls.
         reported_backoff: The attempt after which the latest Event BackOff was recorded.
+        reported_pull_s: The time of the latest failed pull whose backoff has got its Events.
         resources: The resources of the current container.
         resize_s: The earliest time of the next resize, or None during a resize.
         post_start: The state of the postStart hook; "" if there is none, or if it has succeeded.
@@ -98,6 +99,7 @@ class ContainerTracker:
         "pull_failure",
         "pulls",
         "reported_backoff",
+        "reported_pull_s",
         "requested_image",
         "resize_s",
         "resources",
@@ -124,6 +126,7 @@ class ContainerTracker:
         self.starts = BackOff()
         self.pulls = BackOff()
         self.reported_backoff = -1
+        self.reported_pull_s: float | None = None
         self.pull_failure: tuple[float, WaitingState] | None = None
         self.post_start: Literal["", "due", "running", "failed"] = ""
         self.termination: Termination | None = None

@@ -411,13 +411,17 @@ class PodStateMachine:
         """Returns whether a container must wait after a failed pull, or after a failure to create it."""
         if self._context.is_due(tracker.not_before_s):
             return False
-        shown_after_s = self.resync_s or SHOW_PULL_FAILURE_S
-        if tracker.pull_failure is not None and self._context.is_due(tracker.pull_failure[0] + shown_after_s):
-            reason, message = tracker.pull_failure[1]
-            description = f'Back-off pulling image "{tracker.spec.get("image", "")}"'
-            if tracker.wait("ImagePullBackOff", f"{description}: {reason}: {message}"):
-                self._context.record("Normal", "BackOff", description, tracker)
-                self._context.record("Warning", "Failed", "Error: ImagePullBackOff", tracker)
+        if tracker.pull_failure is None:
+            return True
+        failed_s, (reason, message) = tracker.pull_failure
+        description = f'Back-off pulling image "{tracker.spec.get("image", "")}"'
+        # The events come with the sync that meets the backoff, and the status only with the one after it.
+        if tracker.reported_pull_s != failed_s and self._context.is_due(failed_s + SHOW_PULL_FAILURE_S):
+            tracker.reported_pull_s = failed_s
+            self._context.record("Normal", "BackOff", description, tracker)
+            self._context.record("Warning", "Failed", "Error: ImagePullBackOff", tracker)
+        if self._context.is_due(failed_s + (self.resync_s or SHOW_PULL_FAILURE_S)):
+            tracker.wait("ImagePullBackOff", f"{description}: {reason}: {message}")
         return True
 
     # ------------------------------------------------------------------------------------------------ termination

@@ -372,6 +372,8 @@ class ProcessRuntime:
         run = self._run(container_id)
         if run.running is None or run.exited.is_set():
             raise RuntimeFailure("", f'container "{run.config.name}" is not running')
+        if not command:
+            raise RuntimeFailure("", "args must not be empty")
         env = {**run.spec.env, **({"TERM": "xterm"} if tty else {})}
         spec = run.spec._replace(command=[*command], env=env, volumes=None, terminal=tty)
         stdio = ParentStdio(terminal=tty, stdin=stdin)

@@ -220,6 +220,8 @@ def _report_removal(
     status |= {"state": {"terminated": _NOT_FOUND.copy()}, "lastState": {"terminated": last}}
     status |= {"image": tracker.spec.get("image", ""), "imageID": ""}
     status.pop("containerID", None)
+    status.pop("resources", None)
+    status.pop("allocatedResources", None)
 
 
 def _mount(mount: api.VolumeMount) -> api.VolumeMountStatus:

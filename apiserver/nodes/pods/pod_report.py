@@ -246,15 +246,13 @@ def _states(
         return {"running": {"startedAt": write_time(current.started_s)}}, last
     if machine.is_over and tracker.role == "main" and not machine.of_role("init", "sidecar"):
         return {"terminated": _NOT_FOUND.copy()}, last
-    if tracker.waiting is not None:
-        waiting: api.ContainerStateWaiting = {}
-        if tracker.waiting.reason:
-            waiting["reason"] = tracker.waiting.reason
-        if tracker.waiting.message:
-            waiting["message"] = tracker.waiting.message
-        return {"waiting": waiting}, last
-    is_initializing = tracker.role != "ephemeral" and bool(machine.of_role("init", "sidecar"))
-    return {"waiting": {"reason": "PodInitializing" if is_initializing else "ContainerCreating"}}, last
+    reason, message = machine.waiting_state_of(tracker.name)
+    waiting: api.ContainerStateWaiting = {}
+    if reason:
+        waiting["reason"] = reason
+    if message:
+        waiting["message"] = message
+    return {"waiting": waiting}, last
 
 
 def _terminated(

@@ -273,6 +273,14 @@ class PodStateMachine:
         others = [other.spec for other in self.of_role("init", "sidecar", "main")]
         return not name_used_volumes([tracker.spec]) <= name_used_volumes(others)
 
+    def waiting_state_of(self, container: str) -> WaitingState:
+        """Returns why a container waits that is neither running nor terminated."""
+        tracker = self.trackers[container]
+        if tracker.waiting is not None:
+            return tracker.waiting
+        is_initializing = tracker.role != "ephemeral" and bool(self.of_role("init", "sidecar"))
+        return WaitingState("PodInitializing" if is_initializing else "ContainerCreating")
+
     def path_of(self, container: str) -> str:
         """Returns the field path of a container for events, such as "spec.containers{web}"."""
         fields = {role: field for field, role in CONTAINER_FIELDS}

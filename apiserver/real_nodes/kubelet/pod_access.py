@@ -155,6 +155,5 @@ def _find_log(pod: PodWorker, container: str, *, previous: bool = False) -> Path
     if run is None and pod.state_machine.is_over and not pod.state_machine.of_role("init", "sidecar"):
         raise terminated_error(name, container)  # With init containers, the status goes on to say PodInitializing.
     if run is None:
-        waiting = pod.state_machine.trackers[container].waiting
-        raise waiting_error(name, container, waiting.reason if waiting is not None else "")
+        raise waiting_error(name, container, pod.state_machine.waiting_state_of(container).reason)
     return run[1]

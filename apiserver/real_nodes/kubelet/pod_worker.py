@@ -164,9 +164,8 @@ class PodWorker:
         tracker = self.state_machine.trackers.get(container)
         if tracker is None:
             return None
-        is_between = (
-            tracker.has_exited and tracker.waiting is not None
-        )  # the last run is both the current and the previous one
+        # While it waits for a restart, the last run is both the current and the previous one.
+        is_between = tracker.has_exited and tracker.waiting is not None and not self.state_machine.is_terminating
         run = tracker.previous if previous and not is_between else tracker.current
         return None if run is None else (run.id, self._log_file(container, run.attempt))
 

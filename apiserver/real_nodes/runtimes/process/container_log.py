@@ -35,7 +35,7 @@ class ContainerLog:
         *lines, rest = (self._buffers[stream] + data).split(b"\n")
         entries = []
         for line in lines:
-            chunks = _split(line)
+            chunks = _split(line.removesuffix(b"\r"))  # as containerd does, so a terminal's lines end as all others do
             entries += [b"P " + chunk for chunk in chunks[:-1]]
             entries.append(b"F " + chunks[-1])
         *chunks, self._buffers[stream] = _split(rest)

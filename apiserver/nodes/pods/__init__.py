@@ -32,7 +32,14 @@ from apiserver.nodes.pods.container_checks import (
 from apiserver.nodes.pods.container_fields import SPEC_FIELDS, list_used_volumes
 from apiserver.nodes.pods.container_tracker import IMAGE, RESOURCES
 from apiserver.nodes.pods.environment import Find, build_environment, expand_sub_path
-from apiserver.nodes.pods.hosts import ClusterDns, find_hostname_problem, hostname_of, hosts_file, kernel_hostname_of
+from apiserver.nodes.pods.hosts import (
+    MAX_HOSTNAME,
+    ClusterDns,
+    find_hostname_problem,
+    hostname_of,
+    hosts_file,
+    kernel_hostname_of,
+)
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
 from apiserver.nodes.pods.pod_size import pod_level_of

@@ -12,6 +12,7 @@ from typing import Literal, cast
 
 from apiserver.nodes.pods import (
     IMAGE,
+    MAX_HOSTNAME,
     RESOURCES,
     SPEC_FIELDS,
     ActionFailure,
@@ -61,7 +62,7 @@ def sandbox_config(pod: api.Pod, attempt: int, logs: Path, dns: ClusterDns, host
         metadata["name"],
         metadata["namespace"],
         metadata["uid"],
-        "" if spec.get("hostNetwork") else kernel_hostname_of(pod, dns.domain),
+        spec.get("nodeName", "")[:MAX_HOSTNAME] if spec.get("hostNetwork") else kernel_hostname_of(pod, dns.domain),
         str(logs),
         attempt,
         host_network=bool(spec.get("hostNetwork")),

@@ -183,6 +183,12 @@ class ContainerTracker:
         return image is not None and image != self.spec.get("image", "")
 
     @property
+    def is_being_replaced(self) -> bool:
+        """Whether it is being started after a kill, or is created after an exit and still has the old reason for waiting."""
+        is_created = self.current is not None and self.current.state == "created"
+        return self.is_busy and (self.follows_kill or (is_created and self.previous is not None))
+
+    @property
     def next_attempt(self) -> int:
         return 0 if self.current is None else self.current.attempt + 1
 

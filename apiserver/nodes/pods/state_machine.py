@@ -249,14 +249,12 @@ class PodStateMachine:
 
     @property
     def is_replacing_container(self) -> bool:
-        """Whether the successor of a killed container is being started.
+        """Whether the successor of a container is being started, so that the status must stay as it is.
 
         A kubelet kills and starts in one sync, and writes no status in between. So a pod without a readiness probe stays
         ready through a failed liveness probe, a resize or a new image.
         """
-        return not self.is_terminating and any(
-            tracker.is_busy and tracker.follows_kill for tracker in self.trackers.values()
-        )
+        return not self.is_terminating and any(tracker.is_being_replaced for tracker in self.trackers.values())
 
     @property
     def sandbox(self) -> Sandbox | None:

@@ -58,6 +58,16 @@ async def connected(directory: Path) -> AsyncIterator[tuple[asyncio.StreamWriter
                     await each.wait_closed()
 
 
+def test_unread_output_can_be_counted_after_both_sides_have_closed(run: Run, tmp_path: Path):
+    async def test() -> None:
+        async with connected(tmp_path) as (writer, _):
+            writer.transport._transport.close()  # as asyncio does when the peer's close_notify arrives
+            writer.close()
+            assert writer.transport.get_write_buffer_size() >= 0
+
+    run(test())
+
+
 def test_unread_output_is_counted_and_not_copied(run: Run, tmp_path: Path):
     async def test() -> None:
         async with connected(tmp_path) as (writer, _):

@@ -73,7 +73,7 @@ class PacedTls(asyncio.Protocol):
         self._send_queued()
         if self._close_timer is not None and not self._queue:
             self._stop_close_timer()
-            self._transport.close()
+            self._close_transport()
         elif self._is_protocol_paused and not self._is_full:
             self._is_protocol_paused = False
             self._protocol.resume_writing()
@@ -142,6 +142,11 @@ class PacedTls(asyncio.Protocol):
         if self._queue:
             self._close_timer = asyncio.get_running_loop().call_later(CLOSE_S, self.abort)
         else:
+            self._close_transport()
+
+    def _close_transport(self) -> None:
+        # If the peer has begun to close, asyncio's TLS transport counts as closed. A second `close` breaks all its methods.
+        if not self._transport.is_closing():
             self._transport.close()
 
     def abort(self) -> None:

@@ -22,6 +22,7 @@ from apiserver.nodes.runtime import (
     RuntimeFailure,
     Sandbox,
     SandboxConfig,
+    full_name,
 )
 from apiserver.real_nodes.runtimes.node_network import (
     BareNode,
@@ -347,11 +348,10 @@ class ProcessRuntime:
     # Images, which are only names -------------------------------------------------------------------------------------
 
     async def pull_image(self, name: str, secrets: Sequence[PullSecret] = ()) -> str:
-        self._images[name] = Image(name, [name])
-        return name
+        return self._images.setdefault(full_name(name), Image(name, [name])).id
 
     async def find_image(self, name: str) -> Image | None:
-        return self._images.get(name)
+        return self._images.get(full_name(name))
 
     async def list_images(self) -> list[Image]:
         return [*self._images.values()]

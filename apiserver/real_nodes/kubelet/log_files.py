@@ -9,6 +9,7 @@ Only the newest file of a container is read. Upstream: k8s.io/cri-client/pkg/log
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import BinaryIO
@@ -89,8 +90,14 @@ class _Formatter:
         if self._query.since_s and parse_time(fields[0].decode()) < self._query.since_s:
             return b""
         begins, self._is_partial = not self._is_partial, fields[2] == b"P"
-        stamp = fields[0] + b" " if self._query.timestamps and begins else b""
+        stamp = _pad_timestamp(fields[0]) + b" " if self._query.timestamps and begins else b""
         return stamp + fields[3] + (b"" if self._is_partial else b"\n")
+
+
+def _pad_timestamp(timestamp: bytes) -> bytes:
+    """Returns a timestamp with nine decimals, as a kubelet sends it. A runtime drops trailing zeros."""
+    parts = re.fullmatch(rb"(.{19})\.?(\d*)(.*)", timestamp)
+    return timestamp if parts is None else b"%s.%s%s" % (parts[1], parts[2].ljust(9, b"0"), parts[3])
 
 
 def _find_tail(file: BinaryIO, lines: int, chunk_bytes: int) -> int:

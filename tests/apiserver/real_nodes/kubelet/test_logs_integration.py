@@ -35,7 +35,10 @@ async def read(path, *, chunk_bytes: int = 1000, **options) -> bytes:
     ("options", "text"),
     [
         ({}, b"one\ntwo\nthree\n"),
-        ({"timestamps": True, "tail": 3}, b"2026-01-31T09:30:01.2Z two\n2026-01-31T09:30:02.3Z three\n"),
+        (
+            {"timestamps": True, "tail": 3},
+            b"2026-01-31T09:30:01.200000000Z two\n2026-01-31T09:30:02.300000000Z three\n",
+        ),
         ({"tail": 0}, b""),
         ({"tail": 99}, b"one\ntwo\nthree\n"),
         ({"stream": "stderr"}, b"two\n"),

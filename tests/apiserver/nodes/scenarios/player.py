@@ -1,6 +1,7 @@
 """Plays a scenario on a cluster through its HTTP API, and keeps the responses. The same code runs on both kinds of node.
 
 What changes from run to run is replaced by a word in capitals: TIME, ID, NODE, and the CAPACITY of the node.
+In a status, such values are numbered (statuses.py).
 The thresholds and the usage in the message of an eviction are left out, because a simulated node has neither.
 """
 
@@ -11,9 +12,10 @@ import re
 import ssl
 import urllib.error
 import urllib.request
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from copy import deepcopy
 from http.client import HTTPResponse
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
@@ -21,6 +23,7 @@ from urllib.parse import urlencode
 import websocket
 
 from tests.apiserver.nodes.sequences.kinds import describe_event
+from tests.apiserver.nodes.statuses import Numbering, describe_events, describe_pod_event, is_from_kubelet
 from tests.helpers.waiting import WAIT_S
 
 POLL_S = 1.0
@@ -33,6 +36,8 @@ _VARYING = (
     (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z", "TIME"),
     (r"\b[0-9a-f]{64}\b|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "ID"),
     (r"(?<=container logs for )\w+://\S+", "CONTAINER"),
+    (r"(?<=kube-api-access-)\w{5}", "ID"),
+    (r"(?<=\bp)-\d(?=_)", ""),
     (r"Threshold quantity: .*", ""),
     (r'(?<=pod "p)-\d(?=")', ""),
     (r"used: (\d+), capacity: \1\b", "used: CAPACITY, capacity: CAPACITY"),
@@ -58,11 +63,17 @@ class Target(NamedTuple):
 class Player:
     """Acts on the pod `p` in a namespace of its own.
 
+    A replay in real time passes `is_expected`, which gets observations by their labels. A status or a list of events is
+    then read again until it is accepted, because a busy host reports it late.
+
     Attributes:
         observations: The response to each request, by a description such as "running: log?tailLines=1".
     """
 
-    def __init__(self, target: Target, namespace: str) -> None:
+    def __init__(
+        self, target: Target, namespace: str, is_expected: Callable[[dict[str, Any]], bool] = lambda _: True
+    ) -> None:
+        self._is_expected = is_expected
         self.observations: dict[str, Any] = {}
         self.node = target.node
         self._target = target
@@ -70,6 +81,8 @@ class Player:
         self._name = "p"
         self.stress = target.stress
         self._stage = "created"
+        self._numberings: dict[str, Numbering] = defaultdict(Numbering)  # by the name of the pod
+        self._cluster_objects: list[str] = []
         self._send("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
         self._poll(lambda: self._send("GET", f"{self._namespace}/serviceaccounts")["items"], "the ServiceAccount")
 
@@ -86,6 +99,17 @@ class Player:
         spec = {"restartPolicy": "Never", "terminationGracePeriodSeconds": 8, "automountServiceAccountToken": False}
         pod = {"metadata": {"name": name, **(metadata or {})}, "spec": {**spec, "containers": containers, **fields}}
         self._send("POST", f"{self._namespace}/pods", pod)
+
+    def add(self, resource: str, name: str, **fields: Any) -> None:
+        """Creates another object: in the namespace, or in the cluster if `resource` is a path."""
+        path = resource if resource.startswith("/") else f"{self._namespace}/{resource}"
+        self._send("POST", path, {"metadata": {"name": name}, **fields})
+        if path == resource:
+            self._cluster_objects.append(f"{path}/{name}")
+
+    def patch(self, patch: dict[str, Any], subresource: str = "") -> None:
+        """Changes the pod with a strategic merge patch."""
+        self._send("PATCH", f"{self._pod}{subresource}", patch)
 
     def delete(self, query: str = "") -> None:
         self._send("DELETE", f"{self._pod}?{query}")
@@ -125,6 +149,8 @@ class Player:
                 )
         self._send("DELETE", f"{self._namespace}/pods?gracePeriodSeconds=1")
         self._poll(lambda: not self._send("GET", f"{self._namespace}/pods")["items"], "the end of all pods")
+        for path in self._cluster_objects:
+            self._send("DELETE", path)
 
     # Observations -----------------------------------------------------------------------------------------------------
 
@@ -176,29 +202,22 @@ class Player:
         return finish
 
     def status(self) -> None:
-        """Observes the phase, the reason, the message, the conditions and the exits of the containers."""
-        status = self._send("GET", self._pod)["status"]
-        self._keep(f"{self._stage}: state", self._describe(self._name))
-        self.reason()
-        for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
-            for field in ("state", "lastState"):
-                if terminated := container[field].get("terminated"):
-                    ending = [terminated["exitCode"], terminated["reason"], terminated.get("message")]
-                    self._keep(f"{self._stage}: {field} of {container['name']}", ending)
+        """Observes the pod's state in one line, and its whole status."""
+        before = self._numberings[self._name]
+
+        def read() -> dict[str, Any]:
+            pod = self._send("GET", self._pod)
+            numbering = self._numberings[self._name] = deepcopy(before)
+            return {
+                "state": describe_event({"type": "MODIFIED", "object": pod}),
+                "status": numbering.apply(pod["status"]),
+            }
+
+        self._keep_expected(read)
 
     def reason(self) -> None:
         status = self._send("GET", self._pod)["status"]
         self._keep(f"{self._stage}: reason", [status.get("reason"), status.get("message")])
-
-    def fields(self) -> None:
-        """Observes which fields of the container statuses have values. A client may take one for granted."""
-        status = self._send("GET", self._pod)["status"]
-        for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
-            present = [field for field in ("containerID", "imageID") if container.get(field)]
-            for field in ("state", "lastState"):
-                terminated = container[field].get("terminated") or {}
-                present += sorted(f"{field}.{name}" for name, value in terminated.items() if value is not None)
-            self._keep(f"{self._stage}: fields of {container['name']}", present)
 
     def outcome(self, name: str) -> None:
         """Observes the state, the reason and the message of another pod."""
@@ -219,7 +238,7 @@ class Player:
         def count_events() -> Counter[str]:
             counts: Counter[str] = Counter()
             for event in self._list_events("/api/v1/namespaces/default", self.node):
-                counts[_describe_event(event)] += event["count"]
+                counts[describe_pod_event(event)] += event["count"]
             return counts
 
         def finish() -> None:
@@ -243,17 +262,26 @@ class Player:
     def events(self) -> None:
         """Observes the distinct events of the pod that its kubelet has recorded."""
         self.pass_time(2)
-        self._keep("events", sorted(set(map(_describe_event, self._list_events(self._namespace, self._name)))))
+        self._keep_expected(lambda: {"events": describe_events(self._list_events(self._namespace, self._name))})
 
     # Helpers ----------------------------------------------------------------------------------------------------------
 
     def _list_events(self, namespace_path: str, name: str) -> list[dict[str, Any]]:
         events = self._send("GET", f"{namespace_path}/events?fieldSelector=involvedObject.name={name}")["items"]
-        return [event for event in events if event["source"].get("component") == "kubelet"]
+        return list(filter(is_from_kubelet, events))
 
     def _keep(self, label: str, value: Any) -> None:
         assert label not in self.observations, label
         self.observations[label] = self._normalize(value)
+
+    def _keep_expected(self, read: Callable[[], dict[str, Any]]) -> None:
+        for _ in range(MAX_POLLS):
+            values = {f"{self._stage}: {name}": value for name, value in read().items()}
+            if self._is_expected(self._normalize(values)):
+                break
+            self.pass_time(POLL_S)
+        for label, value in values.items():
+            self._keep(label, value)
 
     def _normalize(self, value: Any) -> Any:
         if isinstance(value, dict):
@@ -279,7 +307,7 @@ class Player:
             if is_done():
                 return
             self.pass_time(POLL_S)
-        raise TimeoutError(f"waited in vain for {what}; the pod is: {self._describe('p')}")
+        raise TimeoutError(f"waited in vain for {what}; the pod is: {self._describe(self._name)}")
 
     def _send(self, method: str, path: str, body: object = None) -> dict[str, Any]:
         with self._open(method, path, body) as response:
@@ -288,7 +316,7 @@ class Player:
         return result
 
     def _open(self, method: str, path: str, body: object = None) -> HTTPResponse | urllib.error.HTTPError:
-        content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        content_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         data = None if body is None else json.dumps(body).encode()
         headers = {**self._target.headers, "Content-Type": content_type}
         request = urllib.request.Request(self._target.url + path, data, headers, method=method)
@@ -296,10 +324,6 @@ class Player:
             return urllib.request.urlopen(request, timeout=WAIT_S, context=self._target.tls)
         except urllib.error.HTTPError as error:
             return error
-
-
-def _describe_event(event: dict[str, Any]) -> str:
-    return f"{event['type']} {event['reason']}: {event['message']}"
 
 
 def _describe_response(code: int, body: bytes) -> str:

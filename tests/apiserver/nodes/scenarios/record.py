@@ -1,9 +1,10 @@
-"""Records the responses of a real kubelet, behind a real kube-apiserver, in the scenarios of scenarios.py.
+"""Records the responses of a real kubelet, behind a real kube-apiserver, in the scenarios of scenarios.py and fields.py.
 
     python -m tests.apiserver.nodes.scenarios.record KUBECONFIG [SCENARIO ...]
 
-It takes about 15 minutes, and needs a cluster to throw away: one node with the image `busybox:1` and without pods.
-Configure its kubelet with stress.sh. If the node is not this host, NODE_SHELL is a command that runs its arguments there.
+It takes about 20 minutes, and needs a cluster to throw away: one node with the images of sequences/kinds.py and
+without pods. Configure its kubelet and start its registry with stress.sh.
+If the node is not this host, NODE_SHELL is a command that runs its arguments there.
 With names of scenarios, it keeps the rest of the recording.
 """
 
@@ -24,8 +25,10 @@ from typing import Any
 
 import kubernetes
 
+from tests.apiserver.nodes.scenarios.fields import FIELD_SCENARIOS
 from tests.apiserver.nodes.scenarios.player import Player, Target
 from tests.apiserver.nodes.scenarios.scenarios import EXCLUSIVE_SCENARIOS, RECORDING, SCENARIOS
+from tests.apiserver.nodes.statuses import format_recording
 
 CONCURRENT_SCENARIOS = 6
 """A kubelet that is overloaded reports a state too late."""
@@ -44,14 +47,15 @@ def stress(name: str) -> Iterator[None]:
 def record(target: Target, name: str) -> dict[str, Any]:
     player = Player(target, name)
     try:
-        (SCENARIOS | EXCLUSIVE_SCENARIOS)[name](player)
+        (SCENARIOS | FIELD_SCENARIOS | EXCLUSIVE_SCENARIOS)[name](player)
     finally:
         player.clean_up()
     print(name, flush=True)
     return player.observations
 
 
-def main(kubeconfig: str, *names: str) -> None:
+def connect(kubeconfig: str) -> tuple[kubernetes.client.CoreV1Api, Target]:
+    """Returns a client of a cluster with one node, and that cluster as a target in real time."""
     client = kubernetes.config.new_client_from_config(kubeconfig)
     api, settings = kubernetes.client.CoreV1Api(client), client.configuration
     (node,) = api.list_node().items
@@ -59,10 +63,13 @@ def main(kubeconfig: str, *names: str) -> None:
     if settings.cert_file:
         tls.load_cert_chain(settings.cert_file, settings.key_file)
     headers = {"Authorization": next(iter(settings.api_key.values()))} if settings.api_key else {}
-    target = Target(settings.host, node.metadata.name, time.sleep, headers, tls, stress)
+    return api, Target(settings.host, node.metadata.name, time.sleep, headers, tls, stress)
 
+
+def main(kubeconfig: str, *names: str) -> None:
+    api, target = connect(kubeconfig)
     scenarios = json.loads(RECORDING.read_text())["scenarios"] if names else {}
-    for group, concurrency in ((SCENARIOS, CONCURRENT_SCENARIOS), (EXCLUSIVE_SCENARIOS, 1)):
+    for group, concurrency in ((SCENARIOS | FIELD_SCENARIOS, CONCURRENT_SCENARIOS), (EXCLUSIVE_SCENARIOS, 1)):
         with ThreadPoolExecutor(concurrency) as pool:
             results = {name: pool.submit(record, target, name) for name in group if name in names or not names}
         for name, result in results.items():
@@ -71,13 +78,13 @@ def main(kubeconfig: str, *names: str) -> None:
                 scenarios[name] = result.result()
             else:
                 print(f"{name} is not recorded: {result.exception()!r}", file=sys.stderr)
-        versions = node.status.node_info
+        versions = api.read_node(target.node).status.node_info
         recording = {
             "kubelet": versions.kubelet_version,
             "runtime": versions.container_runtime_version,
             "scenarios": scenarios,
         }
-        RECORDING.write_text(json.dumps(recording, indent=1) + "\n")
+        RECORDING.write_text(format_recording(recording) + "\n")
 
 
 if __name__ == "__main__":

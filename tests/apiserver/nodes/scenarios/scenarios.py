@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.apiserver.nodes.scenarios.player import Player
+from tests.apiserver.nodes.sequences.kinds import MISSING_IMAGE
 
 RECORDING = Path(__file__).parent / "testdata" / "kubelet.json"
 Scenario = Callable[[Player], None]
@@ -43,6 +44,7 @@ def waits(container: dict[str, Any], state: str, player: Player, **fields: Any) 
     player.wait_for(state, "waiting")
     probe(player)
     player.status()
+    player.events()
 
 
 def may_not_pull(player: Player) -> None:
@@ -58,6 +60,8 @@ def initializes(player: Player) -> None:
     player.exec("echo", "hello", options="container=first&stdout=true")
     probe(player, "second")
     probe(player)
+    player.status()
+    player.events()
 
 
 def has_two_containers(player: Player) -> None:
@@ -68,6 +72,8 @@ def has_two_containers(player: Player) -> None:
     player.exec("true", options="container=other&stdout=true")
     probe(player, "init")
     probe(player, "short")
+    player.status()
+    player.events()
 
 
 def restarts(player: Player) -> None:
@@ -167,6 +173,7 @@ def never_runs(container: dict[str, Any], player: Player, **fields: Any) -> None
     player.pass_time(3)
     probe(player)
     player.status()
+    player.events()
 
 
 def is_deleted(player: Player) -> None:
@@ -193,10 +200,12 @@ def is_deleted_but_kept(
 ) -> None:
     player.create(container, metadata={**KEPT, "annotations": annotations}, **fields)
     player.wait_for(state)
+    player.pass_time(3)
     player.delete()
     player.wait_for(FINISHED, "finished")
     player.pass_time(3)
     player.status()
+    player.events()
 
 
 # Termination messages -------------------------------------------------------------------------------------------------
@@ -212,7 +221,9 @@ def count(last: int, text: str = "") -> str:
 def leaves_messages(containers: list[dict[str, Any]], player: Player) -> None:
     player.create(*containers)
     player.wait_for(FINISHED, "finished")
+    player.pass_time(3)
     player.status()
+    player.events()
 
 
 # A pod with three containers has room for three whole messages.
@@ -265,6 +276,7 @@ def is_admitted(container: dict[str, Any], player: Player, **fields: Any) -> Non
     player.create(container, nodeName=player.node, **fields)
     player.wait_for(f"{RUNNING}|{FINISHED}", "admitted")
     player.status()
+    player.events()
 
 
 def asks_for(amounts: dict[str, str], **fields: Any) -> dict[str, Any]:
@@ -337,7 +349,6 @@ def is_evicted(containers: list[dict[str, Any]], state: str, outcome: str, playe
     for container in (*fields.get("initContainers", ()), *containers):
         probe(player, container["name"])
     player.status()
-    player.fields()
     player.events()
 
 
@@ -419,8 +430,8 @@ SCENARIOS: dict[str, Scenario] = {
     "unscheduled": partial(waits, shell(), "Unschedulable", **NO_NODE),
     "creating": partial(waits, shell(**MOUNT), "ContainerCreating", **ABSENT_VOLUME),
     "config-error": partial(waits, shell(**ABSENT_VARIABLES), "CreateContainerConfigError"),
-    "pull-error": partial(waits, shell(image="127.0.0.1:1/nosuch:1"), "ErrImagePull"),
-    "pull-backoff": partial(waits, shell(image="127.0.0.1:1/nosuch:1"), "ImagePullBackOff"),
+    "pull-error": partial(waits, shell(image=MISSING_IMAGE), "ErrImagePull"),
+    "pull-backoff": partial(waits, shell(image=MISSING_IMAGE), "ImagePullBackOff"),
     "never-pull": may_not_pull,
     "invalid-image": partial(waits, shell(image="Not:An:Image"), "InvalidImageName"),
     "initializing": initializes,

@@ -2,6 +2,7 @@
 # Puts a real node under pressure, for record.py. Run it as root on a node to throw away, whose kubelet reads /etc/kubelet.d.
 #
 #   stress.sh configure                       writes the kubelet's thresholds; restart the kubelet afterwards
+#   stress.sh registry                        starts a registry without images, which the sequences need too
 #   stress.sh memory|disk|pids|eviction       crosses a threshold
 #   stress.sh pull                            starts a registry that never responds
 #   stress.sh mount|sandbox                   does nothing, because the pods of these scenarios fail by themselves
@@ -28,6 +29,7 @@ evictionSoftGracePeriod: {memory.available: 24h, nodefs.available: 24h, pid.avai
 evictionPressureTransitionPeriod: 1s
 YAML
     ;;
+  registry) mkdir -p /run/registry && busybox httpd -p 127.0.0.1:5998 -h /run/registry ;;
   memory) fallocate -l 1000M /run/stress ;;
   eviction) fallocate -l 1800M /run/stress ;;
   disk) fallocate -l 150M /var/lib/kubelet/stress ;;

@@ -7,11 +7,16 @@ The images are `busybox:1`, which is any BusyBox, and `web:1`, a server on port 
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from tests.apiserver.nodes.statuses import Numbering, describe_events
+
 RECORDING = Path(__file__).parent / "testdata" / "kubelet.json"
 GONE = "gone"
+MISSING_IMAGE = "127.0.0.1:5998/nosuch:1"
+"""An image of the empty registry that scenarios/stress.sh starts."""
 
 
 class Kind(NamedTuple):
@@ -40,6 +45,20 @@ class Kind(NamedTuple):
             if self.until and self.until in state:
                 break
         return sequence
+
+    def describe_run(self, changes: list[dict[str, Any]], events: list[dict[str, Any]]) -> dict[str, Any]:
+        """Returns each whole status of one pod, and its events. `changes` are its watch events."""
+        metadata, numbering = changes[0]["object"]["metadata"], Numbering()
+        statuses: list[dict[str, Any]] = []
+        for change in changes:
+            status = numbering.apply(change["object"]["status"])
+            if [status] != statuses[-1:]:
+                statuses.append(status)
+            if self.until and self.until in describe_event(change):
+                break
+        own_events = [event for event in events if event["involvedObject"].get("uid") == metadata["uid"]]
+        text = json.dumps({"statuses": statuses, "events": describe_events(own_events)})
+        return json.loads(text.replace("{name}_{namespace}({uid})".format(**metadata), "POD"))
 
 
 def _task(name: str = "main", exit_code: int = 0, seconds: int = 5) -> dict[str, Any]:
@@ -78,7 +97,7 @@ KINDS = {
     "readiness-probe": Kind(_spec("Always", _server(readinessProbe=_PROBE))),
     "startup-probe": Kind(_spec("Always", _server(startupProbe=_PROBE))),
     "crash-loop": Kind(_spec("Always", _task(exit_code=1)), until="restarts:2"),
-    "missing-image": Kind(_spec("Always", _server(image="127.0.0.1:1/nosuch:1")), until="ImagePullBackOff"),
+    "missing-image": Kind(_spec("Always", _server(image=MISSING_IMAGE)), until="ImagePullBackOff"),
     "missing-config-map-volume": Kind(_MISSING_VOLUME),
     "missing-config-map-env": Kind(_spec("Always", _server(envFrom=[{"configMapRef": {"name": "absent"}}]))),
     "deleted-unscheduled": Kind(_spec("Always", _server(), nodeSelector={"no": "node"}), delete_at="Unschedulable"),
@@ -105,6 +124,7 @@ def describe_event(event: dict[str, Any]) -> str:
         for condition in status.get("conditions") or ()
     ]
     containers = [*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())]
+    containers += status.get("ephemeralContainerStatuses", ())
     return "; ".join([phase, " ".join(conditions), " ".join(map(_describe_container, containers))])
 
 

@@ -2,21 +2,25 @@
 
     python -m tests.apiserver.nodes.sequences.record KUBECONFIG [RUNS]
 
-It needs kubectl, and a cluster whose nodes have the two images. The pods run in a new namespace, which is deleted afterward.
-Every distinct sequence is kept, with the number of runs that had it.
+It needs kubectl, and a cluster whose nodes have the two images and the registry of scenarios/stress.sh. The pods run in a
+new namespace, which is deleted afterward.
+Every distinct sequence is kept, with the number of runs that had it. Of one run, the whole statuses and the events are kept.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 import threading
 import time
 import uuid
 from collections import Counter, defaultdict
+from typing import Any
 
 from tests.apiserver.nodes.sequences.kinds import KINDS, RECORDING, describe_event
+from tests.apiserver.nodes.statuses import format_recording
 
 START_INTERVAL_S = 1.0
 """The time between two pods. A kubelet that is overloaded merges states."""
@@ -26,9 +30,9 @@ LONGEST_S = 45.0
 """The time that the last pods get. The crash loop is the longest sequence, with two runs and a backoff of 10 s."""
 
 
-def record(kubectl: list[str], namespace: str, runs: int) -> dict[str, list[str]]:
-    """Runs the pods, and returns the states of each by its name, which is KIND.RUN."""
-    states: dict[str, list[str]] = defaultdict(list)
+def record(kubectl: list[str], namespace: str, runs: int) -> dict[str, list[dict[str, Any]]]:
+    """Runs the pods, and returns the watch events of each by its name, which is KIND.RUN."""
+    changes: dict[str, list[dict[str, Any]]] = defaultdict(list)
     path = f"/api/v1/namespaces/{namespace}/pods?watch=1"
     watch = subprocess.Popen([*kubectl, "get", "--raw", path], stdout=subprocess.PIPE)
 
@@ -37,9 +41,9 @@ def record(kubectl: list[str], namespace: str, runs: int) -> dict[str, list[str]
         for line in watch.stdout:
             event = json.loads(line)
             name = event["object"]["metadata"]["name"]
-            states[name].append(describe_event(event))
+            changes[name].append(event)
             delete_at = KINDS[name.partition(".")[0]].delete_at
-            if delete_at and delete_at in states[name][-1] and name not in deleted:
+            if delete_at and delete_at in describe_event(event) and name not in deleted:
                 deleted.add(name)
                 threading.Timer(
                     REST_S, subprocess.check_call, [[*kubectl, "delete", "pod", name, "--wait=false"]]
@@ -61,7 +65,22 @@ def record(kubectl: list[str], namespace: str, runs: int) -> dict[str, list[str]
         watch.terminate()
         watch.wait()
         follower.join()
-    return states
+    return changes
+
+
+def summarize(changes: dict[str, list[dict[str, Any]]], events: list[dict[str, Any]], runs: int) -> dict[str, Any]:
+    kinds, details = {}, {}
+    for name, kind in KINDS.items():
+        pods = [changes[f"{name}.{run}"] for run in range(runs)]
+        counts = Counter(tuple(kind.to_sequence(list(map(describe_event, pod)))) for pod in pods)
+        kinds[name] = [{"runs": count, "states": list(sequence)} for sequence, count in counts.most_common()]
+        details[name] = max((kind.describe_run(pod, events) for pod in pods), key=measure_detail)
+    return {"kinds": kinds, "details": details}
+
+
+def measure_detail(run: dict[str, Any]) -> tuple[int, int]:
+    """A kubelet sometimes merges two statuses, and a timestamp does not show two changes within one second."""
+    return len(run["statuses"]), sum(map(int, re.findall(r"TIME-(\d+)", json.dumps(run))))
 
 
 def main(kubeconfig: str, runs: str = "5") -> None:
@@ -72,15 +91,12 @@ def main(kubeconfig: str, runs: str = "5") -> None:
     ]
     subprocess.check_call([*kubectl, "create", "namespace", namespace])
     try:
-        states = record(kubectl, namespace, int(runs))
+        changes = record(kubectl, namespace, int(runs))
+        events = json.loads(subprocess.check_output([*kubectl, "get", "events", "-o", "json"]))["items"]
     finally:
         subprocess.check_call([*kubectl, "delete", "namespace", namespace, "--wait=false"])
-    kinds = {}
-    for name, kind in KINDS.items():
-        counts = Counter(tuple(kind.to_sequence(states[f"{name}.{run}"])) for run in range(int(runs)))
-        kinds[name] = [{"runs": count, "states": sequence} for sequence, count in counts.most_common()]
-    recording = {"kubelet": node["kubeletVersion"], "runtime": node["containerRuntimeVersion"], "kinds": kinds}
-    RECORDING.write_text(json.dumps(recording, indent=1) + "\n")
+    versions = {"kubelet": node["kubeletVersion"], "runtime": node["containerRuntimeVersion"]}
+    RECORDING.write_text(format_recording(versions | summarize(changes, events, int(runs))) + "\n")
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ import json
 import re
 import urllib.request
 from collections import defaultdict
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import pytest
@@ -15,6 +16,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.simulated import annotations
 from apiserver.nodes.simulated.containers.behaviors import SIMULATIONS
 from apiserver.nodes.simulated.faults.pod_rules import RULES
+from tests.apiserver.nodes.differences import assert_same
 from tests.apiserver.nodes.sequences.kinds import KINDS, RECORDING, Kind, describe_event
 from tests.helpers.builders import container, pod
 from tests.helpers.repetitions import integration_after, integration_after_rows
@@ -25,7 +27,7 @@ RECORDED = {
     name: max((sequence["states"] for sequence in sequences), key=len)
     for name, sequences in json.loads(RECORDING.read_text())["kinds"].items()
 }
-# The kubelet has missed that this container ran. A simulated node always reports that.
+# A kubelet often misses that this container ran. A simulated node always reports that.
 EXPECTED = {**RECORDED, "job-exits-at-once": RECORDED["job-succeeds"]}
 
 
@@ -63,13 +65,23 @@ CHANGES = list_changes()
 
 def simulate(kinds: dict[str, Kind], change: Change, delays: str) -> dict[str, list[str]]:
     """Runs one pod of each kind, and returns the sequence that a watch has received for each."""
-    states = defaultdict(list)
+    changes, _ = run_pods(kinds, change, delays)
+    return {name: kind.to_sequence(list(map(describe_event, changes[name]))) for name, kind in kinds.items()}
+
+
+def run_pods(
+    kinds: dict[str, Kind], change: Change, delays: str, killed: Sequence[str] = ()
+) -> tuple[dict[str, list[Any]], list[Any]]:
+    """Returns the watch events of each pod, and all Events. The containers named in `killed` stop with the code 137."""
+    changes = defaultdict(list)
     with (
         LocalCluster(time="manual", delays=delays, version="1.34") as kube,
         urllib.request.urlopen(f"{kube.url}/api/v1/namespaces/default/pods?watch=1", timeout=WAIT_S) as watch,
     ):
         if change.rule:
             getattr(kube.pods(container=change.container), change.rule)(**change.arguments)
+        for name in killed:
+            kube.pods(container=name).handle_term(exit_code=137)
         for name, kind in kinds.items():
             manifest = kind.build_pod(name)
             manifest["metadata"]["annotations"] = change.annotations
@@ -87,8 +99,8 @@ def simulate(kinds: dict[str, Kind], change: Change, delays: str) -> dict[str, l
             name = event["object"]["metadata"]["name"]
             if name == "end-of-watch":
                 break
-            states[name].append(describe_event(event))
-    return {name: kind.to_sequence(states[name]) for name, kind in kinds.items()}
+            changes[name].append(event)
+        return changes, kube.list("events")
 
 
 def split_after(sequence: list[str], pattern: str) -> tuple[list[str], list[str]]:
@@ -161,6 +173,14 @@ def test_with_realistic_delays_every_kind_of_pod_has_the_recorded_states(change:
     for name, actual in simulate(KINDS, CHANGES[change], "realistic").items():
         print(name, *actual, sep="\n  ")  # The output of a failed test ends with the pod that differs.
         check_sequence(name, actual, CHANGES[change].effect)
+
+
+@pytest.mark.integration
+def test_every_kind_of_pod_has_the_recorded_statuses_and_events():
+    # The programs of the recording are process 1 without a handler, so they ignore SIGTERM and are killed.
+    changes, events = run_pods(KINDS, Change(), "realistic", killed=["init", "sidecar", "main"])
+    actual = {name: kind.describe_run(changes[name], events) for name, kind in KINDS.items()}
+    assert_same(json.loads(RECORDING.read_text())["details"], actual)
 
 
 @pytest.mark.parametrize(

@@ -28,9 +28,12 @@ TESTED_ELSEWHERE = {
     "PodSpec.serviceAccount": "server/admission/test_plugins.py",
     "PodSpec.topologySpreadConstraints": "scheduler/test_plugins.py",
     "Container.restartPolicyRules": "nodes/pods/test_machine.py",
+    "PersistentVolumeClaimSpec.dataSource": "nodes/simulated/test_volumes.py",
+    "PersistentVolumeClaimSpec.dataSourceRef": "nodes/simulated/test_volumes.py",
     "PersistentVolumeClaimSpec.volumeAttributesClassName": "controllers/test_local_volumes.py",
     "StorageClass.allowVolumeExpansion": "server/admission/test_plugins.py",
     "StorageClass.allowedTopologies": "scheduler/test_volumes.py",
+    "StorageClass.mountOptions": "nodes/simulated/test_volumes.py",
     "StorageClass.provisioner": "controllers/test_local_volumes.py",
     "StorageClass.reclaimPolicy": "controllers/test_local_volumes.py",
     "StorageClass.volumeBindingMode": "controllers/test_volume_binder.py",
@@ -43,9 +46,6 @@ WITHOUT_EFFECT = (
     "PodSpec.schedulingGroup",
     "PodSpec.shareProcessNamespace",
     "PodSpec.workloadRef",
-    "PersistentVolumeClaimSpec.dataSource",
-    "PersistentVolumeClaimSpec.dataSourceRef",
-    "StorageClass.mountOptions",
     "StorageClass.parameters",
 )
 """The fields that a cluster with simulated nodes only validates and stores."""

@@ -24,7 +24,7 @@ TIMEOUT_S = 600
 class Readers(NamedTuple):
     """Watchers that start together, each on its own connection. They read the last `1 / share` of the changes."""
 
-    count: int
+    watchers: int
     prefix: bytes = b"/pods/"
     prev_kv: bool = False
     share: int = 1
@@ -79,7 +79,7 @@ async def measure_readers(server: Server, changes: int, max_watchers: int = 100)
         expected_events = sum(key.startswith(readers.prefix) for _, key in history)
         before_s = cpu_s(server.pids)
         async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as watchers:
-            for _ in range(min(readers.count, max_watchers)):
+            for _ in range(min(readers.watchers, max_watchers)):
                 watchers.create_task(read_history(server, readers, history[0][0], expected_events))
         figures[title] = (cpu_s(server.pids) - before_s) * 1000
     return figures

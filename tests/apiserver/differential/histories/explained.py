@@ -110,6 +110,17 @@ def _charges_for_a_taken_name(history: History, step: Step, real: State) -> set[
     return {"quota.pods"} if is_overcharged else set()
 
 
+def _counts_of_a_failed_budget(history: History, step: Step, real: State) -> set[str]:
+    """A PDB whose pods have lost their controller keeps the counts of its last successful sync, and allows no eviction.
+
+    That sync may or may not fall between the deletion of a Deployment and that of its ReplicaSets, which it then adds up.
+    """
+    conditions = [(state.get("budget") or {}).get("DisruptionAllowed") for state in (real, history.seen.state)]
+    if history.kind == "Deployment" and "remove" in history.verbs and conditions == ["False SyncFailed"] * 2:
+        return {"budget.expectedPods", "budget.desiredHealthy"}
+    return set()
+
+
 def _warnings_of_races(history: History, step: Step, real: State) -> set[str]:
     """Some warnings depend on a race. Their Events remain for the rest of the history."""
     real_warnings, our_warnings = set(real.get("warnings", ())), set(history.seen.state["warnings"])
@@ -143,6 +154,7 @@ _RULES = (
     _successor_under_a_bare_strategy,
     _rivals_for_a_quota,
     _charges_for_a_taken_name,
+    _counts_of_a_failed_budget,
     _warnings_of_races,
     _resumed_without_progress,
 )

@@ -92,6 +92,7 @@ TRIGGERS: dict[str, tuple[Trigger, ...]] = {
     "certificatesigningrequest-signing-controller": _CSRS,
     "certificatesigningrequest-cleaner-controller": _CSRS,
     "validatingadmissionpolicy-status-controller": _any("admissionregistration.k8s.io/v1/validatingadmissionpolicies"),
+    "storage-version-migrator-controller": _any(api.STORAGE_VERSION_MIGRATIONS),
     "endpointslice-controller": _any("services", _SLICES),
     "endpointslice-mirroring-controller": _any("services", "endpoints", _SLICES),
     "endpoints-controller": _any("services", "endpoints"),

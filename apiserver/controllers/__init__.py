@@ -27,6 +27,7 @@ resource_quota      the usage of ResourceQuotas
 quota_usage         sums that usage
 auth/               certificates, tokens and aggregated ClusterRoles
 policy_types        type-checks ValidatingAdmissionPolicies
+storage_migration   StorageVersionMigrations
 
 Modules are loaded lazily, because a custom controller needs only the base class.
 

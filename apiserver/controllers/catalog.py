@@ -50,6 +50,7 @@ CONTROLLERS: dict[str, Factory] = {
     "certificatesigningrequest-signing-controller": _load("auth.certificates", "CertificateSigner"),
     "certificatesigningrequest-cleaner-controller": _load("auth.certificates", "CertificateCleaner"),
     "validatingadmissionpolicy-status-controller": _load("policy_types", "PolicyTypesController"),
+    "storage-version-migrator-controller": _load("storage_migration", "StorageMigrationController"),
     "endpointslice-controller": _load("service.endpoint_slice", "EndpointSliceController"),
     "endpointslice-mirroring-controller": _load("service.endpoint_slice_mirroring", "EndpointSliceMirroringController"),
     "endpoints-controller": _load("service.endpoints", "EndpointsController"),
@@ -85,7 +86,7 @@ NOT_IMPLEMENTED = frozenset((
     "kube-apiserver-serving-clustertrustbundle-publisher-controller", "legacy-serviceaccount-token-cleaner-controller",
     "node-route-controller",
     "selinux-warning-controller",
-    "service-lb-controller", "storageversion-garbage-collector-controller", "storage-version-migrator-controller",
+    "service-lb-controller", "storageversion-garbage-collector-controller",
     "ttl-controller",
 ))  # fmt: skip
 """The controllers of kube-controller-manager that are not implemented. "-name" is accepted for them."""

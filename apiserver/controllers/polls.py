@@ -66,6 +66,10 @@ class Polls(Generic[Key]):
             work = PeriodicWork(period_s, self._user_agent, tuple(("GET", path) for path in paths))
             self._idle[key] = _IdlePoll(work, until_s, on_skipped)
 
+    def mark_busy(self, key: Key) -> None:
+        """Notes that the next check must run, because it is caused by a change and not by the period."""
+        self._idle.pop(key, None)
+
     def skip(self, key: Key) -> bool:
         """Returns whether the check that is due is skipped. If so, the key is queued again when a check is needed."""
         poll = self._idle.pop(key, None)

@@ -57,5 +57,13 @@ CHANGES: dict[str, int] = {
     "BalanceChangeScored": 36,  # NodeResourcesBalancedAllocation scores the change of the balance; read from the source
     "DeviceTaintRulesInV1": 37,  # the scheduler and the controllers read them as v1, not as v1beta2
     "AuditGroupWildcard": 36,  # the group "*" in an audit policy
+    # Controllers.
+    "MigrationsInV1beta1": 35,  # StorageVersionMigrations; the v1alpha1 of 1.34 is not served
+    "MigrationUpdatesDefinition": 36,  # the condition StorageMigrating and storedVersions; kubernetes/kubernetes#135297
+    "MigrationsInV1": 37,  # the controller reads them as v1
+    "MigrationReportsProgress": 37,  # its conditions count the objects that are left; kubernetes/kubernetes#138875
+    "OnDeleteUpdateCompletes": 37,  # currentRevision follows updateRevision; kubernetes/kubernetes#136833
+    "AutoscalerStartsAtOnce": 37,  # a new HPA does not wait for its period; kubernetes/kubernetes#138294
+    "AutoscalerConditionGenerations": 37,  # its conditions have observedGeneration; kubernetes/kubernetes#138653
 }
 """Maps each change to the first minor version that has it."""

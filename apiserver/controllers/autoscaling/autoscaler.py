@@ -1,8 +1,8 @@
-"""The HPA control loop. It syncs each HorizontalPodAutoscaler every PERIOD_S, starting PERIOD_S after its creation.
+"""The HPA control loop. It syncs each HorizontalPodAutoscaler every PERIOD_S.
 
     read the scale ─► read the metrics ─► take the highest proposal ─► apply limits ─► update the scale and the status
 
-If a metric cannot be read, the workload is not scaled down.
+If a metric cannot be read, the workload is not scaled down. Since 1.37, a new or edited HPA is also synced at once.
 
 Upstream (the messages are the same): pkg/controller/podautoscaler/horizontal.go.
 """
@@ -43,6 +43,9 @@ from kvcluster.support.timing.steady_time import SteadyTime
 
 PERIOD_S = 15.0
 """kube-controller-manager's --horizontal-pod-autoscaler-sync-period."""
+CONFLICT_RETRIES = 4
+CONFLICT_BACKOFF_S = 0.01
+"""With CONFLICT_RETRIES, client-go's retry.DefaultRetry."""
 ZERO = "ScaledToZero"
 """The condition that records whether the HPA, and not a user, scaled the target to zero."""
 _STEADY_REASONS = ("ReadyForNewScale", "SucceededGetScale", "FailedGetScale")
@@ -91,11 +94,22 @@ class HorizontalPodAutoscalerController(Controller):
         self._history_time = SteadyTime(self._clock)  # a step of the wall clock must not change a window or a period
         self._selectors = SelectorIndex()
         self._resources: dict[tuple[str, str], ResourceName] = {}
-        self._autoscalers.add_handler(on_add=self._added, on_delete=self._deleted)
+        self._autoscalers.add_handler(on_add=self._added, on_update=self._updated, on_delete=self._deleted)
 
     def _added(self, autoscaler: api.HorizontalPodAutoscaler) -> None:
-        """Schedules the first sync. Updates do not trigger a sync: a changed HPA waits for its next period."""
-        self.queue.add_after(key_of(autoscaler), PERIOD_S, is_routine=True)
+        if is_enabled("AutoscalerStartsAtOnce"):
+            self._sync_now(key_of(autoscaler))
+        else:
+            self.queue.add_after(key_of(autoscaler), PERIOD_S, is_routine=True)
+
+    def _updated(self, old: api.HorizontalPodAutoscaler, new: api.HorizontalPodAutoscaler) -> None:
+        """Syncs an edited HPA. Without generations, it waits for its next period."""
+        if is_enabled("HPAGeneration") and old["metadata"].get("generation") != new["metadata"].get("generation"):
+            self._sync_now(key_of(new))
+
+    def _sync_now(self, key: str) -> None:
+        self._polls.mark_busy(key)
+        self.queue.add(key)
 
     def _deleted(self, autoscaler: api.HorizontalPodAutoscaler) -> None:
         self._histories.pop(key_of(autoscaler), None)
@@ -174,11 +188,11 @@ class HorizontalPodAutoscalerController(Controller):
             self._resources.clear()  # the kind may now be served in another version
             self._recorder.event(autoscaler, "Warning", "FailedGetScale", str(error))
             message = f"the HPA controller was unable to get the target's current scale: {error}"
-            self._set_condition(status, "AbleToScale", "False", "FailedGetScale", message)
+            self._set_condition(autoscaler, status, "AbleToScale", "False", "FailedGetScale", message)
             raise _SyncAbortedError from error
         scale = cast(api.Scale, response)  # the same for every kind of target
         message = "the HPA controller was able to get the target's current scale"
-        self._set_condition(status, "AbleToScale", "True", "SucceededGetScale", message)
+        self._set_condition(autoscaler, status, "AbleToScale", "True", "SucceededGetScale", message)
         current, now_s = scale["spec"].get("replicas", 0), self._history_time.now_s()
         history = self._histories.setdefault(key, ScalingHistory([(now_s, current)], []))
         status["currentReplicas"] = current
@@ -190,29 +204,49 @@ class HorizontalPodAutoscalerController(Controller):
         status["desiredReplicas"] = wanted.replicas
         if wanted.replicas == current:
             return
-        scale["spec"]["replicas"] = wanted.replicas
         change = f"New size: {wanted.replicas}; reason: {wanted.reason}"
         try:
-            await self._client.update_subresource(resource, scale, "scale")
+            await self._update_scale(resource, scale, wanted.replicas)
         except (StatusError, ServerUnreachableError) as error:
             self._recorder.event(autoscaler, "Warning", "FailedRescale", f"{change}; error: {error}")
             message = f"the HPA controller was unable to update the target scale: {error}"
-            self._set_condition(status, "AbleToScale", "False", "FailedUpdateScale", message)
+            self._set_condition(autoscaler, status, "AbleToScale", "False", "FailedUpdateScale", message)
             status["desiredReplicas"] = current
             return
         message = f"the HPA controller was able to update the target scale to {wanted.replicas}"
-        self._set_condition(status, "AbleToScale", "True", "SucceededRescale", message)
+        self._set_condition(autoscaler, status, "AbleToScale", "True", "SucceededRescale", message)
         self._recorder.event(autoscaler, "Normal", "SuccessfulRescale", change)
         if not wanted.replicas and _can_scale_to_zero(spec):
-            self._set_condition(status, ZERO, "True", ZERO, "the HPA controller scaled the workload to zero")
+            self._set_condition(
+                autoscaler, status, ZERO, "True", ZERO, "the HPA controller scaled the workload to zero"
+            )
         elif is_enabled("HPAScaleToZero"):
             self._set_condition(
-                status, ZERO, "False", "NotScaledToZero", "the HPA controller did not scale the workload to zero"
+                autoscaler,
+                status,
+                ZERO,
+                "False",
+                "NotScaledToZero",
+                "the HPA controller did not scale the workload to zero",
             )
         status["lastScaleTime"] = format_time(self._history_time.to_wall_s(now_s))
         if spec.get("behavior") is not None:
             history.changes[:] = [change for change in history.changes if change[0] > now_s - 3600]
             history.changes.append((now_s, wanted.replicas - current))
+
+    async def _update_scale(self, resource: ResourceName, scale: api.Scale, replicas: int) -> None:
+        """Writes the replica count, and retries conflicts. Raises StatusError or ServerUnreachableError."""
+        name, namespace = scale["metadata"]["name"], scale["metadata"]["namespace"]
+        for retries_left in range(CONFLICT_RETRIES, -1, -1):
+            scale["spec"]["replicas"] = replicas
+            try:
+                await self._client.update_subresource(resource, scale, "scale")
+                return
+            except StatusError as error:
+                if error.reason != "Conflict" or not retries_left:
+                    raise
+            await self._clock.sleep(CONFLICT_BACKOFF_S)
+            scale = cast(api.Scale, await self._client.get_subresource(resource, name, "scale", namespace))
 
     async def _desired_replicas(
         self,
@@ -227,7 +261,7 @@ class HorizontalPodAutoscalerController(Controller):
         too_few = "Current number of replicas below Spec.MinReplicas"
         if not current and not (_is_scaled_to_zero(status) and (min_replicas or _can_scale_to_zero(spec))):
             message = "scaling is disabled since the replica count of the target is zero"
-            self._set_condition(status, "ScalingActive", "False", "ScalingDisabled", message)
+            self._set_condition(autoscaler, status, "ScalingActive", "False", "ScalingDisabled", message)
             return _Desired(0)
         if current > max_replicas:
             return _Desired(max_replicas, "Current number of replicas above Spec.MaxReplicas")
@@ -235,8 +269,8 @@ class HorizontalPodAutoscalerController(Controller):
             return _Desired(min_replicas, too_few)
         best, metrics = await self._evaluate(key, autoscaler, scale, status)
         limited = apply_limits(self._histories[key], spec, current, best.replicas, self._history_time.now_s())
-        self._set_condition(status, "AbleToScale", *limited.able)
-        self._set_condition(status, "ScalingLimited", *limited.limited)
+        self._set_condition(autoscaler, status, "AbleToScale", *limited.able)
+        self._set_condition(autoscaler, status, "ScalingLimited", *limited.limited)
         reason = "All metrics below target" if current else too_few
         if best.replicas > current:
             reason = f"{best.metric} above target"
@@ -270,14 +304,14 @@ class HorizontalPodAutoscalerController(Controller):
         best = max(proposals, key=lambda proposal: proposal.replicas, default=None)
         if best is None or (failed and best.replicas < replicas):
             message = f"the HPA was unable to compute the replica count: {failed[0].message}"
-            self._set_condition(status, "ScalingActive", "False", failed[0].reason, message)
+            self._set_condition(autoscaler, status, "ScalingActive", "False", failed[0].reason, message)
             counts = f"{len(failed)} invalid out of {len(results)}"
             summary = f"invalid metrics ({counts}), first error is: {failed[0].summary}"
             self._recorder.event(autoscaler, "Warning", "FailedComputeMetricsReplicas", summary)
             status["currentMetrics"] = metrics
             raise _SyncAbortedError
         message = f"the HPA was able to successfully calculate a replica count from {best.metric}"
-        self._set_condition(status, "ScalingActive", "True", "ValidMetricFound", message)
+        self._set_condition(autoscaler, status, "ScalingActive", "True", "ValidMetricFound", message)
         return best, metrics
 
     def _pod_selector(
@@ -295,7 +329,7 @@ class HorizontalPodAutoscalerController(Controller):
         if not expression:
             self._recorder.event(autoscaler, "Warning", "SelectorRequired", "selector is required")
             message = "the HPA target's scale is missing a selector"
-            self._set_condition(status, "ScalingActive", "False", "InvalidSelector", message)
+            self._set_condition(autoscaler, status, "ScalingActive", "False", "InvalidSelector", message)
             raise _SyncAbortedError
         selector = parse_label_selector(expression)
         self._selectors.set(key, selector)
@@ -307,7 +341,7 @@ class HorizontalPodAutoscalerController(Controller):
                 f"pods by selector {expression} are controlled by multiple HPAs: [{' '.join(sorted(controlling))}]"
             )
             self._recorder.event(autoscaler, "Warning", "AmbiguousSelector", message)
-            self._set_condition(status, "ScalingActive", "False", "AmbiguousSelector", message)
+            self._set_condition(autoscaler, status, "ScalingActive", "False", "AmbiguousSelector", message)
             raise _SyncAbortedError
         return selector
 
@@ -322,7 +356,13 @@ class HorizontalPodAutoscalerController(Controller):
         return self._resources[group, kind]
 
     def _set_condition(
-        self, status: api.HorizontalPodAutoscalerStatus, kind: str, value: str, reason: str, message: str
+        self,
+        autoscaler: api.HorizontalPodAutoscaler,
+        status: api.HorizontalPodAutoscalerStatus,
+        kind: str,
+        value: str,
+        reason: str,
+        message: str,
     ) -> None:
         condition: api.HorizontalPodAutoscalerCondition = {
             "type": kind,
@@ -330,4 +370,6 @@ class HorizontalPodAutoscalerController(Controller):
             "reason": reason,
             "message": message,
         }
+        if "generation" in autoscaler["metadata"] and is_enabled("AutoscalerConditionGenerations"):
+            condition["observedGeneration"] = autoscaler["metadata"]["generation"]
         set_condition(status, condition, format_time(self._clock.now_s()))

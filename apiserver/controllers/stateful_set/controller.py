@@ -417,7 +417,7 @@ def _status(
     wanted = replicas_of(owner)
     rolling = (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete"
     reached = counts["replicas"] == counts["readyReplicas"] == counts["updatedReplicas"] == wanted
-    if rolling and reached:
+    if reached and (rolling or is_enabled("OnDeleteUpdateCompletes")):
         counts["currentReplicas"], current_name = counts["updatedReplicas"], update_name
     return {
         "observedGeneration": owner["metadata"].get("generation", 0),

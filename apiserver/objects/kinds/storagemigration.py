@@ -1,6 +1,6 @@
 """StorageVersionMigration (storagemigration.k8s.io/v1): a request to rewrite all objects of a resource.
 
-It is stored but has no effect: this server has one storage version of each resource.
+controllers/storage_migration.py carries it out.
 
 Upstream: pkg/apis/storagemigration/validation.
 """

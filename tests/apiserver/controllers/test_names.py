@@ -423,6 +423,13 @@ def admission_policy(subject: Subject) -> Steps:
     assert subject.get("validatingadmissionpolicy")["status"]["observedGeneration"] == 1
 
 
+@case("storage-version-migrator", is_namespaced=False)
+def migration(subject: Subject) -> Steps:
+    subject.create("storagemigration.k8s.io/v1", "StorageVersionMigration", spec={"resource": {"resource": "secrets"}})
+    yield 1
+    assert find_condition(subject.get("storageversionmigration"), "Succeeded")
+
+
 # ------------------------------------------------------------------------------------------------ tests
 
 

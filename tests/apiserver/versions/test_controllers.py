@@ -1,0 +1,93 @@
+"""Changes of the controllers and the scheduler appear in the release that made them (release_notes.tsv)."""
+
+from __future__ import annotations
+
+import pytest
+
+from apiserver import LocalCluster
+from apiserver.client import Object
+from tests.helpers.builders import container, deployment, pod, workload
+
+
+def autoscaler(replicas: int) -> Object:
+    target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
+    return {
+        "apiVersion": "autoscaling/v2",
+        "kind": "HorizontalPodAutoscaler",
+        "metadata": {"name": "web"},
+        "spec": {"scaleTargetRef": target, "minReplicas": replicas, "maxReplicas": replicas},
+    }
+
+
+def replicas_of_web(kube: LocalCluster) -> int:
+    return kube.get("deployment/web")["spec"]["replicas"]
+
+
+@pytest.mark.parametrize(("version", "completes"), [("1.36", False), ("1.37", True)])
+def test_an_update_on_delete_completes_since_1_37(version, completes):
+    with LocalCluster(version=version, time="manual") as kube:
+        for image in "web:1", "web:2":
+            kube.apply(workload("StatefulSet", image=image, replicas=2, updateStrategy={"type": "OnDelete"}))
+            kube.advance(10)
+        for name, expected in ("web-0", False), ("web-1", completes):
+            kube.delete(f"pod/{name}", wait=False)
+            kube.advance(60)
+            status = kube.get("statefulset/web")["status"]
+            assert (status["currentRevision"] == status["updateRevision"]) == expected
+
+
+@pytest.mark.parametrize(("version", "expected"), [("1.36", [1, 2]), ("1.37", [2, 3])])
+def test_a_new_or_edited_hpa_acts_at_once_since_1_37(version, expected):
+    with LocalCluster(version=version, time="manual") as kube:
+        kube.apply(deployment())
+        seen = []
+        for replicas in 2, 3:
+            kube.apply(autoscaler(replicas))
+            kube.advance(2)
+            seen.append(replicas_of_web(kube))
+            kube.advance(3600)  # its idle polls are skipped
+        assert seen == expected
+
+
+@pytest.mark.parametrize(("version", "expected"), [("1.36", None), ("1.37", 2)])
+def test_the_conditions_of_an_hpa_have_a_generation_since_1_37(version, expected):
+    with LocalCluster(version=version, time="manual") as kube:
+        for replicas in 2, 3:
+            kube.apply([deployment(), autoscaler(replicas)])
+            kube.advance(40)
+        assert {each.get("observedGeneration") for each in kube.get("hpa/web")["status"]["conditions"]} == {expected}
+
+
+@pytest.mark.parametrize(("conflicts", "reason"), [(4, "SuccessfulRescale"), (5, "FailedRescale")])
+def test_an_hpa_tries_five_times_to_write_the_scale(conflicts, reason):
+    with LocalCluster(version="1.34", time="manual") as kube:
+        kube.fail(409, verb="update", resource="deployments/scale", user_agent="*", times=conflicts)
+        kube.apply([deployment(), autoscaler(2)])
+        kube.advance(20)
+        assert [event["reason"] for event in kube.events("hpa/web") if "Rescale" in event["reason"]] == [reason]
+
+
+@pytest.mark.parametrize(("version", "is_named"), [("1.36", False), ("1.37", True)])
+def test_a_preemption_names_its_node_since_1_37(version, is_named):
+    containers = [container(ports=[{"containerPort": 80, "hostPort": 80}])]
+    with LocalCluster(version=version, time="manual") as kube:
+        kube.apply(pod("low", containers=containers))
+        kube.advance(5)
+        kube.apply(pod("high", containers=containers, priorityClassName="system-cluster-critical"))
+        kube.advance(5)
+        message = next(event["message"] for event in kube.events("pod/high") if event["reason"] == "FailedScheduling")
+        found = " preemption: found a potential placement for pod on node node-0, preempting 1 victims"
+        assert message.endswith(found) == is_named
+
+
+@pytest.mark.parametrize(
+    ("version", "code", "times", "fails"),
+    [("1.36", 503, 1, True), ("1.37", 503, 3, False), ("1.37", 500, 4, True), ("1.37", 409, 1, True)],
+)
+def test_a_binding_is_retried_since_1_37(version, code, times, fails):
+    with LocalCluster(version=version, time="manual") as kube:
+        kube.fail(code, verb="create", resource="pods/binding", user_agent="*", times=times)
+        kube.apply(pod())
+        kube.advance(20)
+        assert kube.get("pod/p")["spec"]["nodeName"]
+        assert any(event["reason"] == "FailedScheduling" for event in kube.events("pod/p")) == fails

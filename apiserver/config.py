@@ -269,7 +269,9 @@ class AuditConfig(NamedTuple):
     max_size_mb: Annotated[
         int,
         Flag(
-            "Size in megabytes at which the audit log is rotated; 0 means the default.", name="audit-log-maxsize", min=0
+            "Size in megabytes at which the audit log is rotated; 0 means never, or before 1.36 the default.",
+            name="audit-log-maxsize",
+            min=0,
         ),
     ] = AUDIT_LOG_MB
     max_backups: Annotated[

@@ -67,6 +67,7 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "livez-grace-period": _ignored("duration", _TIMEOUTS),
     "max-mutating-requests-inflight": HONORED,
     "max-requests-inflight": HONORED,
+    "min-compatibility-version": _rejected("there are no defaults for a rollback; use --feature-gates"),  # since 1.35
     "min-request-timeout": _ignored("int", _TIMEOUTS),
     "request-timeout": _ignored("duration", _TIMEOUTS),
     "runtime-config-emulation-forward-compatible": _ignored("bool", _EMULATION),
@@ -110,6 +111,7 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "secure-port": HONORED,
     "tls-cert-file": HONORED,
     "tls-cipher-suites": _rejected("the cipher suites are those of Python's ssl module"),
+    "tls-curve-preferences": _rejected("the curves are those of Python's ssl module"),  # since 1.36
     "tls-min-version": HONORED,
     "tls-private-key-file": HONORED,
     "tls-sni-cert-key": _rejected("there is one serving certificate, that of --tls-cert-file"),

@@ -22,6 +22,13 @@ CHANGES: dict[str, int] = {
     "DecodingErrorsNameEmbedded": 35,  # the path in "cannot unmarshal" has the names of embedded Go structs
     "ResizePolicyErrorNamesPod": 37,  # "when pod `restartPolicy` is"; not known for 1.35 and 1.36
     "SelectorErrorsNameDevice": 37,  # the runtime error of a device selector names the device, and gives advice
+    "StartTimeErrorSaysImmutable": 36,  # for a changed status.startTime of a Job; kubernetes/kubernetes#136585
+    "ClaimNameErrorAtItsField": 36,  # a pod's resourceClaimName, not its name; kubernetes/kubernetes#137321
+    "BrokenBudgetHasCause": 37,  # the status 403 of an eviction; kubernetes/kubernetes#138003
+    "PreemptionNamesNode": 37,  # in the event FailedScheduling; kubernetes/kubernetes#140180
+    # Warnings.
+    "PreferCloseWarning": 35,  # kubernetes/kubernetes#134457
+    "ExternalIPsWarning": 36,  # kubernetes/kubernetes#137293
     # Validation of built-in kinds. The changes are dated by the declarative validation that came with them.
     "EmptyDriverOnlyRequired": 35,  # a missing driver name is reported only as Required, not also as Invalid
     "DeviceErrorsReworded": 35,  # the errors of duplicates, unions and qualified names in resource.k8s.io
@@ -32,11 +39,21 @@ CHANGES: dict[str, int] = {
     # Nodes.
     "SandboxReportedBeforePull": 36,  # PodReadyToStartContainers is True during a pull; kubernetes/kubernetes#134660
     "SandboxConditionSaysWhy": 37,  # while it is False, it has a reason and a message; kubernetes/kubernetes#135300
+    # Validation, dated by the release notes.
+    "AveragedObjectMetricInV1": 36,  # its targetValue of 0 is dropped, not rejected; kubernetes/kubernetes#137856
+    "TemplateImageVolumeNeedsReference": 37,  # kubernetes/kubernetes#135989
+    "BindingNodeNameValidated": 37,  # kubernetes/kubernetes#136776
+    "UnsignedStatusUid": 37,  # the uid in a container's status has 32 bits; kubernetes/kubernetes#138574
     # Tables.
     "SecretsColumnRemoved": 35,  # from the table of ServiceAccounts; only known to be newer than 1.34
     "DefinitionColumns": 37,  # the table of CRDs has their group, scope and versions
+    "DefaultIngressClassMarked": 36,  # kubernetes/kubernetes#134422
+    "KernelWithArchitecture": 36,  # in the table of nodes; kubernetes/kubernetes#132402
+    "OneDefaultStorageClassMarked": 37,  # the newest one in a list; kubernetes/kubernetes#135964
     # Writes.
     "CreateByUpdateWipesMetadata": 37,  # an object that a PUT or an apply creates loses its deletionTimestamp
+    "BadDeleteOptionsAreBadRequest": 35,  # status 400, not 500; kubernetes/kubernetes#133358
+    "StatusKeepsClaimNames": 37,  # a pod's status write that omits them; kubernetes/kubernetes#139876
     # Custom resources.
     "NameFormats": 35,  # the formats k8s-short-name and k8s-long-name
     "NumberFormats": 36,  # numbers must fit their type and format; a format that does not suit the type is ignored
@@ -57,6 +74,14 @@ CHANGES: dict[str, int] = {
     "BalanceChangeScored": 36,  # NodeResourcesBalancedAllocation scores the change of the balance; read from the source
     "DeviceTaintRulesInV1": 37,  # the scheduler and the controllers read them as v1, not as v1beta2
     "AuditGroupWildcard": 36,  # the group "*" in an audit policy
+    "AuditLogWithoutRotation": 36,  # --audit-log-maxsize=0; kubernetes/kubernetes#136478
+    "AllPolicyFailuresAudited": 37,  # not only the first one; kubernetes/kubernetes#140001
+    "SharedProxyCaNeedsNames": 35,  # one CA for clients and front proxies; kubernetes/kubernetes#131411
+    "MetricsInV1": 37,  # metrics.k8s.io; kubernetes/kubernetes#139223
+    "DisabledClaimFieldsDropped": 35,  # tolerations and distinctAttribute; kubernetes/kubernetes#132927 and #134962
+    "DeviceAlternativesScored": 35,  # nodes with an earlier `firstAvailable` are preferred; kubernetes/kubernetes#134711
+    "ImageVolumesScored": 36,  # by ImageLocality; kubernetes/kubernetes#130231
+    "BindingRetried": 37,  # by the scheduler, after a transient error; kubernetes/kubernetes#138855
     # Controllers.
     "MigrationsInV1beta1": 35,  # StorageVersionMigrations; the v1alpha1 of 1.34 is not served
     "MigrationUpdatesDefinition": 36,  # the condition StorageMigrating and storedVersions; kubernetes/kubernetes#135297

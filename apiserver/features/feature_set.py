@@ -26,8 +26,8 @@ from kvcluster.support.errors import ConfigError
 KubernetesVersion = Literal["1.34", "1.35", "1.36", "1.37"]
 """A Kubernetes version that a cluster can serve."""
 DEFAULT_VERSION: KubernetesVersion = "1.37"
-RELEASES: Mapping[KubernetesVersion, str] = {"1.34": "1.34.3", "1.35": "1.35.0", "1.36": "1.36.2", "1.37": "1.37.1"}
-"""Maps each version to the patch release that /version reports."""
+RELEASES: Mapping[KubernetesVersion, str] = {"1.34": "1.34.3", "1.35": "1.35.4", "1.36": "1.36.2", "1.37": "1.37.1"}
+"""Maps each version to the patch release that /version reports. It has the defaults of gates.py, which patches can change."""
 _PIN = re.compile(r"v?(\d{1,4}\.\d{1,4})(\.[xX*]|\.\d+([-+][\w.+-]+)?)?!?", re.ASCII)
 """A version as test suites pin it. The wildcards and the final "!" are those of setup-envtest."""
 _GROUPS = {"AllAlpha": Stage.ALPHA, "AllBeta": Stage.BETA}

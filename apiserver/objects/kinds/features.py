@@ -34,6 +34,11 @@ _TYPES = {
 """Maps each root type of a gated field's path to the paths at which that type occurs."""
 _REMOVED = "Node.spec.configSource Node.status.config"
 """The fields of removed features, which are dropped in every version."""
+_DROPPED_LATER = {
+    "DRADeviceTaints": "DeviceRequest.tolerations",
+    "DRAConsumableCapacity": "DeviceClaim.constraints.*.distinctAttribute",
+}
+"""Further fields of two gates, which 1.34 keeps although the gate is disabled."""
 
 _ROOTS = frozenset(
     path.partition(".")[0]
@@ -123,6 +128,8 @@ def _write_check(tree: _Tree, depth: int, indent: str) -> Iterator[str]:
 def _build_tree(features: FeatureSet, kind: str) -> _Tree:
     """Returns the kind's disabled fields as one tree, so that one pass over an object finds all of them."""
     disabled = {name: gate.fields for name, gate in GATES.items() if gate.fields and not features.enabled[name]}
+    if features.enabled["DisabledClaimFieldsDropped"]:
+        disabled |= {name: f"{disabled[name]} {path}" for name, path in _DROPPED_LATER.items() if name in disabled}
     disabled |= {path: path for path in _REMOVED.split()}
     tree: _Tree = {}
     paths = [(path.split("."), gate) for gate, fields in disabled.items() for path in expand_paths(fields, kind)]

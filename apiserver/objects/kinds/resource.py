@@ -219,6 +219,9 @@ class Resource:
     generation_changed: Callable[[Object, Object], bool] = strategy.spec_changed
     row: Callable[[Object, float], list[Any]] = ONLY_NAME.row
     row_conditions: Callable[[Object], list[Object] | None] | None = None
+    adjust_rows: Callable[[list[Object], list[Object]], None] | None = (
+        None  # for cells that depend on the other objects
+    )
     earlier_table: tuple[str, Table] | None = None  # a name in features/changes.py, and the table before that change
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
     # The labels that older versions lack, each with the name of the change in features/changes.py that has added it.

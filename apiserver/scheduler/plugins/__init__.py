@@ -72,6 +72,6 @@ def default_plugins(
         create(DefaultPreemption),
         create(NodeResourcesBalancedAllocation),
         create(ImageLocality),
-        create(DefaultBinder, client=client),
+        create(DefaultBinder, client=client, clock=clock),
         create(NodeDeclaredFeatures),
     ]

@@ -16,6 +16,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any
 
 from apiserver.client import find_condition
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
 from apiserver.scheduler.cache.node_info import NodeInfo
@@ -104,7 +105,11 @@ def best_candidate(candidates: Sequence[Candidate]) -> Candidate:
 
 def nominate_best(candidates: Sequence[Candidate]) -> Nomination:
     best = best_candidate(candidates)
-    return Nomination(best.node_name, best.victims, candidates=tuple(candidates))
+    reason = ""
+    if is_enabled("PreemptionNamesNode"):
+        place = f"on node {best.node_name}, preempting {len(best.victims)} victims"
+        reason = f"preemption: found a potential placement for pod {place}"
+    return Nomination(best.node_name, best.victims, reason, tuple(candidates))
 
 
 def _earliest_start(candidate: Candidate) -> str:

@@ -248,7 +248,9 @@ class DynamicResources:
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         """Prefers nodes where requests get their earlier `firstAvailable` alternatives."""
         search: DeviceSearch | None = state[self.name]
-        return 0 if search is None else search.scores.get(node.name, 0)
+        if search is None or not is_enabled("DeviceAlternativesScored"):
+            return 0
+        return search.scores.get(node.name, 0)
 
     def normalize_scores(self, state: CycleState, pod: PodInfo, scores: dict[Any, int]) -> None:
         normalize_to_max(scores)

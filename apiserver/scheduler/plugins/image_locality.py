@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_index import NodeIndex
@@ -24,9 +25,12 @@ MIN_BYTES, MAX_BYTES_PER_CONTAINER = 23 * 1024 * 1024, 1000 * 1024 * 1024
 
 
 def _images(pod: PodInfo) -> tuple[str, ...]:
-    """Returns the image of each container with a tag, as nodes report images."""
+    """Returns the image of each container and image volume with a tag, as nodes report images."""
     containers: list[api.Container] = [*(pod.spec.get("initContainers") or ()), *(pod.spec.get("containers") or ())]
     names = [container.get("image") or "" for container in containers]
+    volumes: list[api.Volume] = [volume for volume in pod.spec.get("volumes") or () if "image" in volume]
+    if volumes and is_enabled("ImageVolumesScored"):
+        names += [volume["image"].get("reference") or "" for volume in volumes]
     return tuple(name if name.rfind(":") > name.rfind("/") else f"{name}:latest" for name in names)
 
 

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import Attributes, reject
@@ -97,9 +98,8 @@ class ValidatingPolicies(Policies):
         if attributes.options.annotations is not None:
             attributes.options.annotations.update({key: ", ".join(values) for key, values in audit_annotations.items()})
             if audited_failures:
-                attributes.options.annotations[FAILURES] = json.dumps(
-                    audited_failures[:MAX_AUDITED_FAILURES], separators=(",", ":")
-                )
+                limit = MAX_AUDITED_FAILURES if is_enabled("AllPolicyFailuresAudited") else 1
+                attributes.options.annotations[FAILURES] = json.dumps(audited_failures[:limit], separators=(",", ":"))
         if denials:
             raise _denial(attributes, denials)
 

@@ -162,7 +162,7 @@ class AccessControl:
         has_always_allow = "AlwaysAllow" in config.authorization_modes and not config.authorization_config
         if anonymous is None or has_always_allow:
             anonymous = not has_always_allow
-        self._proxies = self._build_proxies()
+        self._proxies = self._build_proxies(needs_names=registry.features.enabled["SharedProxyCaNeedsNames"])
         authenticator = self._build_authenticator(tokens, accounts, host, anonymous=anonymous)
         is_local = not config.serves_tls and not config.is_exposed
         self.auth = AuthChain(authenticator, self.authorizer, accounts, config.is_open and is_local, is_local)
@@ -223,7 +223,8 @@ class AccessControl:
         except (StatusError, *STORE_ERRORS) as error:
             log.warning("labeling the Secret %s/%s: %s", metadata["namespace"], metadata["name"], error)
 
-    def _build_proxies(self) -> FrontProxies | None:
+    def _build_proxies(self, *, needs_names: bool) -> FrontProxies | None:
+        """With `needs_names`, raises ValueError if each client with a certificate could act as a proxy."""
         config = self._config
         if not config.requestheader_client_ca_file:
             return None
@@ -237,7 +238,19 @@ class AccessControl:
                 config.requestheader_uid_headers,
             )
         ]
-        return FrontProxies(authority, config.requestheader_allowed_names, ProxyHeaders(*lowered))
+        proxies = FrontProxies(authority, config.requestheader_allowed_names, ProxyHeaders(*lowered))
+        accepts_any_name = not config.requestheader_allowed_names
+        if (
+            needs_names
+            and accepts_any_name
+            and config.client_ca_file
+            and proxies.shares_ca(read_file(config.client_ca_file))
+        ):
+            raise ValueError(
+                "--requestheader-client-ca-file and --client-ca-file share a certificate, so any client could act as a "
+                "front proxy: name the proxies with --requestheader-allowed-names"
+            )
+        return proxies
 
     def _key_files(self) -> tuple[str, tuple[str, ...]]:
         """Returns the paths of the signing key for service account tokens, and of further verification keys.

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.config import ApiServerConfig, features_of
 from apiserver.errors import service_unavailable
-from apiserver.features import FeatureSet, using_features
+from apiserver.features import FeatureSet, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES
 from apiserver.objects.kinds.builtin import catalog_of
 from apiserver.objects.kinds.catalogs import Catalog
@@ -150,7 +150,8 @@ class ApiServer:
         listener: Listener | None = None,
     ) -> None:
         kinds = kinds or build_catalog(config)
-        kinds = _with_metrics(kinds) if config.has_own_nodes and config.has_metrics_api else kinds
+        if config.has_own_nodes and config.has_metrics_api:
+            kinds = _with_metrics(kinds, find_features(config.version).enabled["MetricsInV1"])
         clock = clock or LoopClock()
         self._config = config
         self._kv = kv
@@ -543,5 +544,5 @@ def _select_resources(
 
 
 @lru_cache(MAX_CATALOGS)
-def _with_metrics(catalog: Catalog) -> Catalog:
-    return catalog.with_custom_resources(METRICS)
+def _with_metrics(catalog: Catalog, has_v1: bool) -> Catalog:
+    return catalog.with_custom_resources(resource for resource in METRICS if has_v1 or resource.version != "v1")

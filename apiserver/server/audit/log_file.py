@@ -14,10 +14,12 @@ import logging
 import sys
 from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import UTC, datetime
+from math import inf
 from pathlib import Path
 from typing import BinaryIO
 
 from apiserver.config import AUDIT_LOG_MB, AuditConfig
+from apiserver.features import is_enabled
 from kvcluster.support.process.private_dir import hide_from_pods
 from kvcluster.support.timing import unpatched
 
@@ -41,7 +43,9 @@ class LogFile:
         self._path = None if config.log_path == "-" else Path(config.log_path)
         self._file: BinaryIO = sys.stdout.buffer
         self._size = 0
-        self._max_bytes = (config.max_size_mb or AUDIT_LOG_MB) << 20
+        self._max_bytes: float = (config.max_size_mb or AUDIT_LOG_MB) << 20
+        if not config.max_size_mb and is_enabled("AuditLogWithoutRotation"):
+            self._max_bytes = inf
         self._queued_bytes = 0
         self._done_bytes = 0  # written only by the thread
         self._is_failing = False

@@ -69,6 +69,12 @@ class FrontProxies:
 
         self._set_client_authorities(x509.load_pem_x509_certificates(authority))
 
+    def shares_ca(self, authority: bytes) -> bool:
+        """Returns whether one of these CA certificates (PEM) is also one of the proxies. Raises ValueError."""
+        from cryptography import x509
+
+        return any(certificate in self._authorities for certificate in x509.load_pem_x509_certificates(authority))
+
     def _set_client_authorities(self, authorities: Sequence[Any]) -> None:
         self._find_issuers = lru_cache(MAX_CERTIFICATES)(
             partial(_find_issuers, proxies=self._authorities, clients=authorities)

@@ -299,6 +299,8 @@ class Responder:
             include_object=INCLUDE_NONE if uses_stored_json else include,
             conditions=self._resource.row_conditions,
         )
+        if self._resource.adjust_rows is not None:
+            self._resource.adjust_rows([stored.obj for stored in items], table["rows"])
         if uses_stored_json:
             for row, stored in zip(table["rows"], items, strict=True):
                 row["object"] = _partial_object_for_json(stored)

@@ -90,12 +90,17 @@ def find_update_errors(write: Write, old: Object, is_checked: bool, obj: Object)
 
 
 def _new_causes(find_causes: Callable[[Object], Causes], obj: Object, old: Object) -> list[Cause]:
-    """Returns the field errors, except strict IP and CIDR errors that the old object already had."""
+    """Returns the field errors, except those of newer rules that the old object already had."""
     causes = [*find_causes(obj)]
-    if any(cause.message.endswith(STRICT_ERRORS) for cause in causes):
-        known = {cause.message for cause in find_causes(old) if cause.message.endswith(STRICT_ERRORS)}
-        return [cause for cause in causes if cause.message not in known]
+    if any(map(_is_of_newer_rule, causes)):
+        known = {cause.message for cause in find_causes(old) if _is_of_newer_rule(cause)}
+        return [cause for cause in causes if not (_is_of_newer_rule(cause) and cause.message in known)]
     return causes
+
+
+def _is_of_newer_rule(cause: Cause) -> bool:
+    """Returns whether an older version accepted the value: an ambiguous address, or an image volume without an image."""
+    return cause.message.endswith(STRICT_ERRORS) or cause.field.endswith(".image.reference")
 
 
 def _validate_update(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:

@@ -9,6 +9,7 @@ from functools import partial
 
 from apiserver.errors import StatusError, bad_request, conflict
 from apiserver.features import is_enabled
+from apiserver.objects.kinds.fields import dns_subdomain
 from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
 from apiserver.objects.meta import Object, format_time, missing, not_supported
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
@@ -65,6 +66,8 @@ async def _check(url_name: str, binding: Object) -> None:
         causes.append(not_supported("target.kind", node["kind"], ("Node", "<empty>")))
     if not node.get("name"):
         causes.append(missing("target.name"))
+    elif is_enabled("BindingNodeNameValidated"):
+        causes += dns_subdomain(node["name"], "target.name")
     errors = [f"{cause.field}: {cause.message}" for cause in causes]
     if errors:  # Kubernetes does not make them a status Invalid
         raise StatusError(500, "", errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]")

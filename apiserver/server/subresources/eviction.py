@@ -14,7 +14,8 @@ Upstream: pkg/registry/core/pod/storage/eviction.go.
 
 from __future__ import annotations
 
-from apiserver.errors import StatusError, bad_request, forbidden, invalid
+from apiserver.errors import Cause, StatusError, bad_request, forbidden, invalid
+from apiserver.features import is_enabled
 from apiserver.objects.meta import (
     Object,
     find_condition,
@@ -216,10 +217,11 @@ def _check_pdb(pdb: Object) -> None:
         raise _pdb_not_synced_error(name)
     allowed = status.get("disruptionsAllowed", 0)
     if allowed < 0:
-        raise forbidden("policy", "poddisruptionbudget", name, "pdb disruptions allowed is negative")
+        why = "pdb disruptions allowed is negative"
+        raise _broken_pdb_error(name, why, why)
     if len(status.get("disruptedPods") or ()) > MAX_DISRUPTED_PODS:
-        cause = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
-        raise forbidden("policy", "poddisruptionbudget", name, cause)
+        why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
+        raise _broken_pdb_error(name, why, "too many pending evictions not confirmed by PDB controller")
     if not allowed:
         raise _too_many_requests(_denial_message(pdb), 0)
 
@@ -245,6 +247,12 @@ def _too_many_requests(cause: str, retry_after_s: int) -> StatusError:
     if retry_after_s:
         details["retryAfterSeconds"] = retry_after_s
     return StatusError(429, "TooManyRequests", _REJECTED, details)
+
+
+def _broken_pdb_error(name: str, why: str, detail: str) -> StatusError:
+    message = f"The disruption budget {name} does not allow evicting pods currently: {detail}"
+    causes = [Cause("DisruptionBudget", message, "")] if is_enabled("BrokenBudgetHasCause") else None
+    return forbidden("policy", "poddisruptionbudget", name, why, causes)
 
 
 def _pdb_not_synced_error(name: str) -> StatusError:

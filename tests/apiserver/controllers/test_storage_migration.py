@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from apiserver import ApiServerConfig, LocalCluster
+from apiserver import LocalCluster
 from apiserver.client import Object, find_condition
 
 CRD = "crd/widgets.example.com"
@@ -75,7 +75,7 @@ def test_a_transient_error_is_reported_and_retried(kube: LocalCluster):
     assert "2/2 objects not yet migrated; transient error" in true_conditions(kube)["Running"]
     assert not true_conditions(kube, "second")
     assert crd_state(kube) == (["v1", "v2"], "MigrationRunning")
-    fault.remove()
+    fault.end()
     kube.advance(60)
     assert list(true_conditions(kube)) == list(true_conditions(kube, "second")) == ["Succeeded"]
 
@@ -84,7 +84,7 @@ def test_stored_versions_stay_if_the_crd_changes_meanwhile(kube: LocalCluster):
     fault = kube.fail(503, **PATCHES)
     migrate(kube)
     kube.apply(definition("v1"))
-    fault.remove()
+    fault.end()
     kube.advance(60)
     assert list(true_conditions(kube)) == ["Succeeded"]
     assert crd_state(kube) == (["v1", "v2"], "MigrationSucceeded")
@@ -110,10 +110,11 @@ def test_a_resource_that_cannot_be_migrated_fails_the_migration(kube: LocalClust
     ("version", "expected"), [("1.35", (["v1", "v2"], None)), ("1.36", (["v2"], "MigrationSucceeded"))]
 )
 def test_stored_versions_are_trimmed_since_1_36(version, expected):
-    server = ApiServerConfig(
-        feature_gates={"StorageVersionMigrator": True}, runtime_config={"storagemigration.k8s.io/v1beta1": True}
-    )
-    with LocalCluster(version=version, nodes=0, time="manual", server=server) as kube:
+    beta = {
+        "feature_gates": {"StorageVersionMigrator": True},
+        "runtime_config": {"storagemigration.k8s.io/v1beta1": True},
+    }
+    with LocalCluster(version=version, nodes=0, time="manual", **beta) as kube:
         add_widgets(kube)
         migrate(kube, version="v1beta1")
         assert list(true_conditions(kube)) == ["Succeeded"]

@@ -61,7 +61,7 @@ def test_a_chart_is_rendered_without_the_users_cluster(chart: Path, helm: Path, 
     monkeypatch.setenv("HELM_KUBEAPISERVER", "https://production")
     with LocalCluster(install=[CRD, chart], version="1.35") as kube:
         assert kube.get("configmap/call")["data"] == {
-            "arguments": f"template operator {chart} --include-crds --namespace default --kube-version v1.35.0",
+            "arguments": f"template operator {chart} --include-crds --namespace default --kube-version v1.35.4",
             "cluster": os.devnull,
         }
         assert [secret["metadata"]["name"] for secret in kube.list("secrets")] == ["setup"]

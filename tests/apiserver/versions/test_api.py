@@ -69,7 +69,7 @@ async def test_servers_of_different_versions_describe_themselves_in_one_process(
 
     async with serving("1.37") as new, serving("1.35") as old:
         assert await describe(new) == ("v1.37.1+kvcluster", True, ["evictionResponders", "schedulingGroup"])
-        assert await describe(old) == ("v1.35.0+kvcluster", False, ["workloadRef"])
+        assert await describe(old) == ("v1.35.4+kvcluster", False, ["workloadRef"])
 
 
 async def test_a_field_of_a_newer_version_is_unknown_in_every_format():

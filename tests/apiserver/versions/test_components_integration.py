@@ -69,7 +69,7 @@ def read_from_cluster(directory: Path, path: str, *flags: str) -> Any:
 
 def test_the_version_of_a_data_directory_reaches_the_nodes_in_another_process(tmp_path: Path):
     node = read_from_cluster(tmp_path, "/api/v1/nodes/node-0", "--nodes=1", "--controllers=")
-    assert node["status"]["nodeInfo"]["kubeletVersion"] == "v1.35.0"
+    assert node["status"]["nodeInfo"]["kubeletVersion"] == "v1.35.4"
 
 
 def test_a_data_directory_can_be_upgraded_but_not_downgraded(tmp_path: Path):

@@ -12,12 +12,13 @@ from typing import Any
 
 import orjson
 
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.autoscaling.horizontal_pod_autoscaler import RESOURCE as V2
 from apiserver.objects.kinds.autoscaling.horizontal_pod_autoscaler import cpu_metric
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.resource import HubConversion
 from apiserver.objects.kinds.schemas import find_type
-from apiserver.objects.meta import DecodeError, Object, decode_typed
+from apiserver.objects.meta import DecodeError, Object, decode_typed, parse_quantity
 
 _PREFIX = "autoscaling.alpha.kubernetes.io/"
 _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = (
@@ -214,9 +215,17 @@ def _metric_to_v2(metric: Object, side: str) -> Object:
                 converted["metric"]["selector"] = old[_selector_name(source_field)]
         values: Object = {}
         _copy(old, values, [(there.format(side), here) for here, there in value_fields])
+        if source_field == "object" and side == "target" and _has_placeholder_value(values):
+            del values["value"]
         converted[side] = {"type": _target_type(values), **values} if side == "target" else values
         new[source_field] = converted
     return new
+
+
+def _has_placeholder_value(values: Object) -> bool:
+    """Returns whether an averaged target has the value 0, which v1 writes because it cannot omit the field."""
+    has_both = "averageValue" in values and "value" in values
+    return has_both and is_enabled("AveragedObjectMetricInV1") and not parse_quantity(values["value"])
 
 
 def _target_type(values: Object) -> str:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.batch.job_spec import INDEXED, parse_indexes
 from apiserver.objects.kinds.fields import as_go_struct, fields_not_negative
 from apiserver.objects.meta import (
@@ -215,7 +216,12 @@ def _validate_changes(update: _StatusUpdate) -> Iterator[Cause]:
     if completion_time and before.get("completionTime") and completion_time != before["completionTime"]:
         yield invalid("status.completionTime", completion_time, "field is immutable")
     if before.get("startTime") and update.changes("startTime") and not spec.get("suspend") and not update.is_resumed:
-        yield missing("status.startTime", "startTime cannot be removed for unsuspended job")
+        if is_enabled("StartTimeErrorSaysImmutable"):
+            yield invalid(
+                "status.startTime", status.get("startTime"), "field is immutable for unsuspended job once set"
+            )
+        else:
+            yield missing("status.startTime", "startTime cannot be removed for unsuspended job")
     if "SuccessCriteriaMet" in removed:
         yield invalid_without_value(_CONDITIONS, "cannot disable the SuccessCriteriaMet=True condition")
 

@@ -28,7 +28,7 @@ from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.resource_lists import resource_quantity, round_quantities
 from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.kinds.strategy import no_defaults
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, column, nested, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, Cell, Table, column, nested, table_of, wide
 from apiserver.objects.meta import (
     DecodeError,
     Object,
@@ -184,9 +184,13 @@ def _or_unknown(value: str) -> str:
     return value or UNKNOWN
 
 
-RESOURCE = declare(
-    "v1 nodes",
-    table=table_of(
+def _kernel_with_architecture(info: Object) -> str:
+    kernel = _or_unknown(info.get("kernelVersion", ""))
+    return f"{kernel} ({info['architecture']})" if info.get("architecture") else kernel
+
+
+def _build_table(kernel: Cell) -> Table:
+    return table_of(
         NAME,
         column("Status", node_status, description="The status of the node"),
         column("Roles", "metadata.labels", {}, show=_roles, description="The roles of the node"),
@@ -195,8 +199,17 @@ RESOURCE = declare(
         wide("Internal-IP", "status.addresses", show=_address("InternalIP")),
         wide("External-IP", "status.addresses", show=_address("ExternalIP")),
         wide("OS-Image", "status.nodeInfo.osImage", show=_or_unknown),
-        wide("Kernel-Version", "status.nodeInfo.kernelVersion", show=_or_unknown),
+        kernel,
         wide("Container-Runtime", "status.nodeInfo.containerRuntimeVersion", show=_or_unknown),
+    )
+
+
+RESOURCE = declare(
+    "v1 nodes",
+    table=_build_table(wide("Kernel-Version", "status.nodeInfo", {}, show=_kernel_with_architecture)),
+    earlier_table=(
+        "KernelWithArchitecture",
+        _build_table(wide("Kernel-Version", "status.nodeInfo.kernelVersion", show=_or_unknown)),
     ),
     field_labels={"spec.unschedulable": field_reader("spec", "unschedulable", default="false")},
     defaults=_default,

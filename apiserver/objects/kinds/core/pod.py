@@ -139,7 +139,8 @@ def _validate(pod: Object) -> list[Cause]:
     has_ephemeral_volume = False
     for index, volume in enumerate(spec.get("volumes") or ()):
         has_ephemeral_volume |= "ephemeral" in volume
-        if volume.get("image") is not None and not volume["image"].get("reference"):  # a template may leave it out
+        lacks_reference = volume.get("image") is not None and not volume["image"].get("reference")
+        if lacks_reference and not is_enabled("TemplateImageVolumeNeedsReference"):  # else the spec's check reports it
             causes.append(missing(f"spec.volumes[{index}].image.reference"))
     name = pod["metadata"].get("name", "") if has_ephemeral_volume else ""
     causes = validate_pod_spec(spec, "spec", name) + causes

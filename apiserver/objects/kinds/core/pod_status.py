@@ -8,7 +8,6 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.fields import (
-    ID_RANGE,
     MAX_INT32,
     check_each,
     dns_label,
@@ -29,6 +28,8 @@ _CONTAINERS = {
     "initContainerStatuses": "initContainers",
     "ephemeralContainerStatuses": "ephemeralContainers",
 }
+_CLAIM_FIELDS = ("resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses")
+_MAX_UINT32 = 2**32 - 1
 _NO_CLAIM = "must match the name of an entry in `spec.resourceClaims`"
 _NO_CONTAINER = "must match the name of an entry in spec.initContainers.name or spec.containers.name"
 _NO_RESOURCE = (
@@ -47,6 +48,9 @@ def complete_status(status: Object, old: Object) -> Object:
         status["conditions"] = list(status["conditions"])
     for field in ("qosClass", "observedGeneration"):
         if field in old and not status.get(field):
+            status[field] = old[field]
+    for field in _CLAIM_FIELDS:  # clients with older types omit them
+        if field in old and status.get(field) is None and is_enabled("StatusKeepsClaimNames"):
             status[field] = old[field]
     _keep_observed_generations(status.get("conditions") or [], old.get("conditions") or [])
     return status
@@ -154,8 +158,11 @@ def _validate_users(statuses: list[Object], path: str, spec: Object) -> Causes:
             ids = {"uid": user.get("uid", 0), "gid": user.get("gid", 0)}
             ids |= {f"supplementalGroups[{location}]": group for location, group in groups}
             for field, value in ids.items():
-                if not 0 <= value <= MAX_INT32:
-                    yield invalid(f"{path}[{index}].user.linux.{field}", value, ID_RANGE)
+                limit = _MAX_UINT32 if field == "uid" and is_enabled("UnsignedStatusUid") else MAX_INT32
+                if not 0 <= value <= limit:
+                    yield invalid(
+                        f"{path}[{index}].user.linux.{field}", value, f"must be between 0 and {limit}, inclusive"
+                    )
 
 
 def _validate_ips(addresses: list[str], path: str) -> list[Cause]:
@@ -180,6 +187,8 @@ def _validate_resource_claims(statuses: list[Object], spec: Object, path: str) -
         causes = [] if name in known else [invalid(where, name, _NO_CLAIM)]
         causes += unique(name, where, seen)
         claim = status.get("resourceClaimName")
+        if is_enabled("ClaimNameErrorAtItsField"):
+            where = f"{location}.resourceClaimName"
         return causes if claim is None else causes + dns_subdomain(claim, where)
 
     return check_each(statuses, path, check)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.service_update import (
     CLUSTER_IP,
     EXTERNAL_NAME,
@@ -319,6 +320,9 @@ def _warn(service: Object, old: Object | None) -> list[str]:
         warnings += [f"spec.{field} is ignored for headless services" for field in ignored]
     for index, address in enumerate(spec.get("externalIPs") or ()):
         warnings += warnings_for_ip(address, f"spec.externalIPs[{index}]")
+    ignores_external_ips = spec.get("clusterIPs") == [HEADLESS] or spec.get("type") == EXTERNAL_NAME
+    if spec.get("externalIPs") and not ignores_external_ips and is_enabled("ExternalIPsWarning"):
+        warnings.append("spec.externalIPs is deprecated and may no longer be implemented in some clusters")
     if spec.get("loadBalancerIP"):
         warnings += warnings_for_ip(spec["loadBalancerIP"], "spec.loadBalancerIP")
     for index, source in enumerate(spec.get("loadBalancerSourceRanges") or ()):
@@ -327,6 +331,8 @@ def _warn(service: Object, old: Object | None) -> list[str]:
         warnings.append(f'spec.externalIPs is ignored when spec.type is "{EXTERNAL_NAME}"')
     if spec.get("type") != EXTERNAL_NAME and spec.get("externalName"):
         warnings.append(f'spec.externalName is ignored when spec.type is not "{EXTERNAL_NAME}"')
+    if spec.get("trafficDistribution") == "PreferClose" and is_enabled("PreferCloseWarning"):
+        warnings.append('spec.trafficDistribution: "PreferClose" is deprecated; use "PreferSameZone"')
     return warnings
 
 

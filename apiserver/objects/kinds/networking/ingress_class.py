@@ -8,6 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_label, dns_subdomain, domain_path, immutable_fields, required_string
+from apiserver.objects.kinds.storage.storage_class import name_column_with_default_marker
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
 from apiserver.objects.meta import Object, check_path_segment, forbidden, missing, not_supported, too_long
 
@@ -59,24 +60,26 @@ def _format_parameters(reference: Object | None) -> str:
     return f"{reference.get('kind', '')}{group}/{reference.get('name', '')}"
 
 
+_COLUMNS = (
+    column(
+        "Controller",
+        "spec.controller",
+        description="Controller that is responsible for handling matching ingresses",
+    ),
+    column(
+        "Parameters",
+        "spec.parameters",
+        None,
+        show=_format_parameters,
+        description="A reference to a resource with additional parameters",
+    ),
+    AGE,
+)
+
 RESOURCE = declare(
     "networking.k8s.io/v1 ingressclasses",
-    table=table_of(
-        NAME,
-        column(
-            "Controller",
-            "spec.controller",
-            description="Controller that is responsible for handling matching ingresses",
-        ),
-        column(
-            "Parameters",
-            "spec.parameters",
-            None,
-            show=_format_parameters,
-            description="A reference to a resource with additional parameters",
-        ),
-        AGE,
-    ),
+    table=table_of(name_column_with_default_marker("ingressclass.kubernetes.io/is-default-class"), *_COLUMNS),
+    earlier_table=("DefaultIngressClassMarked", table_of(NAME, *_COLUMNS)),
     tracks_generation=True,
     defaults=_default,
     validate=_validate,

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Mapping
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume_claim import validate_claim_spec
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -385,7 +386,10 @@ def _validate_ephemeral(source: Object, path: str) -> list[Cause]:
 
 
 def _validate_image(source: Object, path: str) -> list[Cause]:
-    return choice(source.get("pullPolicy"), f"{path}.pullPolicy", enum("v1.PullPolicy"), nullable=True)
+    causes = []
+    if not source.get("reference") and is_enabled("TemplateImageVolumeNeedsReference"):
+        causes.append(missing(f"{path}.reference"))
+    return [*causes, *choice(source.get("pullPolicy"), f"{path}.pullPolicy", enum("v1.PullPolicy"), nullable=True)]
 
 
 _CHECKS: Mapping[str, Callable[[Object, str], list[Cause]]] = {

@@ -6,6 +6,7 @@ Upstream: pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation.
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, forbid_change, label_name, unchanged, unique
@@ -91,6 +92,17 @@ def name_column_with_default_marker(*annotations: str) -> Cell:
     return NAME._replace(value=value)
 
 
+def _mark_only_the_newest_default(classes: list[Object], rows: list[Object]) -> None:
+    """Removes the marker from the default classes that a new PVC would not get."""
+    if not is_enabled("OneDefaultStorageClassMarked"):
+        return
+    marked = [(obj, row) for obj, row in zip(classes, rows, strict=True) if row["cells"][0] != name_of(obj)]
+    # The sort is stable and a list is ordered by name, so the first name wins among classes of one second.
+    marked.sort(key=lambda pair: pair[0]["metadata"]["creationTimestamp"], reverse=True)
+    for obj, row in marked[1:]:
+        row["cells"][0] = name_of(obj)
+
+
 RESOURCE = declare(
     "storage.k8s.io/v1 storageclasses",
     table=table_of(
@@ -103,6 +115,7 @@ RESOURCE = declare(
         column("AllowVolumeExpansion", "allowVolumeExpansion", False),
         AGE,
     ),
+    adjust_rows=_mark_only_the_newest_default,
     returns_deleted=True,
     defaults=default_fields({"reclaimPolicy": "Delete", "volumeBindingMode": "Immediate"}),
     validate=_validate,

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, StatusError, bad_request, invalid, unsupported_media_type
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.decoding import (
     FIELD_VALIDATIONS,
     WARN,
@@ -238,7 +239,12 @@ async def read_delete_options(request: Request) -> Object:
         if obj.get("kind", "DeleteOptions") != "DeleteOptions":
             raise bad_request(f'no kind "{obj["kind"]}" is registered for version "{obj.get("apiVersion", "v1")}"')
         return obj
-    return await offload(weight, decode_options, request.body, yaml=media == YAML)
+    try:
+        return await offload(weight, decode_options, request.body, yaml=media == YAML)
+    except StatusError as error:
+        if error.code == 500 and is_enabled("BadDeleteOptionsAreBadRequest"):
+            raise bad_request(error.message) from None
+        raise
 
 
 def _decode(body: bytes, message: str, kind: str) -> Object:

@@ -212,3 +212,9 @@ async def test_disabled_resources_are_not_served():
         target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
         autoscaler = {"metadata": {"name": "web"}, "spec": {"maxReplicas": 2, "scaleTargetRef": target}}
         await api.must("POST", "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers", autoscaler)
+
+
+def test_1_35_reports_a_patch_release_that_has_its_defaults():
+    features = find_features("1.35")
+    patch = int(features.release.rpartition(".")[2])
+    assert features.enabled["MaxUnavailableStatefulSet"] == (patch < 4)  # kubernetes/kubernetes#137904

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from apiserver.features import find_features, using_features
 from apiserver.scheduler import SKIP, NodeInfo, PodInfo, WeightedPlugin, simulate
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.plugins import (
@@ -441,6 +442,15 @@ def test_nodes_that_have_the_image_of_the_pod_are_preferred():
         node.node["status"]["images"] = [{"names": ["docker.io/model:latest"], "sizeBytes": 1500 << 20}]
     pod = pod_info(containers=[{"name": "c", "image": "docker.io/model"}])
     assert results(ImageLocality(), pod, *nodes) == ({}, {"a": 100, "b": 100, "without": 0})
+
+
+@pytest.mark.parametrize(("version", "counts"), [("1.35", False), ("1.36", True)])
+def test_the_images_of_volumes_count_since_1_36(version: str, counts: bool):
+    nodes = [node_info("a"), node_info("without")]
+    nodes[0].node["status"]["images"] = [{"names": ["model:latest"], "sizeBytes": 1500 << 20}]
+    pod = pod_info(volumes=[{"name": "v", "image": {"reference": "model"}}])
+    with using_features(find_features(version)):
+        assert bool(results(ImageLocality(), pod, *nodes)[1].get("a")) == counts
 
 
 CURVE = {"shape": [{"utilization": 0, "score": 0}, {"utilization": 50, "score": 10}, {"utilization": 100, "score": 0}]}

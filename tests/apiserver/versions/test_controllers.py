@@ -1,12 +1,15 @@
-"""Changes of the controllers and the scheduler appear in the release that made them (release_notes.tsv)."""
+"""Changes of the controllers, the scheduler and the nodes appear in the release that made them (release_notes.tsv)."""
 
 from __future__ import annotations
+
+import json
+from urllib.request import Request, urlopen
 
 import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from tests.helpers.builders import container, deployment, pod, workload
+from tests.helpers.builders import container, deployment, pod, requesting, workload
 
 
 def autoscaler(replicas: int) -> Object:
@@ -91,3 +94,42 @@ def test_a_binding_is_retried_since_1_37(version, code, times, fails):
         kube.advance(20)
         assert kube.get("pod/p")["spec"]["nodeName"]
         assert any(event["reason"] == "FailedScheduling" for event in kube.events("pod/p")) == fails
+
+
+@pytest.mark.parametrize(
+    ("version", "expected"), [("1.34", ["ResizeCompleted"]), ("1.35", ["ResizeStarted", "ResizeCompleted"])]
+)
+def test_the_start_of_a_resize_is_an_event_since_1_35(version, expected):
+    with LocalCluster(version=version, time="manual") as kube:
+        kube.apply(pod(containers=requesting(cpu="100m")))
+        kube.advance(5)
+        patch = json.dumps({"spec": {"containers": requesting(cpu="200m")}}).encode()
+        headers = {"Content-Type": "application/strategic-merge-patch+json"}
+        urlopen(Request(f"{kube.url}/api/v1/namespaces/default/pods/p/resize", patch, headers, method="PATCH")).close()
+        kube.advance(5)
+        assert [event["reason"] for event in kube.events("pod/p") if "Resize" in event["reason"]] == expected
+
+
+@pytest.mark.parametrize(("version", "expected"), [("1.34", "a"), ("1.35", "b")])
+def test_the_node_with_the_first_device_alternative_wins_since_1_35(version, expected):
+    def resource(kind: str, name: str, **spec: object) -> Object:
+        return {"apiVersion": "resource.k8s.io/v1", "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+    with LocalCluster(version=version, nodes=0, time="manual") as kube:
+        for name, cpus in ("a", "8"), ("b", "4"):  # by their free CPU alone, "a" wins
+            kube.add_node(name, cpu=cpus)
+            driver, pool = f"{name}.example.com", {"name": name, "resourceSliceCount": 1}
+            kube.create(
+                resource("DeviceClass", name, selectors=[{"cel": {"expression": f"device.driver == '{driver}'"}}])
+            )
+            kube.create(
+                resource("ResourceSlice", name, driver=driver, pool=pool, nodeName=name, devices=[{"name": "d"}])
+            )
+        alternatives = [{"name": name, "deviceClassName": name} for name in ("b", "a")]
+        kube.create(
+            resource("ResourceClaim", "c", devices={"requests": [{"name": "r", "firstAvailable": alternatives}]})
+        )
+        kube.advance(5)
+        kube.create(pod(containers=requesting(cpu="1"), resourceClaims=[{"name": "c", "resourceClaimName": "c"}]))
+        kube.advance(5)
+        assert kube.get("pod/p")["spec"]["nodeName"] == expected

@@ -13,10 +13,11 @@ from urllib.request import urlopen
 
 import pytest
 
-from apiserver import AccessConfig, LocalCluster
+from apiserver import AccessConfig, ApiServerConfig, AuditConfig, LocalCluster
 from apiserver.client import Object
-from apiserver.features import KubernetesVersion
+from apiserver.features import KubernetesVersion, find_features, using_features
 from apiserver.server import ApiServer
+from apiserver.server.audit import log_file
 from kvcluster import AsyncCluster
 from tests.apiserver.versions.test_api import serving
 from tests.helpers.builders import deployment, job, node, pod, service
@@ -187,6 +188,49 @@ async def test_the_disabled_fields_of_a_claim_are_dropped(version, expected):
     async with api_of(version) as api:
         reply = await api.create("/apis/resource.k8s.io/v1/namespaces/default/resourceclaims", claim)
         assert [field in json.dumps(reply.body["spec"]) for field in ("tolerations", "distinctAttribute")] == expected
+
+
+async def test_the_annotations_for_a_signer_need_a_domain():
+    source = {"signerName": "example.com/a", "keyType": "ED25519", "credentialBundlePath": "a"}
+    async with api_of("1.37") as api:
+        for key, code in ("color", 422), ("example.com/Color", 201):
+            sources = [{"podCertificate": {**source, "userAnnotations": {key: "red"}}}]
+            reply = await api.send("POST", PODS, pod(volumes=[{"name": "v", "projected": {"sources": sources}}]))
+            assert reply.code == code
+        request = {"metadata": {"name": "a"}, "spec": {"unverifiedUserAnnotations": {"color": "red"}}}
+        reply = await api.send(
+            "POST", "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests", request
+        )
+        assert "spec.unverifiedUserAnnotations" in [cause["field"] for cause in reply.causes]
+
+
+@since(36, 2, 1)
+def test_an_audit_log_with_the_size_0_is_not_rotated(version, expected, tmp_path, monkeypatch):
+    monkeypatch.setattr(log_file, "AUDIT_LOG_MB", 1)
+    with using_features(find_features(version)):
+        log = log_file.LogFile(AuditConfig(str(tmp_path / "audit.log"), max_size_mb=0))
+    for _ in range(2):
+        log.write(b"x" * (600 << 10) + b"\n")
+    log.close()
+    assert len(list(tmp_path.iterdir())) == expected
+
+
+@since(37, 1, 2)
+def test_the_failures_of_a_policy_in_the_audit_log(version, expected, tmp_path):
+    group, metadata = "admissionregistration.k8s.io/v1", {"name": "a"}
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["services"], "operations": ["CREATE"]}
+    policy = {"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false"}] * 2}
+    binding = {"policyName": "a", "validationActions": ["Audit"]}
+    rules = [{"level": "Metadata", "verbs": ["create"], "resources": [{"resources": ["services"]}]}]
+    (tmp_path / "policy").write_text(json.dumps({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": rules}))
+    server = ApiServerConfig(audit=AuditConfig(str(tmp_path / "log"), str(tmp_path / "policy")))
+    with LocalCluster(version=version, nodes=0, time="manual", server=server) as kube:
+        for kind, spec in ("ValidatingAdmissionPolicy", policy), ("ValidatingAdmissionPolicyBinding", binding):
+            kube.create({"apiVersion": group, "kind": kind, "metadata": metadata, "spec": spec})
+        kube.advance(5)
+        kube.create(service("a"))
+    annotations = json.loads((tmp_path / "log").read_text().splitlines()[-1])["annotations"]
+    assert len(json.loads(annotations["validation.policy.admission.k8s.io/validation_failure"])) == expected
 
 
 @since(36, "a", "a (default)")

@@ -10,7 +10,7 @@ from __future__ import annotations
 from base64 import b64decode
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.certificates.signers import max_expiration_s, validate_signer
+from apiserver.objects.kinds.certificates.signers import max_expiration_s, validate_signer, validate_user_annotations
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, conditions, immutable_fields
 from apiserver.objects.kinds.resource import field_reader
@@ -40,6 +40,7 @@ def _validate(request: Object) -> list[Cause]:
     spec = nested(request, "spec")
     signer, seconds = spec.get("signerName", ""), spec.get("maxExpirationSeconds", 0)
     causes = validate_signer(signer, "spec.signerName")
+    causes += validate_user_annotations(spec.get("unverifiedUserAnnotations"), "spec.unverifiedUserAnnotations")
     for owner in ("pod", "serviceAccount", "node"):
         causes += check_all(spec.get(f"{owner}Name", ""), f"spec.{owner}Name", check_dns1123_subdomain)
         path, uid = f"spec.{owner}UID", spec.get(f"{owner}UID", "")

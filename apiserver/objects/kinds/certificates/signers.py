@@ -8,10 +8,20 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import Cause
-from apiserver.objects.meta import check_dns1123_label, check_dns1123_subdomain, invalid, missing, shown, too_long
+from apiserver.objects.kinds.fields import label_name
+from apiserver.objects.meta import (
+    Object,
+    check_dns1123_label,
+    check_dns1123_subdomain,
+    invalid,
+    missing,
+    shown,
+    too_long,
+)
 
 _MAX_DOMAIN, _MAX_NAME = 253, 571
 _DAY_S = 24 * 3600
+_MAX_ANNOTATION_BYTES = 256 * 1024
 
 
 def validate_signer(name: str, path: str) -> list[Cause]:
@@ -54,3 +64,16 @@ def max_expiration_s(signer: str) -> int:
     """Returns the longest lifetime of a pod certificate. It is shorter for the signers of Kubernetes."""
     domain = signer.partition("/")[0]
     return _DAY_S if domain == "kubernetes.io" or domain.endswith(".kubernetes.io") else 91 * _DAY_S
+
+
+def validate_user_annotations(annotations: Object | None, path: str) -> list[Cause]:
+    """Validates the annotations that the author of a pod passes to a signer. Each key needs a domain."""
+    causes = []
+    for key in map(str.lower, annotations or ()):
+        problems = label_name(key, path) if key else [missing(path)]
+        if not problems and "/" not in key:
+            problems = [invalid(path, key, 'must be a domain-prefixed key (such as "acme.io/foo")')]
+        causes += problems
+    if sum(len(f"{key}{value}".encode()) for key, value in (annotations or {}).items()) > _MAX_ANNOTATION_BYTES:
+        causes.append(too_long(path, _MAX_ANNOTATION_BYTES))
+    return causes

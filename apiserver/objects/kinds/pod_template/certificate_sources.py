@@ -6,7 +6,12 @@ Upstream: pkg/apis/core/validation (validateProjectionSources).
 from __future__ import annotations
 
 from apiserver.errors import Causes
-from apiserver.objects.kinds.certificates.signers import check_bundle_name, max_expiration_s, validate_signer
+from apiserver.objects.kinds.certificates.signers import (
+    check_bundle_name,
+    max_expiration_s,
+    validate_signer,
+    validate_user_annotations,
+)
 from apiserver.objects.kinds.fields import choice, file_path
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.meta import Object, invalid, missing
@@ -42,6 +47,7 @@ def validate_trust_bundle(source: Object, path: str) -> Causes:
 def validate_pod_certificate(source: Object, path: str) -> Causes:
     signer, seconds = source.get("signerName", ""), source.get("maxExpirationSeconds")
     yield from validate_signer(signer, f"{path}.signerName")
+    yield from validate_user_annotations(source.get("userAnnotations"), f"{path}.userAnnotations")
     yield from choice(source.get("keyType", ""), f"{path}.keyType", _KEY_TYPES, nullable=True)
     where, longest_s = f"{path}.maxExpirationSeconds", max_expiration_s(signer)
     if seconds is not None and not _MIN_EXPIRATION_S <= seconds <= longest_s:

@@ -44,6 +44,7 @@ CHANGES: dict[str, int] = {
     "TemplateImageVolumeNeedsReference": 37,  # kubernetes/kubernetes#135989
     "BindingNodeNameValidated": 37,  # kubernetes/kubernetes#136776
     "UnsignedStatusUid": 37,  # the uid in a container's status has 32 bits; kubernetes/kubernetes#138574
+    "CapacityRangeFitsInt64": 37,  # the bounds of a range with a step; kubernetes/kubernetes#140666
     # Tables.
     "SecretsColumnRemoved": 35,  # from the table of ServiceAccounts; only known to be newer than 1.34
     "DefinitionColumns": 37,  # the table of CRDs has their group, scope and versions
@@ -78,6 +79,7 @@ CHANGES: dict[str, int] = {
     "AllPolicyFailuresAudited": 37,  # not only the first one; kubernetes/kubernetes#140001
     "SharedProxyCaNeedsNames": 35,  # one CA for clients and front proxies; kubernetes/kubernetes#131411
     "MetricsInV1": 37,  # metrics.k8s.io; kubernetes/kubernetes#139223
+    "StorageObjectsMetricHidden": 37,  # three releases after its deprecation; kubernetes/kubernetes#133436
     "DisabledClaimFieldsDropped": 35,  # tolerations and distinctAttribute; kubernetes/kubernetes#132927 and #134962
     "DeviceAlternativesScored": 35,  # nodes with an earlier `firstAvailable` are preferred; kubernetes/kubernetes#134711
     "ImageVolumesScored": 36,  # by ImageLocality; kubernetes/kubernetes#130231
@@ -88,6 +90,7 @@ CHANGES: dict[str, int] = {
     "MigrationsInV1": 37,  # the controller reads them as v1
     "MigrationReportsProgress": 37,  # its conditions count the objects that are left; kubernetes/kubernetes#138875
     "OnDeleteUpdateCompletes": 37,  # currentRevision follows updateRevision; kubernetes/kubernetes#136833
+    "NeedlessAttachmentsDeleted": 36,  # if the driver no longer requires them; kubernetes/kubernetes#129664
     "AutoscalerStartsAtOnce": 37,  # a new HPA does not wait for its period; kubernetes/kubernetes#138294
     "AutoscalerConditionGenerations": 37,  # its conditions have observedGeneration; kubernetes/kubernetes#138653
 }

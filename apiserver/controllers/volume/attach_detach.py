@@ -18,6 +18,7 @@ from apiserver.client import is_deleting, is_finished
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, if_changed
 from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import ignoring
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.placement.volumes import claims_of, describe_multi_attach, is_for_one_node
 
@@ -109,12 +110,15 @@ class AttachDetachController(ObjectController[api.PersistentVolume]):
         if source is None:
             return
         driver = self._drivers.get(source["driver"])
-        if driver is not None and driver["spec"].get("attachRequired") is False:
+        is_required = driver is None or driver["spec"].get("attachRequired") is not False
+        if not is_required and not is_enabled("NeedlessAttachmentsDeleted"):
             return
         users = self._pods_using(volume)
         attached = self._attachments_of(key)
         for node in attached.keys() - users.keys():
             await self._detach(node, source, attached[node])
+        if not is_required:
+            return
         for node, pods in users.items():
             if node in attached:
                 if (attached[node].get("status") or {}).get("attached") and not is_deleting(attached[node]):

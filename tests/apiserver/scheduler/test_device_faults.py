@@ -81,7 +81,7 @@ async def test_a_pod_does_not_run_with_a_claim_that_is_being_released(api, clien
     for node in ("a", "b"):
         await add_gpus(client, node, "gpu-0")
     await add_claim(client, "one")
-    api.fail("/binding", FAILURES[0])
+    api.fail("/binding", FAILURES[1])  # a conflict, because other errors are retried at once
     api.fail("PATCH /apis/resource.k8s.io", FAILURES[0])
     run()
     await client.create("pods", user("p", "one"))

@@ -289,7 +289,7 @@ async def test_alternatives_that_a_request_names_first_are_preferred(api, client
 async def test_a_claim_for_extended_resources_is_replaced_if_the_binding_fails(api, client, run, eventually):
     await add_class(client)
     await add_gpus(client, "a", "gpu-0")
-    api.fail("/binding", StatusError(500, "InternalError", "not now"))
+    api.fail("/binding", StatusError(409, "Conflict", "not now"))
     run()
     wanted = pod_with_cpu("p")
     wanted["spec"]["containers"][0]["resources"] = {"limits": {"deviceclass.resource.kubernetes.io/gpu": "1"}}

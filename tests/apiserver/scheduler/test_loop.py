@@ -134,7 +134,7 @@ async def test_a_binding_brings_nothing_that_was_not_assumed(api, client, run, e
 
 async def test_a_failed_binding_is_retried(api, client, run, eventually):
     await add_node(client, "a")
-    api.fail("/binding", StatusError(500, "InternalError", "not now"), times=1)
+    api.fail("/binding", StatusError(409, "Conflict", "not now"), times=1)
     scheduler = run()
     await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: node_of(api, "p") == "a", step_s=0.1)

@@ -9,7 +9,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from tests.helpers.builders import container, deployment, pod, requesting, workload
+from tests.helpers.builders import container, deployment, node, pod, pv, pvc, requesting, workload
 
 
 def autoscaler(replicas: int) -> Object:
@@ -115,9 +115,9 @@ def test_the_node_with_the_first_device_alternative_wins_since_1_35(version, exp
     def resource(kind: str, name: str, **spec: object) -> Object:
         return {"apiVersion": "resource.k8s.io/v1", "kind": kind, "metadata": {"name": name}, "spec": spec}
 
-    with LocalCluster(version=version, nodes=0, time="manual") as kube:
+    with LocalCluster(version=version, time="manual") as kube:
         for name, cpus in ("a", "8"), ("b", "4"):  # by their free CPU alone, "a" wins
-            kube.add_node(name, cpu=cpus)
+            kube.add_node(name, capacity={"cpu": cpus})
             driver, pool = f"{name}.example.com", {"name": name, "resourceSliceCount": 1}
             kube.create(
                 resource("DeviceClass", name, selectors=[{"cel": {"expression": f"device.driver == '{driver}'"}}])
@@ -133,3 +133,25 @@ def test_the_node_with_the_first_device_alternative_wins_since_1_35(version, exp
         kube.create(pod(containers=requesting(cpu="1"), resourceClaims=[{"name": "c", "resourceClaimName": "c"}]))
         kube.advance(5)
         assert kube.get("pod/p")["spec"]["nodeName"] == expected
+
+
+@pytest.mark.parametrize(("version", "left"), [("1.35", 1), ("1.36", 0)])
+def test_an_attachment_that_is_no_longer_required_is_deleted_since_1_36(version, left):
+    controllers = ["*", "persistentvolume-attach-detach-controller"]
+    managed = {"annotations": {"volumes.kubernetes.io/controller-managed-attach-detach": "true"}}
+    volume = pv("a", csi={"driver": "disk.example", "volumeHandle": "a"})
+    user = pod(
+        nodeName="n",
+        terminationGracePeriodSeconds=0,
+        volumes=[{"name": "a", "persistentVolumeClaim": {"claimName": "a"}}],
+    )
+    driver = {"apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver", "metadata": {"name": "disk.example"}}
+    with LocalCluster(version=version, time="manual", controllers=controllers) as kube:
+        kube.create([node("n", metadata=managed), volume, pvc("a", volumeName="a", storageClassName=""), user])
+        kube.advance(5)
+        assert len(kube.list("volumeattachments")) == 1
+        kube.create({**driver, "spec": {"attachRequired": False}})
+        kube.advance(1)
+        kube.delete("pod/p", wait=False)
+        kube.advance(5)
+        assert len(kube.list("volumeattachments")) == left

@@ -126,6 +126,10 @@ async def test_a_binding_to_an_invalid_node_name(version, expected):
         await api.create(PODS, pod())
         reply = await api.send("POST", f"{PODS}/p/binding", {"metadata": {"name": "p"}, "target": {"name": "NODE"}})
         assert (reply.code == 201) == expected
+        # The pod that has stored the name can no longer be updated.
+        assert (await api.send("PUT", f"{PODS}/p", (await api.send("GET", f"{PODS}/p")).body)).code == (
+            422 if expected else 200
+        )
 
 
 @since(37, 422, 200)
@@ -231,6 +235,33 @@ def test_the_failures_of_a_policy_in_the_audit_log(version, expected, tmp_path):
         kube.create(service("a"))
     annotations = json.loads((tmp_path / "log").read_text().splitlines()[-1])["annotations"]
     assert len(json.loads(annotations["validation.policy.admission.k8s.io/validation_failure"])) == expected
+
+
+@since(37, 201, 422)
+async def test_a_capacity_range_beyond_64_bits(version, expected):
+    policy = {"default": "0", "validRange": {"min": "0", "step": "10E"}}
+    device = {
+        "name": "a",
+        "allowMultipleAllocations": True,
+        "capacity": {"c": {"value": "20E", "requestPolicy": policy}},
+    }
+    spec = {
+        "driver": "a.example.com",
+        "pool": {"name": "a", "resourceSliceCount": 1},
+        "allNodes": True,
+        "devices": [device],
+    }
+    async with api_of(version) as api:
+        reply = await api.send(
+            "POST", "/apis/resource.k8s.io/v1/resourceslices", {"metadata": {"name": "a"}, "spec": spec}
+        )
+        assert reply.code == expected
+
+
+@since(37, True, False)
+def test_the_deprecated_metric_of_stored_objects(version, expected):
+    with LocalCluster(version=version, nodes=0) as kube, urlopen(f"{kube.url}/metrics") as response:
+        assert (b"apiserver_storage_objects{" in response.read()) == expected
 
 
 @since(36, "a", "a (default)")

@@ -42,6 +42,7 @@ MAX_COUNTERS = 32
 MAX_VALUES = 10
 
 _NOT_VALID = "default value is not valid according to the requestPolicy"
+_MAX_INT64 = 2**63 - 1
 _TWO_POLICIES = 'exactly one policy can be specified, cannot specify "validValues" and "validRange" at the same time'
 
 
@@ -185,8 +186,13 @@ def _validate_step(
     negative = [
         invalid(f"{path}.{name}", strings[name], NOT_NEGATIVE) for name, quantity in quantities.items() if quantity < 0
     ]
-    if negative:
-        return causes + negative
+    too_large = [
+        invalid(f"{path}.{name}", strings[name], f"must not be larger than {_MAX_INT64}")
+        for name, quantity in quantities.items()
+        if quantity > _MAX_INT64 and is_enabled("CapacityRangeFitsInt64")
+    ]
+    if negative or too_large:
+        return causes + negative + too_large
     why = f"value is not a multiple of a given step ({strings['step']}) from ({strings['min']})"
     return causes + [
         invalid(f"{path}.step", strings[name], why)

@@ -106,7 +106,9 @@ class ServerCollector(Collector):
                 events.add_metric(label_values, cache.events_sent)
             if cache.watches.dropped:
                 terminated.add_metric((resource.group, resource.plural), cache.watches.dropped)
-        yield from (objects, by_group, watches, events, terminated)
+        if not self._registry.features.enabled["StorageObjectsMetricHidden"]:
+            yield objects
+        yield from (by_group, watches, events, terminated)
 
 
 class HealthCollector(Collector):

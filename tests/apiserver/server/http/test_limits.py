@@ -189,7 +189,7 @@ async def test_metrics_have_the_names_and_labels_of_kube_apiserver(http):
     assert samples["apiserver_request_duration_seconds_bucket", "POST", "configmaps", "+Inf"] == 2
     assert samples["apiserver_longrunning_requests", "WATCH", "configmaps"] == 1
     assert samples["apiserver_watch_events_total", "configmaps"] == 1
-    assert samples["apiserver_storage_objects", "configmaps"] >= 2
+    assert samples["apiserver_resource_objects", "configmaps"] >= 2
     assert samples["apiserver_current_inflight_requests", "readOnly"] == 1
     assert "process_resident_memory_bytes" in text
     watch.close()

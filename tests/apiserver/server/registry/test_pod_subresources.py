@@ -51,10 +51,10 @@ async def test_invalid_bindings_are_rejected(api, pod, body, status):
     assert (await api.call("POST", f"{PODS}/p/binding", body))[0] == status
 
 
-async def test_a_binding_stores_invalid_values_and_the_next_update_is_rejected(api, pod):
-    await api.ok("POST", f"{PODS}/p/binding", binding(node="No_name", labels={"a": "no value"}))
+async def test_a_binding_stores_invalid_labels_and_the_next_update_is_rejected(api, pod):
+    await api.ok("POST", f"{PODS}/p/binding", binding(node="any", labels={"a": "no value"}))
     bound = await api.ok("GET", f"{PODS}/p")
-    assert (bound["spec"]["nodeName"], bound["metadata"]["labels"]) == ("No_name", {"a": "no value"})
+    assert (bound["spec"]["nodeName"], bound["metadata"]["labels"]) == ("any", {"a": "no value"})
     assert (await api.call("PUT", f"{PODS}/p", bound))[0] == 422
 
 

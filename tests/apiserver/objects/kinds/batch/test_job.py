@@ -255,7 +255,7 @@ def test_status_updates_cannot_undo_progress():
         "status.conditions: Invalid value: cannot disable the terminal Complete=True condition",
         "status.failed: Invalid value: 0: cannot decrease the failed counter",
         'status.completionTime: Invalid value: "2024-01-01T02:00:00Z": field is immutable',
-        "status.startTime: Required value: startTime cannot be removed for unsuspended job",
+        "status.startTime: Invalid value: null: field is immutable for unsuspended job once set",
         "status.conditions: Invalid value: cannot disable the SuccessCriteriaMet=True condition",
     ]
 

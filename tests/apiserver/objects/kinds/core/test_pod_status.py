@@ -12,7 +12,7 @@ then status = {"resourceClaimStatuses": [{"name": "gpu", "resourceClaimName": "p
 Pod
 spec.resourceClaims = [{"name": "gpu", "resourceClaimTemplateName": "t"}]
 then status = {"resourceClaimStatuses": [{"name": "gpu", "resourceClaimName": "-"}, {"name": "gpu"}, {"name": "nic"}]}
-> status.resourceClaimStatuses[0].name: Invalid value: "-": a lowercase RFC 1123 subdomain must consist of lower case…
+> status.resourceClaimStatuses[0].resourceClaimName: Invalid value: "-": a lowercase RFC 1123 subdomain must consist of…
 > status.resourceClaimStatuses[1].name: Duplicate value: "gpu"
 > status.resourceClaimStatuses[2].name: Invalid value: "nic": must match the name of an entry in `spec.resourceClaims`
 

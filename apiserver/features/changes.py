@@ -51,6 +51,12 @@ CHANGES: dict[str, int] = {
     "DefaultIngressClassMarked": 36,  # kubernetes/kubernetes#134422
     "KernelWithArchitecture": 36,  # in the table of nodes; kubernetes/kubernetes#132402
     "OneDefaultStorageClassMarked": 37,  # the newest one in a list; kubernetes/kubernetes#135964
+    # Validation, dated by the release notes.
+    "AveragedObjectMetricInV1": 36,  # its targetValue of 0 is dropped, not rejected; kubernetes/kubernetes#137856
+    "TemplateImageVolumeNeedsReference": 37,  # kubernetes/kubernetes#135989
+    "BindingNodeNameValidated": 37,  # kubernetes/kubernetes#136776
+    "UnsignedStatusUid": 37,  # the uid in a container's status has 32 bits; kubernetes/kubernetes#138574
+    "CapacityRangeFitsInt64": 37,  # the bounds of a range with a step; kubernetes/kubernetes#140666
     # Writes.
     "CreateByUpdateWipesMetadata": 37,  # an object that a PUT or an apply creates loses its deletionTimestamp
     "BadDeleteOptionsAreBadRequest": 35,  # status 400, not 500; kubernetes/kubernetes#133358

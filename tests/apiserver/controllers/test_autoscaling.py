@@ -69,7 +69,7 @@ def test_replicas_follow_the_cpu_usage_up_and_down(kube):
     with kube.pods("app=web").use(cpu="300m", together=True):
         _scale(kube, CPU)
         kube.advance(seconds=10)
-        assert "conditions" not in kube.get("hpa/web")["status"]
+        assert _conditions(kube)["AbleToScale"] == ("True", "SucceededRescale")  # since 1.37, it does not wait
         kube.advance(seconds=35)
         assert _replicas(kube) == 6
         status = kube.get("hpa/web")["status"]

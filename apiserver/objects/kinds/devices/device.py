@@ -32,6 +32,7 @@ from apiserver.objects.meta import (
     parse_quantity,
     too_long,
 )
+from apiserver.objects.meta.quantity import equal_quantities
 
 MAX_ATTRIBUTES = 32
 """Maximum number of attributes and capacities of a device."""
@@ -172,6 +173,11 @@ def _validate_range(limits: Object, default: str, capacity: Decimal, capacity_te
     return causes if step is None else causes + _validate_step(quantities, strings, capacity, capacity_text, path)
 
 
+def _exceeds_int64(quantity: Decimal, text: str) -> bool:
+    """Returns whether `parse_quantity` has capped the value of `text`."""
+    return quantity == _MAX_INT64 and not equal_quantities(text, str(_MAX_INT64))
+
+
 def _validate_step(
     quantities: dict[str, Decimal], strings: dict[str, str], capacity: Decimal, capacity_text: str, path: str
 ) -> list[Cause]:
@@ -189,7 +195,7 @@ def _validate_step(
     too_large = [
         invalid(f"{path}.{name}", strings[name], f"must not be larger than {_MAX_INT64}")
         for name, quantity in quantities.items()
-        if quantity > _MAX_INT64 and is_enabled("CapacityRangeFitsInt64")
+        if _exceeds_int64(quantity, strings[name]) and is_enabled("CapacityRangeFitsInt64")
     ]
     if negative or too_large:
         return causes + negative + too_large

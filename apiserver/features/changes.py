@@ -39,12 +39,6 @@ CHANGES: dict[str, int] = {
     # Nodes.
     "SandboxReportedBeforePull": 36,  # PodReadyToStartContainers is True during a pull; kubernetes/kubernetes#134660
     "SandboxConditionSaysWhy": 37,  # while it is False, it has a reason and a message; kubernetes/kubernetes#135300
-    # Validation, dated by the release notes.
-    "AveragedObjectMetricInV1": 36,  # its targetValue of 0 is dropped, not rejected; kubernetes/kubernetes#137856
-    "TemplateImageVolumeNeedsReference": 37,  # kubernetes/kubernetes#135989
-    "BindingNodeNameValidated": 37,  # kubernetes/kubernetes#136776
-    "UnsignedStatusUid": 37,  # the uid in a container's status has 32 bits; kubernetes/kubernetes#138574
-    "CapacityRangeFitsInt64": 37,  # the bounds of a range with a step; kubernetes/kubernetes#140666
     # Tables.
     "SecretsColumnRemoved": 35,  # from the table of ServiceAccounts; only known to be newer than 1.34
     "DefinitionColumns": 37,  # the table of CRDs has their group, scope and versions

@@ -67,7 +67,7 @@ class KubeletServer:
         handlers: Mapping[str, Callable[[], Awaitable[web.Response]]] = {},
         check: Callable[[web.BaseRequest], Awaitable[None]] | None = None,
         on_not_found: Callable[[web.BaseRequest], None] = lambda request: None,
-        list_nodes: Callable[[], list[str]] = list,
+        list_nodes: Callable[[], list[str]] | None = None,
     ) -> None:
         self._list_nodes = list_nodes
         self._access: PodAccess[Any] = access
@@ -116,7 +116,7 @@ class KubeletServer:
             case "GET", "stats", "summary":
                 usage = await self._access.read_usage(request.query.getall(POD_PARAMETER, ()))
                 summary = encode_summary(usage)
-                if WORKING_NODES in request.query:
+                if WORKING_NODES in request.query and self._list_nodes is not None:
                     summary[WORKING_NODES] = self._list_nodes()
                 return web.json_response(summary)
             case "GET", *segments if handler := self._handlers.get("/" + "/".join(segments)):

@@ -58,4 +58,5 @@ def test_the_processes_of_a_deployment_stop_with_the_cluster():
         rows = [line.split() for line in top.stdout.splitlines()[1:]]
         assert [name for name, _, _ in rows] == [pod["metadata"]["name"] for pod in pods], top
         assert all(int(memory.removesuffix("Mi")) > 1 for _, _, memory in rows), top
+        assert [node["metadata"]["name"] for node in kube.list("nodes.metrics.k8s.io")] == ["node-0", "node-1"]
     assert find_servers() == []

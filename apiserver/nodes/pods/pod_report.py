@@ -238,6 +238,9 @@ def _states(
         {"terminated": _terminated(machine, before, runtime, write_time)} if before is not None else {}
     )
     if current is not None and current.state == "exited":
+        if tracker.is_replaced and not machine.is_terminating:
+            # A kubelet replaces it within one sync. With `restartPolicy: Never`, no status could follow `terminated`.
+            return {"running": {"startedAt": write_time(current.started_s)}}, last
         exited: api.ContainerState = {"terminated": _terminated(machine, current, runtime, write_time)}
         if tracker.waiting is None or machine.is_terminating:
             return exited, last

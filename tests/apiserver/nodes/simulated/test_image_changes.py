@@ -107,3 +107,16 @@ def test_a_rule_delays_the_pull_of_a_new_image_too(kube: LocalCluster):
     assert not read_status(kube, "p")["ready"]
     kube.advance(15)
     assert read_status(kube, "p")["image"] == WEB
+
+
+def test_a_container_that_never_restarts_is_not_terminated_while_its_new_image_is_pulled(kube: LocalCluster):
+    """The API server would reject every later status."""
+    kube.apply(sleeper("p", "Never"))
+    kube.advance(5)
+    kube.pods(container="c").slow_start(seconds=30)
+    set_image(kube, "p", "web:1")
+    kube.advance(20)
+    assert list(read_status(kube, "p")["state"]) == ["running"]
+    kube.advance(15)
+    status = read_status(kube, "p")
+    assert (status["image"], status["restartCount"], status["ready"]) == (WEB, 1, True)

@@ -34,6 +34,7 @@ from typing import Any, Literal, NamedTuple, Self
 
 from apiserver.client import Object, is_finished, key_of
 from apiserver.errors import StatusError
+from apiserver.nodes.pods import list_used_volumes
 from apiserver.nodes.simulated.annotations import MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.containers.behaviors import (
     FAILED_MOUNT,
@@ -703,7 +704,7 @@ def _can_act_on(rule: PodRule, pod: api.Pod) -> bool:
     """Returns whether a rule can still have an effect on a matching pod."""
     if rule.need is SETUP_FAILURE:
         reason = rule.action.fields[SETUP_FAILURE.field].reason
-        if reason == FAILED_MOUNT and not pod["spec"].get("volumes"):
+        if reason == FAILED_MOUNT and not list_used_volumes(pod):
             return False
     return has_chance(rule.need.chance, pod, rule.pods.container)
 

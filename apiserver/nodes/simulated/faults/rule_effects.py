@@ -121,7 +121,7 @@ NEEDS = {
 SETUP_FAILURE = Need(
     "setup_failure",
     (Effect.SETUP_FAILS,),
-    "a new pod that gets as far as this step; for FailedMount, the pod must have a volume",
+    "a new pod that gets as far as this step; for FailedMount, the pod must have a volume that a container uses",
     Chance.BEFORE_SANDBOX,
 )
 """The need of `hold` with a reason."""

@@ -100,6 +100,7 @@ def test_a_rejected_pod_does_not_use_up_a_rule(kube):
 def test_a_pod_without_volumes_does_not_use_up_a_failed_mount(kube):
     kube.pods().hold("FailedMount", times=1)
     launch(kube, "bare", automountServiceAccountToken=False)
+    launch(kube, "unmounted", automountServiceAccountToken=False, volumes=[{"name": "scratch", "emptyDir": {}}])
     launch(kube, "first", "second")
     assert list_unready(kube) == ["first"]
 

@@ -117,7 +117,8 @@ def the_pod_waits_for_something_else(kube):
 @with_effect(Pods.hold, **ONE_NODE)
 def a_volume_is_missing_anyway(kube):
     kube.pods().hold()
-    launch(kube, volumes=[{"name": "keys", "secret": {"secretName": "missing"}}])
+    main = {"name": "main", "image": "nginx", "volumeMounts": [{"name": "keys", "mountPath": "/keys"}]}
+    launch(kube, containers=[main], volumes=[{"name": "keys", "secret": {"secretName": "missing"}}])
 
 
 @without_effect(Pods.slow_start, "would have started earlier", **ONE_NODE)

@@ -166,7 +166,9 @@ spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i, 
 apiVersion: v1
 kind: Pod
 metadata: {name: web}
-spec: {volumes: [{name: tls, secret: {secretName: web-tls}}], containers: [{name: c, image: i}]}
+spec:
+  volumes: [{name: tls, secret: {secretName: web-tls}}]
+  containers: [{name: c, image: i, volumeMounts: [{name: tls, mountPath: /tls}]}]
 """
 
 

@@ -130,7 +130,10 @@ def test_pods_that_wait_forever_are_explained_and_helm_tests_are_left_out():
     helm_test = pod("test-connection", containers=[container(command=["false"])])
     helm_test["metadata"]["annotations"] = {"helm.sh/hook": "test"}
     shared = deployment("shared", replicas=2)
-    shared["spec"]["template"]["spec"]["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+    shared["spec"]["template"]["spec"] |= {
+        "containers": [container(volumeMounts=[{"name": "data", "mountPath": "/data"}])],
+        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
+    }
     code, lines = run(all=[pod("web", initContainers=[sidecar, endless]), helm_test, pvc("data"), shared])
     assert code == 1
     assert lines[:3] == [

@@ -50,7 +50,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: no-volume}
 spec:
-  containers: [{name: main, image: "web:1"}]
+  containers: [{name: main, image: "web:1", volumeMounts: [{name: v, mountPath: /v}]}]
   volumes: [{name: v, configMap: {name: optoins}}]
 ---
 # pod/probed: …Readiness probe errored …couldn't find port: web in container main

@@ -794,9 +794,9 @@ class AsyncNode:
         self._node.get().recover()
 
     @in_cluster_loop
-    async def reboot(self) -> None:
+    async def reboot(self, *, wait: bool = True, timeout_s: float = WAIT_S) -> None:
         """Kills the node's containers, and brings the node back with a new boot ID. See `Node.reboot`."""
-        await self._node.get().reboot()
+        await self._node.get().reboot(wait=wait, timeout_s=timeout_s)
 
     @in_cluster_loop
     async def drain(self, *, force: bool = False, timeout_s: float = WAIT_S) -> None:
@@ -894,7 +894,7 @@ class Node:
         self._caller.call(self._node.recover)
 
     @checked
-    def reboot(self) -> None:
+    def reboot(self, *, wait: bool = True, timeout_s: float = WAIT_S) -> None:
         """Kills the node's containers, and brings the node back with a new boot ID.
 
         Running containers exit with 255 and the reason Unknown, without hooks or a grace period. Each pod mounts its
@@ -902,12 +902,16 @@ class Node:
         says. So a pod with `restartPolicy: Never` fails. The Events are Rebooted and SandboxChanged.
 
         The reboot takes no time, and ends `fail` and `pressure`. For a longer outage, call `fail` and `advance` first.
-        It returns when the Node has the new boot ID, and the pods have reported their dead containers.
+
+        Args:
+            wait: Waits until the Node has the new boot ID, and the pods have reported their dead containers.
+            timeout_s: The timeout, in seconds of real time.
 
         Raises:
             ValueError: The node was removed.
+            TimeoutError: The node has rebooted, but could not report it, as during an outage of the API server.
         """
-        self._caller.call(self._node.reboot)
+        self._caller.call(self._node.reboot, wait=wait, timeout_s=timeout_s)
 
     @checked
     def drain(self, *, force: bool = False, timeout_s: float = WAIT_S) -> None:

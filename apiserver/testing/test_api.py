@@ -198,11 +198,14 @@ class ApiHandler:
             raise LookupError(f"there is no method {name!r}; there are: {', '.join(methods)}")
         return methods[name]
 
-    async def _reboot(self, node: str) -> None:
-        await self._cluster.fleet.node(node).reboot()
-        await self._cluster.control.apply_to_node(
-            node, "start"
-        )  # so that a node that had failed is not listed as killed
+    async def _reboot(self, node: str, **arguments: Any) -> None:
+        """Also tells the control API, which would otherwise still list a node that had failed as killed."""
+        try:
+            await self._cluster.fleet.node(node).reboot(**arguments)
+        except TimeoutError:  # The node is up, although it has not reported that.
+            await self._cluster.control.apply_to_node(node, "start")
+            raise
+        await self._cluster.control.apply_to_node(node, "start")
 
     def _rule(self, id: str) -> FaultRule[Any] | PodRule:
         if id not in self._rules:

@@ -217,7 +217,7 @@ CALLS: dict[str, Call] = {
     "Node.uncordon": lambda kube: kube.node("node-0").uncordon(),
     "Node.cordon": lambda kube: kube.node("node-0").cordon(),
     "Node.drain": lambda kube: kube.node("extra").drain(timeout_s=1),
-    "Node.reboot": lambda kube: kube.node("node-0").reboot(),
+    "Node.reboot": lambda kube: kube.node("node-0").reboot(timeout_s=1),
     "Node.recover": lambda kube: kube.node("node-0").recover(),
     "Node.fail": lambda kube: kube.node("node-0").fail(),
     "Node.remove": lambda kube: kube.node("extra").remove(),

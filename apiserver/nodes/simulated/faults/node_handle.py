@@ -14,9 +14,7 @@ node recovers.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 
 from apiserver.client import Client, EventRecorder, TimerClock
 from apiserver.nodes.reports.node_conditions import describe_transition
@@ -26,12 +24,10 @@ from apiserver.nodes.simulated.faults.draining import cordon, drain
 from apiserver.nodes.simulated.node.evictions import CONDITIONS, check_resource
 from apiserver.nodes.simulated.node.nodes import SimulatedNode, SimulatedNodes
 from apiserver.objects import api
-from kvcluster.support.timing.wait_limits import WAIT_S
+from kvcluster.support.timing.wait_limits import WAIT_S, WaitLimit
 
 DETECTION_S = 60.0
 """The time within which the control plane detects a node failure (node-monitor-grace-period is 50 s)."""
-REBOOT_REPORT_S = 5.0
-"""The real time for which `reboot` waits for the node's reports. It runs out only if a fault blocks them."""
 
 
 class NodeHandle:
@@ -108,7 +104,7 @@ class NodeHandle:
         if self._node.pressure:
             self._set_pressure(())
 
-    async def reboot(self) -> None:
+    async def reboot(self, *, wait: bool = True, timeout_s: float = WAIT_S) -> None:
         """Kills the node's containers, and brings the node back with a new boot ID. See `Node.reboot`."""
         self._check()
         if not self._node.present:
@@ -118,11 +114,19 @@ class NodeHandle:
         self._record_event("Warning", "Rebooted", f"Node {self.name} has been rebooted, boot id: {self._node.boot_id}")
         wait_for_pods = self._lose_sandboxes(self._node)
         self.recover()
+        if not wait:
+            return
         # Otherwise a test that now waits for a ready pod would accept its status from before the reboot.
-        with suppress(TimeoutError):
-            async with asyncio.timeout(REBOOT_REPORT_S):
+        limit = WaitLimit(timeout_s)
+        try:
+            async with limit.enforce():
                 await wait_for_pods()
                 await has_reported.wait()
+        except TimeoutError:
+            raise TimeoutError(
+                f"node {self.name} has rebooted, but has not reported that within {limit.describe()}, so its pods may still "
+                "look ready; if a fault blocks its kubelet's requests, pass wait=False"
+            ) from None
 
     async def devices(self, devices: Devices) -> None:
         """Replaces the devices of the node. See `Node.devices`."""

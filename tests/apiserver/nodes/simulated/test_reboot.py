@@ -202,17 +202,27 @@ def test_snapshots_keep_the_boot(kube: LocalCluster):
 
 
 @pytest.mark.integration
-def test_a_reboot_that_is_not_reported_yet_survives_a_restore(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("apiserver.nodes.simulated.faults.node_handle.REBOOT_REPORT_S", 0)
+def test_a_reboot_that_is_not_reported_yet_survives_a_restore(kube: LocalCluster):
     start(kube)
     first_boot = boot_id(kube)
     with kube.fail(verb="patch", user_agent="kubelet", status=503):
-        reboot(kube)
+        kube.node("node-0").reboot(wait=False)
+        kube.advance(30)
         assert (boot_id(kube), summarize(kube)[1]) == (first_boot, {"main": ("running", 0)})
         snapshot = kube.snapshot()
     kube.restore(snapshot)
     kube.advance(30)
     assert boot_id(kube) != first_boot
+    assert summarize(kube) == ("Running", {"main": ("running", 1)})
+
+
+def test_a_reboot_that_cannot_be_reported_raises(kube: LocalCluster):
+    start(kube)
+    with kube.fail(verb="patch", user_agent="kubelet", status=503):
+        with pytest.raises(TimeoutError, match="node-0 has rebooted, but has not reported that"):
+            kube.node("node-0").reboot(timeout_s=0)
+        kube.advance(1)
+    kube.advance(60)
     assert summarize(kube) == ("Running", {"main": ("running", 1)})
 
 

@@ -16,6 +16,7 @@ from apiserver.nodes.pods import (
     list_used_volumes,
     mount_failure,
 )
+from apiserver.nodes.pods.container_fields import name_used_volumes
 from apiserver.nodes.runtime import RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.containers.behaviors import FAILED_MOUNT, FAILED_SANDBOX, Behavior
 from apiserver.nodes.simulated.containers.usage import STARVED, has_too_little_memory_for_sandbox
@@ -164,8 +165,14 @@ class PodSetup:
 
     async def mount(self, retry: Callable[[], None]) -> None:
         """Simulates mounting the pod's volumes and preparing its devices. Raises as `check_volumes` does."""
-        self._devices = await self._pod.context.references.check_volumes(self._pod.machine.pod, self._pod.node, retry)
-        if warning := await self._pod.context.references.check_pull_secrets(self._pod.machine.pod):
+        machine = self._pod.machine
+        pod = machine.pod
+        if machine.sandbox is not None:  # An ephemeral container needs more. The sources of the others may be gone.
+            mounted = name_used_volumes(tracker.spec for tracker in machine.of_role("init", "sidecar", "main"))
+            volumes = [volume for volume in pod["spec"].get("volumes") or () if volume["name"] not in mounted]
+            pod = {**pod, "spec": {**pod["spec"], "volumes": volumes}}
+        self._devices = await self._pod.context.references.check_volumes(pod, self._pod.node, retry)
+        if warning := await self._pod.context.references.check_pull_secrets(pod):
             self._pod.record_event(*warning)
 
     def add_device_health(self, status: api.PodStatus) -> None:

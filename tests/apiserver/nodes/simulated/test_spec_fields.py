@@ -42,8 +42,11 @@ def test_only_volumes_that_a_container_uses_are_set_up(kube: LocalCluster):
 
 
 def test_an_ephemeral_container_waits_for_a_volume_that_was_unused(kube: LocalCluster):
-    kube.apply(pod(volumes=MISSING))
+    mounted = container(volumeMounts=[{"name": "old", "mountPath": "/old"}])
+    volumes = [*MISSING, {"name": "old", "configMap": {"name": "old"}}]
+    kube.apply([config_map("old"), pod(containers=[mounted], volumes=volumes)])
     kube.advance(5)
+    kube.delete("configmap/old")  # Its volume stays mounted.
     url = f"{kube.url}/api/v1/namespaces/default/pods/p/ephemeralcontainers"
     patch = json.dumps({"spec": {"ephemeralContainers": [container("debugger", **MOUNT)]}}).encode()
     headers = {"Content-Type": "application/merge-patch+json"}

@@ -242,7 +242,7 @@ def _states(
             # A kubelet replaces it within one sync. With `restartPolicy: Never`, no status could follow `terminated`.
             return {"running": {"startedAt": write_time(current.started_s)}}, last
         exited: api.ContainerState = {"terminated": _terminated(machine, current, runtime, write_time)}
-        if tracker.waiting is None or machine.is_terminating:
+        if tracker.waiting is None or machine.is_terminating or not tracker.may_start:
             return exited, last
         last = exited
     elif tracker.is_running and not tracker.post_start and current is not None:

@@ -83,6 +83,7 @@ class PodStateMachine:
             handles the containers of a pod one after the other, which shows only if one of them takes long.
         resync_s: The time from a crash or a failed pull until the status shows the backoff. The caller may set it. A kubelet
             reports the outcome of a sync only in its next one. With 0, the backoff shows almost at once.
+        hides_backoff: Whether a container is in a backoff that the status will show only after `resync_s`.
     """
 
     def __init__(self, pod: api.Pod, now_s: float, read_time: ReadTime = parse_time) -> None:
@@ -105,6 +106,7 @@ class PodStateMachine:
         self.has_volumes = False
         self.slow_pulls: Collection[str] = ()
         self.resync_s = 0.0
+        self.hides_backoff = False
         self._stop_deadline_s: float | None = now_s if self.is_over else None
         self._is_removed = False
         self._busy: set[Verb] = set()
@@ -219,6 +221,7 @@ class PodStateMachine:
     def advance(self, now_s: float) -> list[PodAction]:
         """Returns the actions to run now. Sets `due_s`."""
         self._context.begin(now_s)
+        self.hides_backoff = False
         actions: list[PodAction] = []
         self._check_termination()
         if self._stop_deadline_s is None:
@@ -409,7 +412,7 @@ class PodStateMachine:
             tracker.reported_backoff = previous.attempt
             message = f"Back-off restarting failed container {tracker.name} in pod {pod}"
             self._context.record("Warning", "BackOff", message, tracker)
-        if not self.resync_s or self._context.is_due(shown_s):
+        if not self.resync_s or self._is_sync_due(shown_s):
             tracker.wait("CrashLoopBackOff", f"back-off {delay} restarting failed container={tracker.name} pod={pod}")
         return True
 
@@ -426,9 +429,16 @@ class PodStateMachine:
             tracker.reported_pull_s = failed_s
             self._context.record("Normal", "BackOff", description, tracker)
             self._context.record("Warning", "Failed", "Error: ImagePullBackOff", tracker)
-        if self._context.is_due(failed_s + (self.resync_s or SHOW_PULL_FAILURE_S)):
+        if self._is_sync_due(failed_s + (self.resync_s or SHOW_PULL_FAILURE_S)):
             tracker.wait("ImagePullBackOff", f"{description}: {reason}: {message}")
         return True
+
+    def _is_sync_due(self, sync_s: float) -> bool:
+        """Returns whether the status shows a backoff by now. Otherwise it sets `hides_backoff`."""
+        is_due = self._context.is_due(sync_s)
+        if not is_due and self.resync_s:
+            self.hides_backoff = True
+        return is_due
 
     # ------------------------------------------------------------------------------------------------ termination
 

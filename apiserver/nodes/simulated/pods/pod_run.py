@@ -388,7 +388,8 @@ class PodRun:
         yield from self._hooks.list_due()
         yield from self._runtime.list_due(now_s)
         if machine.due_s is not None:
-            yield Due(machine.due_s, is_routine=not machine.is_terminating and machine.due_s - now_s > SHORT_S)
+            is_awaited = machine.is_terminating or machine.hides_backoff
+            yield Due(machine.due_s, is_routine=not is_awaited and machine.due_s - now_s > SHORT_S)
         active_deadline_s = machine.pod["spec"].get("activeDeadlineSeconds")
         if active_deadline_s is not None and not machine.is_terminating:
             yield Due(machine.started_s + active_deadline_s)

@@ -87,6 +87,16 @@ def test_a_new_image_that_cannot_be_pulled_stops_the_container(kube: LocalCluste
     assert read_status(kube, "server")["ready"]
 
 
+def test_a_container_that_may_not_start_again_stays_terminated_after_a_failed_pull(kube: LocalCluster):
+    manifest = sleeper("p", "Never")
+    manifest["spec"]["containers"].append(container("other", "nginx"))
+    kube.apply(manifest)
+    kube.advance(5)
+    set_image(kube, "p", "busybox:does-not-exist")
+    kube.advance(5)
+    assert list(read_status(kube, "p")["state"]) == ["terminated"]
+
+
 def test_a_new_image_does_not_wait_for_the_backoff_of_the_old_one(kube: LocalCluster):
     kube.apply(sleeper("p", command=["false"]))
     kube.advance(80)  # The next restart is 80 s after the fourth one, at 150 s.

@@ -132,3 +132,12 @@ def test_with_realistic_delays_a_backoff_shows_only_at_the_next_sync(kube: Local
     assert read_states(kube) == {"crashing": "Error", "missing": "ImagePullBackOff"}
     kube.advance(15)
     assert read_states(kube)["crashing"] == "CrashLoopBackOff"
+
+
+@pytest.mark.kube(nodes=1, time="auto", delays="realistic")
+def test_an_automatic_clock_skips_the_wait_for_that_sync(kube: LocalCluster):
+    kube.apply(pod("crashing", containers=[container(image="busybox", command=["false"])]))
+    kube.apply(pod("missing", containers=[container(image="busybox:does-not-exist")]))
+    kube.settle()
+    assert read_states(kube)["crashing"] == "CrashLoopBackOff"
+    assert "Error: ImagePullBackOff" in list_warnings(kube, "missing")

@@ -284,13 +284,18 @@ class Responder:
             parse_include_object(self._request.query)  # upstream checks it after the write, although it sends no table
         return Response(200, self._headers, encode_as(self.format.media, obj))
 
+    def _rows_use_stored_json(self) -> bool:
+        """Returns whether the objects in the rows of a Table are cut out of the stored bytes."""
+        include = parse_include_object(self._request.query)
+        return include == INCLUDE_METADATA and self.format.media == JSON and not self._resource.field_annotations
+
+    def _rows_need_all_fields(self) -> bool:
+        # No built-in column shows managedFields, but that of a CRD can.
+        return not self._rows_use_stored_json() or self._resource.is_custom
+
     def _table(self, items: Sequence[Stored], metadata: Object) -> Object:
         include = parse_include_object(self._request.query)
-        uses_stored_json = (
-            include == INCLUDE_METADATA and self.format.media == JSON and not self._resource.field_annotations
-        )
-        # No built-in column shows managedFields, but that of a CRD can.
-        needs_all_fields = not uses_stored_json or self._resource.is_custom
+        uses_stored_json, needs_all_fields = self._rows_use_stored_json(), self._rows_need_all_fields()
         table = build_table(
             [stored.obj if needs_all_fields else stored.content for stored in items],
             *self._resource.table,
@@ -429,7 +434,9 @@ class Responder:
             tail = b"\n  " + empty[end:] if is_indented else empty[end:]
         if form == OBJECT and media == JSON and not is_indented:
             return Encoding(head, encode_batch, separator, tail, CHUNK_BYTES)
-        is_slow = Stored.needs_decoding_content if form == TABLE else None
+        is_slow = None
+        if form == TABLE:
+            is_slow = Stored.needs_decoding if self._rows_need_all_fields() else Stored.needs_decoding_for_row
         return Encoding(head, encode_batch, separator, tail, SLOW_CHUNK_BYTES, is_slow)
 
     async def _protobuf_encoding(self, page: Page, metadata: Object) -> Encoding:

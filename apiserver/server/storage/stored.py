@@ -161,7 +161,7 @@ class Stored:
 
     __slots__ = (
         "key", "revision", "origin", "message", "spec_message", "_value", "is_checked", "_encoded", "_obj", "_shared",
-        "_content",        "_labels", "_field", "_views", "_metadata_bytes", "__weakref__",
+        "_content", "_labels", "_field", "_views", "_metadata_bytes", "__weakref__",
     )  # fmt: skip
 
     def __init__(self, key: bytes, value: bytes, revision: int, origin: Stored | None = None) -> None:
@@ -195,9 +195,11 @@ class Stored:
         """Returns whether `obj` would have to decode the stored bytes."""
         return self._obj is None
 
-    def needs_decoding_content(self) -> bool:
-        """Returns whether `content` would have to decode the stored bytes."""
-        return self._obj is None and self._content is None and self._shared is None
+    def needs_decoding_for_row(self) -> bool:
+        """Returns whether `content` or `encode_metadata`, which make a row of a Table, would have to decode the stored bytes."""
+        if self._obj is not None:
+            return False
+        return not self._metadata_bytes or (self._content is None and self._shared is None)
 
     @property
     def is_packed(self) -> bool:
@@ -294,9 +296,8 @@ class Stored:
         It is cut out of the stored bytes if possible. The managedFields are hundreds of small dicts, and encoding them
         for each list would take longer than the rest of a table row.
         """
-        value = (
-            self._value if self._obj is not None else self.value
-        )  # Unpacking is slower than encoding, but not than decoding.
+        # Unpacking is slower than encoding, but not than decoding.
+        value = self._value if self._obj is not None else self.value
         if isinstance(value, bytes) and self.revision:
             start = value.find(_METADATA) + len(_METADATA)
             if self._metadata_bytes is None:

@@ -57,3 +57,14 @@ def test_a_repeated_scan_just_above_the_limit_decodes_few_objects_again(monkeypa
     first_bytes, *later_bytes = (scan() for _ in range(5))
     assert max(later_bytes) < first_bytes / 4
     assert sum(not stored.needs_decoding() for stored in objects) <= 1010
+
+
+def test_a_shared_object_is_slow_for_a_table_until_its_metadata_is_measured():
+    stored = store(metadata={"name": "a", "managedFields": MANAGED_FIELDS})
+    assert stored.shared
+    for is_slow in (True, False):
+        assert stored.needs_decoding_for_row() == is_slow
+        before_bytes = decoding.total_bytes
+        assert stored.content and stored.encode_metadata()
+        assert (decoding.total_bytes > before_bytes) == is_slow
+        stored.drop_obj()

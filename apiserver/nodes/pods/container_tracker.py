@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final, Literal, NamedTuple
 
 from apiserver.nodes.pods.probing import PROBE_FIELDS, PROBE_KINDS, ProbeState
@@ -187,6 +188,15 @@ class ContainerTracker:
         """Whether it is being started after a kill, or is created after an exit and still has the old reason for waiting."""
         is_created = self.current is not None and self.current.state == "created"
         return self.is_busy and (self.follows_kill or (is_created and self.previous is not None))
+
+    @property
+    def missed_s(self) -> float:
+        """When the readiness probe of a killed container fails, if its successor is still being started; otherwise inf."""
+        probe = self.spec.get("readinessProbe")
+        if not (probe and self.is_busy and self.follows_kill and self.has_exited):
+            return inf
+        assert self.current is not None
+        return self.current.finished_s + (probe.get("periodSeconds") or 10) * (probe.get("failureThreshold") or 3)
 
     @property
     def next_attempt(self) -> int:

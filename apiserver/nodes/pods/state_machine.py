@@ -19,6 +19,7 @@ Upstream: pkg/kubelet/kuberuntime. The rules and messages follow Kubernetes 1.36
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from math import inf
 
 from apiserver.client import is_finished
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, PodEvent, StepContext, Verb
@@ -230,6 +231,9 @@ class PodStateMachine:
         if self._stop_deadline_s is not None:
             actions += self._stop_all(self._stop_deadline_s)
         actions += self._running.probe(self.trackers.values(), is_terminating=self.is_terminating)
+        for tracker in self.trackers.values():
+            if tracker.follows_kill and tracker.missed_s < inf:
+                self._context.is_due(tracker.missed_s)  # sets `due_s`, because the status then changes
         actions += [action for action in self._old if action not in self._removed]
         self._removed = set(self._old)
         return actions
@@ -257,7 +261,17 @@ class PodStateMachine:
         A kubelet kills and starts in one sync, and writes no status in between. So a pod without a readiness probe stays
         ready through a failed liveness probe, a resize or a new image.
         """
-        return not self.is_terminating and any(tracker.is_being_replaced for tracker in self.trackers.values())
+        if self.is_terminating or self.is_killed_container_missed:
+            return False
+        return any(tracker.is_being_replaced for tracker in self.trackers.values())
+
+    @property
+    def is_killed_container_missed(self) -> bool:
+        """Whether the replacement of a container takes so long, as with a slow pull, that its readiness probe has failed.
+
+        A kubelet reports the results of probes even while a sync is in progress.
+        """
+        return any(tracker.missed_s <= self._context.now_s for tracker in self.trackers.values())
 
     @property
     def sandbox(self) -> Sandbox | None:

@@ -549,6 +549,8 @@ class PodRun:
         """
         if self._images.slow_pull is None or not self._pod.shows_every_state:
             return False
+        if self.state_machine.is_killed_container_missed:
+            return False
         return self.state_machine.trackers[self._images.slow_pull.action.name].role != "ephemeral"
 
 

@@ -220,3 +220,15 @@ def test_a_pull_that_never_begins_is_no_effect(kube):
     launch(kube, initContainers=[container("init", "busybox", command=["sleep", "infinity"])])
     with pytest.raises(UnusedFaultError, match="container main is waiting"):
         rule.end()
+
+
+def test_a_readiness_probe_fails_while_a_new_image_is_pulled(kube: LocalCluster):
+    """The old container has been killed, and a kubelet probes independently of the sync that waits for the pull."""
+    launch(kube, containers=[MAIN | {"readinessProbe": {"httpGet": {"port": 80}}}])
+    assert "Ready" in list_true_conditions(kube)
+    with kube.pods(container="main").hold():
+        kube.patch("pod/p", {"spec": {"containers": [{"name": "main", "image": "nginx:2"}]}})
+        kube.advance(120)
+        assert "Ready" not in list_true_conditions(kube)
+    kube.advance(30)
+    assert "Ready" in list_true_conditions(kube)

@@ -17,7 +17,7 @@ CHANGES: dict[str, int] = {
     "NonStandardAddressesInvalid": 36,  # warnings say "invalid" instead of "invalid in a future release"
     "StatefulSetEventsCapitalized": 36,  # "Create Pod", not "create Pod"; seen in 1.36.2, and not known for 1.35
     "ContainerEventsWithoutName": 35,  # "Container started", not "Started container web"; kubernetes/kubernetes#134043
-    "ResizeEventsForEachStep": 35,  # not only ResizeCompleted, and with the generation; only known to be newer than 1.34
+    "ResizeEventsForEachStep": 35,  # not only ResizeCompleted, and with the generation; kubernetes/kubernetes#134825
     "PulledEventNamesAccess": 35,  # "… and can be accessed by the pod"; dated by KubeletEnsureSecretPulledImages
     "DecodingErrorsNameEmbedded": 35,  # the path in "cannot unmarshal" has the names of embedded Go structs
     "ResizePolicyErrorNamesPod": 37,  # "when pod `restartPolicy` is"; not known for 1.35 and 1.36

@@ -84,9 +84,9 @@ class PodSize:
         for event in self.resizing.update(self.pod, self.rejection, is_done=is_done):
             yield PodEvent(*event)
 
-    def fail(self, error: str) -> PodEvent:
-        """Records that a running container could not be resized, and returns the event."""
-        return PodEvent(*self.resizing.fail(self.pod, error))
+    def fail(self, error: str) -> list[PodEvent]:
+        """Records that a running container could not be resized, and returns the events."""
+        return [PodEvent(*event) for event in self.resizing.fail(self.pod, error)]
 
     def _running(self) -> Iterator[ContainerTracker]:
         """Returns the containers that are running, or are being restarted for a resize."""
@@ -112,14 +112,13 @@ def as_in_runtime(resources: api.ResourceRequirements) -> api.ResourceRequiremen
     return own
 
 
-def as_in_spec(container: api.Container, status: api.ContainerStatus) -> api.ContainerStatus:
-    """Undoes `as_in_runtime` in a status that an earlier kubelet has written, so that it does not look like a resize."""
-    reported = (status.get("resources") or {}).get("limits") or {}
+def as_in_spec(container: api.Container, resources: api.ResourceRequirements) -> api.ResourceRequirements:
+    """Undoes `as_in_runtime` in resources that an earlier kubelet has reported, so that they do not look like a resize."""
     wanted = ((container.get("resources") or {}).get("limits") or {}).get("memory")
-    limit = reported.get("memory")
+    limit = (resources.get("limits") or {}).get("memory")
     if wanted is None or limit is None or limit == wanted or parse_quantity(limit) != parse_quantity(wanted):
-        return status
-    return {**status, "resources": {**status["resources"], "limits": {**reported, "memory": wanted}}}
+        return resources
+    return {**resources, "limits": {**resources["limits"], "memory": wanted}}
 
 
 def pod_level_of(resources: AnyObject) -> api.ResourceRequirements:

@@ -186,4 +186,4 @@ class RunningContainers:
             tracker.resources = json.loads(action.detail)
         else:
             tracker.resize_s += RETRY_S
-            self._context.events.append(self._size.fail(failure.message))
+            self._context.events.extend(self._size.fail(failure.message))

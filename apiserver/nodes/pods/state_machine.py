@@ -558,11 +558,14 @@ class PodStateMachine:
                 else:
                     is_sidecar = role == "init" and container.get("restartPolicy") == "Always"
                     own_role: Role = "sidecar" if is_sidecar else role
-                    adopted = as_in_spec(container, known[name]) if name in known else None
-                    self.trackers[name] = ContainerTracker(container, own_role, policy, adopted, self._read_time)
+                    self.trackers[name] = ContainerTracker(
+                        container, own_role, policy, known.get(name), self._read_time
+                    )
                     if self.awaits_new_volumes(self.trackers[name]):
                         self.has_volumes = False
                         self._mount = PodAction("mount", attempt=self._mount.attempt + 1)
+                # After each update, because it may take back a resize that was pending when the status was adopted.
+                self.trackers[name].resources = as_in_spec(container, self.trackers[name].resources)
 
     def _yield_if_due(self, action: PodAction) -> Iterator[PodAction]:
         """Yields a pod-level action, unless it is in progress or in backoff."""

@@ -67,10 +67,12 @@ class Resizing:
             yield ResizeEvent("Normal", "ResizeCompleted", _message("Pod resize completed", pod))
         self._is_in_progress = not is_done
 
-    def fail(self, pod: api.Pod, error: str) -> ResizeEvent:
-        """Records a failed resize, which will be retried, and returns the event."""
+    def fail(self, pod: api.Pod, error: str) -> list[ResizeEvent]:
+        """Records a failed resize, which will be retried, and returns its events."""
         self.error = error
-        return ResizeEvent("Warning", "ResizeError", _message("Pod resize error", pod, error))
+        if not is_enabled("ResizeEventsForEachStep"):
+            return []
+        return [ResizeEvent("Warning", "ResizeError", _message("Pod resize error", pod, error))]
 
     def conditions(self) -> dict[str, ConditionStatus]:
         if self.rejection is not None:

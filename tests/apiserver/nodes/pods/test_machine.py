@@ -8,7 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from apiserver.features import find_features, using_features
 from apiserver.nodes.pods.actions import ActionFailure
+from apiserver.nodes.reports.admit import ResizeRejection
 from tests.apiserver.nodes.pods.pod_simulation import START_S, Behavior, PodSimulation, shop_pod
 from tests.helpers import builders
 from tests.helpers.repetitions import more_examples
@@ -435,6 +437,31 @@ def test_a_container_is_restarted_for_new_resources_if_its_policy_demands_it():
     assert sim.verbs("resize", "start", "stop") == ["start web", "stop web", "start web"]
     assert sizes(sim) == ("2", "2")
     assert "Killing: Container web resize requires restart" in sim.events
+
+
+def test_taking_back_a_pending_resize_restarts_nothing_after_a_restart_of_the_kubelet():
+    """The status spells the limit 62500Ki, and the spec no longer tells the new kubelet that it was 64M."""
+
+    def limited(memory: str) -> dict:
+        policy = [{"resourceName": "memory", "restartPolicy": "RestartContainer"}]
+        return shop_pod(app_container("web", resources={"limits": {"memory": memory}}, resizePolicy=policy))
+
+    sim = PodSimulation(limited("64M"))
+    sim.state_machine.size.rejection = ResizeRejection("Infeasible", "too large", "Infeasible")
+    sim.state_machine.update(limited("9000G"))
+    sim.restart_kubelet()
+    sim.state_machine.update(limited("64M"))
+    sim.settle()
+    assert sim.verbs("resize", "stop") == []
+
+
+def test_kubernetes_1_34_has_no_event_for_a_failed_resize():
+    behavior = Behavior(fails=lambda verb, attempt: ActionFailure("", "busy") if verb == "resize" else None)
+    with using_features(find_features("1.34")):
+        sim = PodSimulation(shop_pod(app_container("web", resources={"requests": {"cpu": "1"}})), web=behavior)
+        resize(sim, "2")
+        assert resize_condition(sim) == ("PodResizeInProgress", "Error", "busy")
+    assert [event for event in sim.events if event.startswith("Resize")] == []
 
 
 def test_a_resize_that_fails_is_retried():

@@ -18,7 +18,7 @@ from apiserver.controllers.controller import Controller, ControllerContext, find
 from apiserver.errors import StatusError, ignoring
 from apiserver.features import is_enabled
 from apiserver.objects import api
-from apiserver.objects.meta import format_time, is_condition_true, parse_time, set_condition
+from apiserver.objects.meta import format_time, is_condition_true, parse_time, set_condition, storage_version_hash
 
 DISCOVERY_GRACE_S = 60.0
 """How long a migration waits for its resource to be served, because the CRD may be new."""
@@ -51,6 +51,10 @@ def _is_true(migration: api.StorageVersionMigration, condition_type: str) -> boo
 def _turn_of(migration: api.StorageVersionMigration) -> tuple[bool, str, str]:
     metadata = migration["metadata"]
     return not _is_true(migration, "Running"), metadata["creationTimestamp"], metadata["name"]
+
+
+def _storage_versions(crd: Object) -> list[str]:
+    return [version["name"] for version in crd["spec"]["versions"] if version["storage"]]
 
 
 def _condition(kind: str, reason: str, message: str, status: str = "True") -> Object:
@@ -97,7 +101,7 @@ class StorageMigrationController(Controller[MigratedResource]):
                 await self._finish(key, migration)
 
     async def _run(self, key: MigratedResource, migration: api.StorageVersionMigration) -> api.StorageVersionMigration:
-        """Returns the migration with its result, or without one if the resource is not served yet."""
+        """Returns the migration with its result, or without one if the resource is not served as specified yet."""
         if not _is_true(migration, "Running"):
             crd = await self._find_crd(key)
             if crd is not None:
@@ -115,7 +119,20 @@ class StorageMigrationController(Controller[MigratedResource]):
             name = f"{key.group}/{served.name.version}, Resource={key.plural}"
             message = f'resource "{name}" does not support discovery operations: [{" ".join(_VERBS)}]'
             return await self._report(migration, _failed(message))
+        if not await self._uses_storage_version(key, served):
+            return migration
         return await self._rewrite_objects(served, migration)
+
+    async def _uses_storage_version(self, key: MigratedResource, served: ServedResource) -> bool:
+        """Returns whether the server has acted on the CRD. Before that, a patch would leave an object in the old version."""
+        crd = await self._find_crd(key)
+        if crd is None:
+            return True
+        (version,) = _storage_versions(crd)
+        expected = storage_version_hash(key.group, version, served.kind)
+        document = await self._client.raw(f"/apis/{served.api_version}")
+        hashes = [entry.get("storageVersionHash") for entry in document["resources"] if entry["name"] == key.plural]
+        return hashes in ([expected], [None])  # A server may publish no hashes.
 
     async def _rewrite_objects(
         self, served: ServedResource, migration: api.StorageVersionMigration
@@ -157,7 +174,7 @@ class StorageMigrationController(Controller[MigratedResource]):
                 reason, message = "MigrationFailed", "The migration has failed"
             elif started.get("observedGeneration") == crd["metadata"]["generation"]:
                 message += " and the stored versions have been updated"
-                stored_versions = [version["name"] for version in crd["spec"]["versions"] if version["storage"]]
+                stored_versions = _storage_versions(crd)
             else:
                 message += " but the stored versions have not been updated due to a generation mismatch"
             # A retry must not repeat this: the condition then has the generation at the end, not that at the start.

@@ -139,6 +139,7 @@ from apiserver.objects.meta.objects import (
     set_condition,
     set_field,
     split_api_version,
+    storage_version_hash,
     walk_strings,
 )
 from apiserver.objects.meta.offloading import (

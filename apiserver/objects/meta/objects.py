@@ -7,8 +7,10 @@ Upstream: apimachinery/pkg/apis/meta/v1/unstructured.
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
+from hashlib import sha256
 from typing import Any, cast, overload
 
 from apiserver.errors import bad_request
@@ -34,6 +36,12 @@ def split_api_version(api_version: str) -> tuple[str, str]:
 
 
 @lru_cache(maxsize=1024)  # called for every write
+def storage_version_hash(group: str, version: str, kind: str) -> str:
+    """Returns the hash of a storage version. Discovery shows it for all served versions."""
+    gvk = f"{group}/{version}/{kind}"
+    return b64encode(sha256(gvk.encode()).digest()[:8]).decode()
+
+
 def join_api_version(group: str, version: str) -> str:
     return f"{group}/{version}" if group else version
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
+from urllib.request import Request, urlopen
 
 import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object, find_condition
+from apiserver.features.delays import DELAY_TABLES, DelayTable
 
 CRD = "crd/widgets.example.com"
 PATCHES = {"verb": "patch", "resource": "widgets", "user_agent": "*"}
@@ -88,6 +91,23 @@ def test_stored_versions_stay_if_the_crd_changes_meanwhile(kube: LocalCluster):
     kube.advance(60)
     assert list(true_conditions(kube)) == ["Succeeded"]
     assert crd_state(kube) == (["v1", "v2"], "MigrationSucceeded")
+
+
+def test_a_migration_waits_until_the_server_uses_the_new_storage_version(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setitem(DELAY_TABLES, "realistic", DelayTable(crd_change_s=3))
+    with LocalCluster(nodes=0, time="manual", delays="realistic") as kube:
+        # `kube.create` would wait until the CRD is established.
+        url = f"{kube.url}/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+        urlopen(Request(url, json.dumps(definition("v1")).encode(), {"Content-Type": "application/json"})).close()
+        kube.advance(3)
+        kube.create({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "old"}})
+        old_version = kube.get("widget/old")["metadata"]["resourceVersion"]
+        kube.patch(CRD, {"spec": definition("v2")["spec"]})
+        migrate(kube)
+        assert crd_state(kube) == (["v1", "v2"], "MigrationRunning")
+        kube.advance(10)
+        assert crd_state(kube) == (["v2"], "MigrationSucceeded")
+        assert kube.get("widget/old")["metadata"]["resourceVersion"] != old_version
 
 
 def test_a_rejected_write_fails_the_migration(kube: LocalCluster):

@@ -11,14 +11,12 @@ Upstream: apiserver/pkg/endpoints/discovery.
 
 from __future__ import annotations
 
-from base64 import b64encode
 from collections.abc import Iterable
-from hashlib import sha256
 from typing import Any
 
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import join_api_version
+from apiserver.objects.meta import join_api_version, storage_version_hash
 
 Document = dict[str, Any]
 
@@ -97,7 +95,8 @@ def _entries_of(resource: Resource) -> list[Document]:
     names = {"shortNames": list(resource.short_names), "categories": list(resource.categories)}
     entry |= {field: listed for field, listed in names.items() if listed}
     if not resource.is_virtual:
-        entry["storageVersionHash"] = _storage_version_hash(resource)
+        stored = resource.stored
+        entry["storageVersionHash"] = storage_version_hash(stored.group, stored.version, stored.kind)
     entries = [entry]
     for sub in sorted(resource.subresources):
         listed: Document = {
@@ -111,13 +110,6 @@ def _entries_of(resource: Resource) -> list[Document]:
             listed["group"], listed["version"] = sub.group, sub.version
         entries.append(listed)
     return entries
-
-
-def _storage_version_hash(resource: Resource) -> str:
-    """Returns the hash of the storage version. It is the same for all served versions."""
-    stored = resource.stored
-    gvk = f"{stored.group}/{stored.version}/{stored.kind}"
-    return b64encode(sha256(gvk.encode()).digest()[:8]).decode()
 
 
 def _aggregated_group(catalog: Catalog, group: str, versions: tuple[str, ...]) -> Document:

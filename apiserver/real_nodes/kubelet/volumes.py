@@ -210,7 +210,7 @@ class Volumes:
             certificates = CertificateSources(self._sources, self._uid, self._on_change)
             files = await build_files(downward, volume, find, issue, certificates)
             if group is not None:
-                files = _make_group_readable(files, world_readable=not has_group)
+                files = _make_group_readable(_with_private_credentials(files, volume), world_readable=not has_group)
             write_files(path, files)
         elif "emptyDir" in volume:
             path.chmod(0o777)
@@ -282,6 +282,16 @@ def _list_missing_dirs(volume: str, sub_path: str) -> list[str]:
     """Returns the directories that `make_dir` would create for a subPath, relative to the volume. Raises OSError."""
     resolved = PurePosixPath(resolve_beneath(volume, sub_path))
     return [str(path) for path in (resolved, *resolved.parents) if not os.path.lexists(volume / path)]
+
+
+def _with_private_credentials(files: Files, volume: api.Volume) -> Files:
+    """Takes the files of pod certificates from other users, whatever `defaultMode` says, as upstream does with an fsGroup."""
+    private: set[str | None] = set()
+    for source in (volume.get("projected") or {}).get("sources") or ():
+        if "podCertificate" in source:
+            paths = source["podCertificate"]
+            private |= {paths.get("credentialBundlePath"), paths.get("keyPath"), paths.get("certificateChainPath")}
+    return {name: file._replace(mode=0o600) if name in private else file for name, file in files.items()}
 
 
 def _make_group_readable(files: Files, *, world_readable: bool) -> Files:

@@ -135,7 +135,7 @@ async def test_trust_bundles_and_pod_certificates_are_mounted_and_follow_their_o
         "podCertificate": {"signerName": SIGNER, "keyType": "ED25519", "certificateChainPath": "chain"}
     }
     volume = {"name": "tls", "projected": {"sources": [bundle_source, certificate_source]}}
-    await client.create("pods", bound_pod(**volumes(volume)))
+    await client.create("pods", bound_pod(**volumes(volume), securityContext={"fsGroup": os.getgid()}))
 
     async def sign() -> str:
         requests_resource = "certificates.k8s.io/v1/podcertificaterequests"
@@ -153,6 +153,8 @@ async def test_trust_bundles_and_pod_certificates_are_mounted_and_follow_their_o
     await eventually(lambda: "running" in state_of(api), step_s=0.1)
     directory = mounted(runtime)["/tls"]
     assert contents(directory) == {"roots": "", "chain": first}
+    mode = (directory / "chain").stat().st_mode & 0o777  # The private key gets the same one.
+    assert mode == (0o640 if os.getuid() == 0 else 0o644)
     await client.create("certificates.k8s.io/v1/clustertrustbundles", trust_bundle("roots", ROOTS[0]))
     await eventually(lambda: contents(directory)["roots"] == ROOTS[0])
     clock.advance(REFRESH_S)

@@ -56,7 +56,7 @@ class KubeletServer:
             RejectedError.
         handlers: The handlers for additional paths.
         check: Raises RejectedError to deny a request. With None, any client that can connect may do everything.
-        on_not_found: Called with a request for any other path, before it gets status 404. It may raise RejectedError.
+        on_not_found: Called with a request for any other path or method, before it is rejected. It may raise RejectedError.
         list_nodes: Returns the names of the nodes that work, if several nodes share this kubelet.
     """
 
@@ -104,7 +104,8 @@ class KubeletServer:
         return pod
 
     async def _route(self, request: web.BaseRequest) -> web.StreamResponse:
-        match request.method, *[segment for segment in request.path.split("/") if segment]:
+        path = [segment for segment in request.path.split("/") if segment]
+        match request.method, *path:
             case "GET", "containerLogs", namespace, pod, container:
                 return await self._access.send_log(request, self._get_pod(namespace, pod), container)
             case "GET" | "POST", "exec", namespace, pod, container:
@@ -122,7 +123,13 @@ class KubeletServer:
             case "GET", *segments if handler := self._handlers.get("/" + "/".join(segments)):
                 return await handler()
         self._on_not_found(request)
+        if self._allows_only_get(path):
+            return web.Response(status=405, text="405: Method Not Allowed", headers={"Allow": "GET"})
         return web.Response(status=404, text="404 page not found\n")
+
+    def _allows_only_get(self, path: list[str]) -> bool:
+        is_log = len(path) == 4 and path[0] == "containerLogs"
+        return is_log or (path == ["pods"] and "/pods" in self._handlers)
 
 
 async def send_text(

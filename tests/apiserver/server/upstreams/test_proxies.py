@@ -203,6 +203,13 @@ async def test_requests_to_a_node_are_forwarded_to_its_kubelet(send: Send):
         assert (status, json.loads(body)) == (200, {"pods": []})
 
 
+async def test_a_kubelet_rejects_other_methods_for_a_log(send: Send):
+    status, headers, body = await send("/api/v1/nodes/n1/proxy/containerLogs/shop/web/web", "POST")
+    assert (status, body) == (405, b"405: Method Not Allowed")
+    assert {name.lower(): value for name, value in headers.items()}["allow"] == "GET"
+    assert (await send("/api/v1/nodes/n1/proxy/containerLogs/shop", "POST"))[0] == 404
+
+
 @pytest.mark.parametrize("address", ["::ffff:127.0.0.1", "::ffff:169.254.169.254", "localhost"])
 @pytest.mark.usefixtures("send")  # creates the namespace
 async def test_the_status_of_a_pod_cannot_disguise_an_address_of_the_host(client, address):

@@ -26,6 +26,7 @@ CHANGES: dict[str, int] = {
     "ClaimNameErrorAtItsField": 36,  # a pod's resourceClaimName, not its name; kubernetes/kubernetes#137321
     "BrokenBudgetHasCause": 37,  # the status 403 of an eviction; kubernetes/kubernetes#138003
     "PreemptionNamesNode": 37,  # in the event FailedScheduling; kubernetes/kubernetes#140180
+    "PatchErrorsReworded": 37,  # those of a patch that cannot be parsed; kubernetes/kubernetes#139419
     # Warnings.
     "PreferCloseWarning": 35,  # kubernetes/kubernetes#134457
     "ExternalIPsWarning": 36,  # kubernetes/kubernetes#137293

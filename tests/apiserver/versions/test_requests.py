@@ -150,6 +150,31 @@ async def test_a_status_write_keeps_omitted_claim_names(version, expected):
         assert ("resourceClaimStatuses" in reply.body["status"]) == expected
 
 
+@pytest.mark.parametrize(
+    ("media", "body", "before", "after"),
+    [
+        ("merge-patch+json", b"[", "error decoding patch: ", "invalid JSON patch"),
+        ("merge-patch+json", b"[]", "error decoding patch: ", "error decoding patch: "),
+        ("json-patch+json", b"nope", "error decoding patch: ", "invalid JSON patch"),
+        ("strategic-merge-patch+json", b"nope", "invalid character 'n'", "invalid JSON patch"),
+        ("apply-patch+yaml", b"a: [", "error decoding YAML: ", "error encoding patch: "),
+        ("apply-patch+yaml", b"{", "error decoding YAML: ", "error decoding patch: "),
+        ("apply-patch+yaml", b"- 1", "error decoding YAML: ", "error decoding patch: "),
+        ("apply-patch+yaml", b"a: 1\na: 2", "error strict decoding YAML: ", "error strict decoding patch: "),
+    ],
+)
+async def test_the_errors_of_malformed_patches(media, body, before, after):
+    query, headers = [("fieldManager", "m"), ("fieldValidation", "Strict")], [("Content-Type", f"application/{media}")]
+    for version, expected in ("1.36", before), ("1.37", after):
+        async with api_of(version) as api:
+            request = api.server.in_process_transport().request
+            response = await request(
+                "PATCH", f"{CORE}/serviceaccounts/default", query=query, headers=headers, body=body
+            )
+            assert response.status == 400
+            assert json.loads(response.body)["message"].startswith(expected)
+
+
 @since(36, "name", "resourceClaimName")
 async def test_the_field_of_an_invalid_claim_name(version, expected):
     async with api_of(version) as api:

@@ -302,7 +302,12 @@ class Patch(NamedTuple):
 
 async def read_patch(kind: str, body: bytes, schema: Type | None) -> Patch:
     """Decodes a patch of the type "json", "merge" or "strategic". Raises BadRequest for an invalid body."""
-    patch = await offload(len(body), _read_patch, kind, body, schema)
+    try:
+        patch = await offload(len(body), _read_patch, kind, body, schema)
+    except StatusError as error:
+        if error.code == 400 and is_enabled("PatchErrorsReworded"):  # Upstream checks the syntax first.
+            await offload(len(body), parse_json, body, lambda _: bad_request("invalid JSON patch"))
+        raise
     unused = [patch]
 
     def apply(old: Object) -> Any:
@@ -351,9 +356,22 @@ _LONG_KEY = re.compile(rb'"[^"]{%d,}+":' % (MAX_YAML_KEY_CHARS - 1))
 async def read_apply_configuration(request: Request, field_validation: str) -> Object:
     """Decodes the YAML or JSON body of a server-side apply. Adds warnings to the request. Raises BadRequest."""
     body = request.body
-    config, warnings = await offload(yaml_weight(body), _read_configuration, body, field_validation)
+    try:
+        config, warnings = await offload(yaml_weight(body), _read_configuration, body, field_validation)
+    except StatusError as error:
+        if error.code == 400 and is_enabled("PatchErrorsReworded"):
+            raise bad_request(_reword_apply_error(error.message, body)) from None
+        raise
     request.warnings.extend(warnings)
     return config
+
+
+def _reword_apply_error(message: str, body: bytes) -> str:
+    """Upstream first converts the body to JSON for the audit log, unless it begins like JSON."""
+    summary, _, detail = message.partition(" YAML: ")
+    if summary == "error decoding" and "error converting YAML" in detail and not body.lstrip().startswith(b"{"):
+        summary = "error encoding"
+    return f"{summary} patch: {detail}"
 
 
 def _has_long_key(body: bytes) -> bool:

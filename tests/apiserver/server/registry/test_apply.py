@@ -103,7 +103,7 @@ async def test_apply_accepts_yaml(api):
     status, made = await api.apply(f"{CONFIGMAPS}/c", body)
     assert (status, made["data"]) == (201, {"a": "1"})
     status, error = await api.apply(f"{CONFIGMAPS}/c", b"a: [", more="")
-    assert status == 400 and error["message"].startswith("error decoding YAML: ")
+    assert status == 400 and error["message"].startswith("error encoding patch: ")
     twice = body + b"  a: '2'\n"
     status, error = await api.apply(f"{CONFIGMAPS}/c", twice, more="&fieldValidation=Strict")
     assert status == 400 and 'key "a" already set in map' in error["message"]

@@ -207,9 +207,9 @@ async def test_json_patches_treat_missing_keys_as_null_and_count_from_the_end(ap
 @pytest.mark.parametrize(
     ("type", "body", "status", "message"),
     [
-        (MERGE, b"[", 400, "error decoding patch"),
-        (STRATEGIC, b"nope", 400, "invalid character 'n' looking for beginning of value"),
-        (JSON_PATCH, b"nope", 400, "error decoding patch"),
+        (MERGE, b"[", 400, "invalid JSON patch"),
+        (STRATEGIC, b"nope", 400, "invalid JSON patch"),
+        (JSON_PATCH, b"nope", 400, "invalid JSON patch"),
         (JSON_PATCH, [{"op": "sing", "path": "/a"}], 422, "the server rejected our request due to an error in our request"),
         (JSON_PATCH, [{"op": "remove", "path": "/none"}], 422, "the server rejected our request"),
         (JSON_PATCH, [None], 422, "the server rejected our request"),

@@ -26,10 +26,14 @@ _KEEP_ZERO_TIMES = ("core.v1.Event", "events.v1.Event", "events.v1.EventSeries")
 """The types whose validation distinguishes Go's zero time from null."""
 _KEPT_EMPTY_FIELDS = {
     "core.v1.ConfigMap": ("binaryData",),
+    "core.v1.PodStatus": ("resourceClaimStatuses", "nodeAllocatableResourceClaimStatuses"),
     "core.v1.Secret": ("data",),
     "storage.v1.StorageClass": ("parameters",),
 }
-"""The immutable fields for which an empty map differs from none, because upstream uses reflect.DeepEqual."""
+"""The fields for which an empty value differs from none.
+
+Upstream compares the immutable maps with reflect.DeepEqual. A pod keeps an omitted list of claims, but an empty one clears it.
+"""
 
 
 def load_types(version: str) -> dict[str, Any]:

@@ -150,6 +150,16 @@ async def test_a_status_write_keeps_omitted_claim_names(version, expected):
         assert ("resourceClaimStatuses" in reply.body["status"]) == expected
 
 
+@pytest.mark.parametrize("version", ["1.36", "1.37"])
+async def test_an_empty_list_clears_the_claim_names(version):
+    async with api_of(version) as api:
+        await api.create(PODS, pod(resourceClaims=[{"name": "gpu", "resourceClaimTemplateName": "gpu"}]))
+        await api.patch_pod_status(resourceClaimStatuses=[{"name": "gpu", "resourceClaimName": "a"}])
+        cleared = await api.patch_pod_status(resourceClaimStatuses=[])
+        assert "resourceClaimStatuses" not in json.dumps(cleared.body)  # not even in the managedFields
+        assert (await api.patch_pod_status(resourceClaimStatuses=[])).body == cleared.body
+
+
 @pytest.mark.parametrize(
     ("media", "body", "before", "after"),
     [

@@ -18,6 +18,7 @@ from apiserver.objects.kinds.core.pod_status import (
     default_status,
     validate_status,
     warnings_for_status,
+    without_empty_claims,
 )
 from apiserver.objects.kinds.core.pod_subresources import SUBRESOURCE_STRATEGIES
 from apiserver.objects.kinds.core.pod_update import validate_update
@@ -225,6 +226,7 @@ RESOURCE = declare(
         "status.nominatedNodeName": field_reader("status", "nominatedNodeName"),
     },
     defaults=_default,
+    as_encoded=without_empty_claims,
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
     prepare_status_update=_prepare_status_update,

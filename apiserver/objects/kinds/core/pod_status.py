@@ -56,6 +56,15 @@ def complete_status(status: Object, old: Object) -> Object:
     return status
 
 
+def without_empty_claims(pod: Object) -> Object:
+    """Returns the pod without the empty lists that `complete_status` has to see."""
+    status = pod.get("status") or {}
+    empty = [field for field in _CLAIM_FIELDS if status.get(field) == []]
+    if not empty:
+        return pod
+    return {**pod, "status": {field: value for field, value in status.items() if field not in empty}}
+
+
 def _keep_observed_generations(conditions: list[Object], old: list[Object]) -> None:
     """Replaces each condition without observedGeneration with a copy that has the previous value."""
     known: dict[str | None, list[int | None]] = {}  # a type can occur several times

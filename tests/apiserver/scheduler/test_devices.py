@@ -132,6 +132,24 @@ async def test_pods_share_a_claim(api, client, run, eventually):
     assert len(api.one("resourceclaims", "one")["status"]["reservedFor"]) == 3
 
 
+async def test_pods_with_claims_of_their_own_share_a_claim_for_all_nodes(api, client, run, eventually):
+    await add_class(client)
+    fabric = {"driver": "a.example.com", "allNodes": True, "devices": [{"name": "link"}]}
+    pool = {"name": "fabric", "generation": 1, "resourceSliceCount": 1}
+    await client.create(SLICES, {"metadata": {"name": "fabric"}, "spec": {**fabric, "pool": pool}})
+    for node in "abc":
+        await add_gpus(client, node, "gpu-0")
+    await add_claim(client, "shared")
+    run()
+    for name in "pq":
+        await add_claim(client, name)
+        claims = [{"name": claim, "resourceClaimName": claim} for claim in ("shared", name)]
+        await client.create("pods", pod_with_cpu(name, resourceClaims=claims))
+        await eventually(lambda name=name: node_of(api, name), step_s=0.1)
+        assert devices_of(api, name) == [f"{node_of(api, name)}/gpu-0"]
+    assert devices_of(api, "shared") == ["fabric/link"]
+
+
 async def test_devices_are_free_again_if_the_api_server_rejects_the_binding(api, client, run, eventually):
     await add_class(client)
     await add_gpus(client, "a", "gpu-0")

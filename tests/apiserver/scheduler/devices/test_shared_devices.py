@@ -90,6 +90,17 @@ def test_a_shared_partition_uses_the_counters_once():
     assert cluster.names(claim(request())) == ["small"]
 
 
+def test_a_shared_partition_without_capacity_uses_the_counters_once():
+    cluster = Cluster(*partitions(partition("shared", "80Gi", allowMultipleAllocations=True)))
+    assert [cluster.names(claim(request())) for _ in range(2)] == [["shared"], ["shared"]]
+
+
+def test_a_partition_that_the_search_gives_up_leaves_its_counters_free():
+    devices = [partition("whole", "80Gi", allowMultipleAllocations=True), partition("half-0", "40Gi")]
+    cluster = Cluster(*partitions(*devices, partition("half-1", "40Gi")))
+    assert cluster.names(claim(request("r", 2))) == ["half-0", "half-1"]
+
+
 # ---- capacity ----
 
 

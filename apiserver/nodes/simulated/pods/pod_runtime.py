@@ -26,6 +26,7 @@ from apiserver.nodes.simulated.pods.probe_failures import (
 from apiserver.nodes.simulated.pods.simulated_pod import SimulatedPod
 from apiserver.nodes.simulated.pods.step_timers import LONG_S, SHORT_S, Due
 from apiserver.objects import api
+from apiserver.objects.meta import deep_copy
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
 
 EXIT_VISIBLE_S = 0.1
@@ -298,10 +299,10 @@ class PodRuntime:
                 message = self._build_termination_message(container, exit_code, status, now_s)
             if reason == START_ERROR.reason:
                 self._pod.record_event("Warning", "Failed", f"Error: {message}", container.name)
-            assumed = self._pod.behaviors[container.name].assumed
-            has_exited_by_itself = now_s >= container.started_s + self._pod.behaviors[container.name].end.after_s
-            if assumed is not None and has_exited_by_itself:
-                assumption = self._pod.record_assumption(container.name, assumed)
+            behavior = self._behavior_of(container)
+            has_exited_by_itself = now_s >= container.started_s + behavior.end.after_s
+            if behavior.assumed is not None and has_exited_by_itself:
+                assumption = self._pod.record_assumption(container.name, behavior.assumed)
                 if reason == OUTCOME_UNKNOWN:
                     message = explain_unknown_outcome(assumption)
                     self._pod.machine.fail(ActionFailure(reason, message), now_s)
@@ -331,18 +332,26 @@ class PodRuntime:
         del self._containers[container_id]
         self._starved = tuple(other for other in self._starved if other != container_id)
 
+    def _behavior_of(self, container: Container) -> Behavior:
+        """Returns the behavior of a running container. A new image in the spec decides only how its successor exits."""
+        tracker = self._pod.machine.trackers[container.name]
+        if not tracker.has_outdated_image or tracker.current is None or tracker.current.id != container.id:
+            return self._pod.behaviors[container.name]
+        pod = _with_image(self._pod.machine.pod, container.name, tracker.current.annotations[IMAGE])
+        return self._pod.find_behaviors(pod)[container.name]
+
     def _exit_of(self, container: Container) -> tuple[float, int, str]:
         """Returns the exit time, exit code and status reason of a running container."""
         if container.id in self._starved:
             return container.started_s, START_ERROR.exit_code, START_ERROR.reason
-        end = self._pod.behaviors[container.name].end
+        end = self._behavior_of(container).end
         at_s = self._own_exit_s(container)
         stop_s, exit_code = self._stops.get(container.id, (inf, 0))
         return (at_s, end.exit_code, end.reason) if at_s <= stop_s else (stop_s, exit_code, "")
 
     def _own_exit_s(self, container: Container) -> float:
         """Returns the time at which a running container exits unless it is stopped."""
-        end = self._pod.behaviors[container.name].end
+        end = self._behavior_of(container).end
         at_s = container.started_s + end.after_s
         if at_s < inf and end.reason != START_ERROR.reason and self._is_starting(container):
             return inf
@@ -395,3 +404,12 @@ class PodRuntime:
         exits_soon = behavior.end.after_s < (LONG_S if decides_pod else SHORT_S)
         if behavior.assumed is not None and not exits_soon:
             self._pod.record_assumption(name, Outcome.KEEPS_RUNNING)
+
+
+def _with_image(pod: api.Pod, name: str, image: str) -> api.Pod:
+    """Returns a copy of a pod in which a container or an init container has this image."""
+    changed = deep_copy(pod)
+    for container in (*changed["spec"]["containers"], *(changed["spec"].get("initContainers") or ())):
+        if container["name"] == name:
+            container["image"] = image
+    return changed

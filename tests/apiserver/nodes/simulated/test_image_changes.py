@@ -97,6 +97,18 @@ def test_a_container_that_may_not_start_again_stays_terminated_after_a_failed_pu
     assert list(read_status(kube, "p")["state"]) == ["terminated"]
 
 
+def test_a_running_server_does_not_complete_as_its_new_image_would(kube: LocalCluster):
+    policies = {"never": "Never", "on-failure": "OnFailure"}
+    server = container(image="nginx:1")
+    kube.apply([pod(name, restartPolicy=policy, containers=[server]) for name, policy in policies.items()])
+    kube.advance(5)
+    for name in policies:
+        set_image(kube, name, "nosuch:2")
+    kube.advance(5)
+    assert kube.get("pod/never")["status"]["phase"] == "Failed"
+    assert read_status(kube, "on-failure")["state"]["waiting"]["reason"] == "ImagePullBackOff"
+
+
 def test_a_new_image_does_not_wait_for_the_backoff_of_the_old_one(kube: LocalCluster):
     kube.apply(sleeper("p", command=["false"]))
     kube.advance(80)  # The next restart is 80 s after the fourth one, at 150 s.

@@ -97,7 +97,10 @@ class HorizontalPodAutoscalerController(Controller):
         self._autoscalers.add_handler(on_add=self._added, on_update=self._updated, on_delete=self._deleted)
 
     def _added(self, autoscaler: api.HorizontalPodAutoscaler) -> None:
-        if is_enabled("AutoscalerStartsAtOnce"):
+        # After a restore, an HPA that was already synced keeps its period. The nodes may have no metrics yet.
+        observed = (autoscaler.get("status") or {}).get("observedGeneration")
+        is_synced = observed is not None and observed == autoscaler["metadata"].get("generation")
+        if is_enabled("AutoscalerStartsAtOnce") and not is_synced:
             self._sync_now(key_of(autoscaler))
         else:
             self.queue.add_after(key_of(autoscaler), PERIOD_S, is_routine=True)

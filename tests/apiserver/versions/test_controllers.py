@@ -52,6 +52,19 @@ def test_a_new_or_edited_hpa_acts_at_once_since_1_37(version, expected):
         assert seen == expected
 
 
+def test_a_restore_does_not_make_an_hpa_miss_its_metrics():
+    with LocalCluster(nodes=1, time="manual") as kube:
+        web = deployment()
+        web["spec"]["template"]["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "100m"}}
+        kube.apply(web)
+        kube.advance(60)
+        kube.apply(autoscaler(1))
+        kube.advance(1)
+        kube.restore(kube.snapshot())
+        kube.advance(20)
+        assert [event["reason"] for event in kube.events("hpa/web")] == []
+
+
 @pytest.mark.parametrize(("version", "expected"), [("1.36", None), ("1.37", 2)])
 def test_the_conditions_of_an_hpa_have_a_generation_since_1_37(version, expected):
     with LocalCluster(version=version, time="manual") as kube:

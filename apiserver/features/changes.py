@@ -39,6 +39,7 @@ CHANGES: dict[str, int] = {
     "ConditionStatusRequired": 37,  # a missing status of a condition is Required, not Unsupported
     # Nodes.
     "SandboxReportedBeforePull": 36,  # PodReadyToStartContainers is True during a pull; kubernetes/kubernetes#134660
+    "PullSecretWarningNeedsFailure": 37,  # no event about a missing one if the pull works; kubernetes/kubernetes#138432
     "SandboxConditionSaysWhy": 37,  # while it is False, it has a reason and a message; kubernetes/kubernetes#135300
     # Tables.
     "SecretsColumnRemoved": 35,  # from the table of ServiceAccounts; only known to be newer than 1.34

@@ -27,6 +27,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.nodes.pods import (
     CANCELLABLE,
     CONFIG_ERROR,
@@ -256,8 +257,8 @@ class PodWorker:
             case "mount":
                 await self._volumes.mount(self._downward_source())
                 await self._prepare_devices()
-                if warning := await check_pull_secrets(pod, self._context.sources.find):
-                    self._record(*warning)
+                if not is_enabled("PullSecretWarningNeedsFailure"):
+                    await self._warn_of_pull_secrets()
             case "run_sandbox":
                 dns, resolver = self._context.dns, read_resolver()
                 config = sandbox_config(pod, action.attempt, self.logs, dns, resolver)
@@ -302,7 +303,12 @@ class PodWorker:
 
         async def get(source: api.Container) -> str:
             record = partial(self._record, container=action.name)
-            return await get_image(context.runtime, pod, source, context.sources.find, context.clock, record)
+            try:
+                return await get_image(context.runtime, pod, source, context.sources.find, context.clock, record)
+            except RuntimeFailure as error:
+                if error.reason == "ErrImagePull" and is_enabled("PullSecretWarningNeedsFailure"):
+                    await self._warn_of_pull_secrets()
+                raise
 
         for volume in pod["spec"].get("volumes") or ():
             if "image" in volume and volume["name"] in mounted:
@@ -328,6 +334,10 @@ class PodWorker:
         except RuntimeFailure as error:
             self._record("Warning", "FailedKillPod", f"error killing pod: {error.message}")
             raise
+
+    async def _warn_of_pull_secrets(self) -> None:
+        if warning := await check_pull_secrets(self.state_machine.pod, self._context.sources.find):
+            self._record(*warning)
 
     async def _start(self, action: PodAction) -> None:
         """Creates and starts a container."""

@@ -141,6 +141,8 @@ class PodImages:
             if not has_begun:
                 self._pod.record_event("Normal", "Pulling", f'Pulling image "{image}"', action.name)
             self._pod.record_event("Warning", "Failed", f'Failed to pull image "{image}": {message}', action.name)
+            if self._pod.pull_warning is not None:
+                self._pod.record_event(*self._pod.pull_warning)
         return ActionFailure(failure.reason, message)
 
 

@@ -172,7 +172,10 @@ class PodSetup:
             volumes = [volume for volume in pod["spec"].get("volumes") or () if volume["name"] not in mounted]
             pod = {**pod, "spec": {**pod["spec"], "volumes": volumes}}
         self._devices = await self._pod.context.references.check_volumes(pod, self._pod.node, retry)
-        if warning := await self._pod.context.references.check_pull_secrets(pod):
+        warning = await self._pod.context.references.check_pull_secrets(pod)
+        if is_enabled("PullSecretWarningNeedsFailure"):
+            self._pod.pull_warning = warning
+        elif warning:
             self._pod.record_event(*warning)
 
     def add_device_health(self, status: api.PodStatus) -> None:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from apiserver.client import Client, EventRecorder, Informer, TimerClock
 from apiserver.features.delays import DelayTable, StateGate
-from apiserver.nodes.pods import ActionFailure, PodStateMachine
+from apiserver.nodes.pods import ActionFailure, PodEvent, PodStateMachine
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.assumptions import Assumption, AssumptionRecord, Outcome, build_assumption
 from apiserver.nodes.simulated.containers.behaviors import Behavior
@@ -59,9 +59,12 @@ class SimulatedPod:
         find_behaviors: Returns the behaviors for a version of the pod under the present rules.
         shows_every_state: Whether the pod has all states of a real one. Otherwise it only shows that containers run and exit.
         has_start_events: Whether Pulled, Created and Started are recorded. A cluster without delays saves these three writes.
+        pull_warning: The Event about missing pull secrets that follows a failed pull, or None.
     """
 
-    __slots__ = ("behaviors", "context", "find_behaviors", "has_start_events", "machine", "node", "shows_every_state")
+    __slots__ = (
+        "behaviors", "context", "find_behaviors", "has_start_events", "machine", "node", "pull_warning", "shows_every_state",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -77,6 +80,7 @@ class SimulatedPod:
         self.behaviors = find_behaviors(machine.pod)
         self.shows_every_state = context.delays.pod_state_s > 0
         self.has_start_events = context.delays.pod_start_s > 0
+        self.pull_warning: PodEvent | None = None
 
     @property
     def sandbox_id(self) -> str:

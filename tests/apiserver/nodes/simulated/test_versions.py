@@ -75,3 +75,15 @@ def test_a_git_repo_volume_mounts_only_with_its_gate(version: str, gates: dict[s
         assert any("git-repo volume plugin has been disabled" in message for message in failures) == (
             phase == "Pending"
         )
+
+
+@pytest.mark.parametrize(
+    ("version", "expected"), [pytest.param("1.36", {"nginx", "nosuch"}, marks=INTEGRATION), ("1.37", {"nosuch"})]
+)
+def test_only_a_failed_pull_warns_of_a_missing_secret_since_1_37(version: str, expected: set[str]):
+    with LocalCluster(version=version, time="manual", nodes=1) as kube:
+        for image in "nginx", "nosuch":
+            kube.create(pod(image, containers=[container("c", image)], imagePullSecrets=[{"name": "absent"}]))
+        kube.advance(5)
+        warnings = [event for event in kube.list("events") if event["reason"] == "FailedToRetrieveImagePullSecret"]
+        assert {event["involvedObject"]["name"] for event in warnings} == expected

@@ -149,9 +149,15 @@ def drop_outdated_warnings(pod: api.Pod, warnings: dict[str, str]) -> dict[str, 
     outdated = [*UNRELATED_EVENTS]
     if pod["spec"].get("nodeName"):
         outdated.append("FailedScheduling")
-    if (pod.get("status") or {}).get("phase") == "Running":
+    if (pod.get("status") or {}).get("phase") == "Running" and not _has_lost_sandbox(pod):
         outdated += SANDBOX_EVENTS
     return {reason: message for reason, message in warnings.items() if reason not in outdated}
+
+
+def _has_lost_sandbox(pod: api.Pod) -> bool:
+    """Returns whether a pod has run, and now waits for its volumes and a new sandbox, as after a reboot of its node."""
+    sandbox = find_condition(pod, "PodReadyToStartContainers") or {}
+    return (pod.get("status") or {}).get("phase") == "Running" and sandbox.get("status") == "False"
 
 
 def explain_pod(pod: api.Pod, warnings: dict[str, str]) -> tuple[str, Crash | None]:
@@ -165,6 +171,9 @@ def explain_pod(pod: api.Pod, warnings: dict[str, str]) -> tuple[str, Crash | No
         return _PREEMPTION.sub("", scheduled.get("message", "")), None
     if not pod["spec"].get("nodeName"):
         return last or "no scheduler has tried to schedule it", None
+    setup_failures = [message for reason, message in warnings.items() if reason in SANDBOX_EVENTS]
+    if setup_failures and _has_lost_sandbox(pod):
+        return setup_failures[-1], None
     for container in status.get("initContainerStatuses", []) + status.get("containerStatuses", []):
         waiting = (container.get("state") or {}).get("waiting") or {}
         if waiting.get("reason", "") not in STARTING:

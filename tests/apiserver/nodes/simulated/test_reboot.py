@@ -7,7 +7,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.objects.meta import is_condition_true
-from tests.helpers.builders import pod
+from tests.helpers.builders import config_map, pod
 from tests.helpers.repetitions import integration_after
 
 pytestmark = pytest.mark.kube(nodes=2, time="manual")
@@ -232,3 +232,14 @@ def test_a_removed_node_cannot_reboot(kube: LocalCluster):
     kube.settle()
     with pytest.raises(ValueError, match="node-0"):
         node.reboot()
+
+
+def test_why_names_the_volume_that_is_missing_after_a_reboot(kube: LocalCluster):
+    mounting = shell("c", volumeMounts=[{"name": "files", "mountPath": "/files"}])
+    kube.apply(config_map("settings"))
+    kube.apply(pod("p", containers=[mounting], volumes=[{"name": "files", "configMap": {"name": "settings"}}]))
+    kube.advance(5)
+    kube.delete("configmap/settings")
+    kube.node("node-0").reboot()
+    kube.advance(5)
+    assert 'configmap "settings" not found' in kube.why("pod/p")

@@ -251,7 +251,12 @@ def test_an_earlier_state_is_restored(kube: Kube):
         ("restore", {"snapshot": "x"}, 404, "there is no snapshot 'x'"),
         ("rules/x/end", {}, 404, "there is no rule 'x'"),
         ("nodes/node-7/fail", {}, 400, "'node-7' is not a simulated node; available nodes: node-0, node-1"),
-        ("nodes/node-0/explode", {}, 404, "there are: cordon, device, devices, drain, fail, pressure, recover, remove"),
+        (
+            "nodes/node-0/explode",
+            {},
+            404,
+            "there are: cordon, device, devices, drain, fail, pressure, reboot, recover, remove",
+        ),
         (
             "wait",
             {"reference": "pod/a", "timeout_s": 0.01},

@@ -33,7 +33,7 @@ TOO_SHORT = (
     "readiness-fails", "probe-prints", "liveness-fails", "startup-fails", "liveness-fails-beside-other", "liveness-restarts",
     "liveness-of-sidecar",
 )  # fmt: skip
-"""These need a probe to start within its second, or several requests within seconds. On a busy host, that fails."""
+"""These need a probe to start within its second, or several requests within seconds. A busy host fails them, so CI leaves them out."""
 FLEETING = (
     "crash-loop", "failed-mount", "failed-sandbox", "limit-on-failure", "limit-always", "new-image-stops-slowly",
     "new-image-in-crash-loop",
@@ -82,6 +82,7 @@ def pull_images(target: Target) -> None:
     [
         *(pytest.param(AT_REST[group::GROUPS], id=f"at-rest-{group}") for group in range(GROUPS)),
         pytest.param(FLEETING, id="fleeting", marks=pytest.mark.slow),
+        pytest.param(TOO_SHORT, id="too-short", marks=pytest.mark.slow),
     ],
 )
 def test_a_process_node_responds_as_recorded(names: list[str]):

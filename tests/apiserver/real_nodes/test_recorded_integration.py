@@ -33,7 +33,7 @@ TOO_SHORT = (
     "readiness-fails", "probe-prints", "liveness-fails", "startup-fails", "liveness-fails-beside-other", "liveness-restarts",
     "liveness-of-sidecar",
 )  # fmt: skip
-"""These need a probe to start within its second, or several requests within seconds. A busy host fails them, so CI leaves them out."""
+"""These need a probe to start within its second, or several requests within seconds. CI is too busy for that."""
 FLEETING = (
     "crash-loop", "failed-mount", "failed-sandbox", "limit-on-failure", "limit-always", "new-image-stops-slowly",
     "new-image-in-crash-loop",

@@ -11,7 +11,7 @@ from apiserver.errors import StatusError, bad_request, conflict
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.fields import dns_subdomain
 from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
-from apiserver.objects.meta import Object, format_time, missing, not_supported
+from apiserver.objects.meta import Object, check_dns1123_subdomain, format_time, missing, not_supported
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
 from apiserver.server.registry import Registry, Write, check_key, failed_precondition
 from apiserver.server.subresources.shared import admit_creation, created_response, set_condition_true
@@ -66,7 +66,7 @@ async def _check(url_name: str, binding: Object) -> None:
         causes.append(not_supported("target.kind", node["kind"], ("Node", "<empty>")))
     if not node.get("name"):
         causes.append(missing("target.name"))
-    elif is_enabled("BindingNodeNameValidated"):
+    elif check_dns1123_subdomain(node["name"]) and is_enabled("BindingNodeNameValidated"):
         causes += dns_subdomain(node["name"], "target.name")
     errors = [f"{cause.field}: {cause.message}" for cause in causes]
     if errors:  # Kubernetes does not make them a status Invalid

@@ -59,10 +59,11 @@ def complete_status(status: Object, old: Object) -> Object:
 def without_empty_claims(pod: Object) -> Object:
     """Returns the pod without the empty lists that `complete_status` has to see."""
     status = pod.get("status") or {}
-    empty = [field for field in _CLAIM_FIELDS if status.get(field) == []]
-    if not empty:
-        return pod
-    return {**pod, "status": {field: value for field, value in status.items() if field not in empty}}
+    for field in _CLAIM_FIELDS:
+        if status.get(field) == []:
+            status = {name: value for name, value in status.items() if name != field}
+            pod = {**pod, "status": status}
+    return pod
 
 
 def _keep_observed_generations(conditions: list[Object], old: list[Object]) -> None:

@@ -123,7 +123,8 @@ def _sandbox_condition(machine: PodStateMachine) -> ConditionStatus:
         return ConditionStatus("True")
     if not is_enabled("SandboxConditionSaysWhy"):
         return ConditionStatus("False")
-    message = "pod sandbox is not ready" if machine.sandboxes else "no pod sandbox exists"
+    # The final status of a deleted pod is from before the removal of its sandbox.
+    message = "pod sandbox is not ready" if machine.has_had_sandbox else "no pod sandbox exists"
     return ConditionStatus("False", "PodSandboxNotReady", message)
 
 

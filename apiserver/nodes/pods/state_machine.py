@@ -74,6 +74,7 @@ class PodStateMachine:
         has_final_status: Whether the status has a terminal phase that this kubelet has nothing to add to.
         is_rejected: Whether the kubelet rejected the pod at admission.
         is_restarting: Whether all containers are being stopped for a restart.
+        has_had_sandbox: Whether the runtime has reported a sandbox, even if that was removed since.
         was_initialized: Whether the pod has been initialized before.
         reason: The status reason if the whole pod has failed.
         message: The status message in that case.
@@ -92,6 +93,7 @@ class PodStateMachine:
         self._read_time = read_time
         self.trackers: dict[str, ContainerTracker] = {}
         self.sandboxes: Sequence[Sandbox] = ()
+        self.has_had_sandbox = False
         self._context = StepContext(now_s)
         status = pod.get("status") or {}
         self.reason: str = status.get("reason") or ""
@@ -178,6 +180,8 @@ class PodStateMachine:
     def on_runtime_change(self, sandboxes: Sequence[Sandbox], containers: Sequence[Container], now_s: float) -> None:
         """Handles a change of the pod's sandboxes and containers in the runtime."""
         self.sandboxes = sorted(sandboxes, key=lambda sandbox: sandbox.attempt)
+        if sandboxes:
+            self.has_had_sandbox = True
         by_name: dict[str, list[Container]] = {name: [] for name in self.trackers}
         for container in sorted(containers, key=lambda container: container.attempt):
             by_name.setdefault(container.name, []).append(container)

@@ -24,8 +24,10 @@ pytestmark = pytest.mark.skipif(
     build_version().endswith("compiled"), reason="does not apply: needs the pure Python build"
 )
 
-LEFT_OUT = ["certificatesigningrequests", "validatingadmissionpolicies"]
-"""The watched resources that the cluster lacks. Their controllers read no object of a namespace."""
+LEFT_OUT = ["certificatesigningrequests", "storageversionmigrations", "validatingadmissionpolicies"]
+"""The watched resources that the cluster lacks. Their controllers read no object of a namespace, except for a migration,
+which has to rewrite them all.
+"""
 
 
 def find_growth(small: Work, large: Work, factor: float) -> dict[str, tuple[int, int]]:

@@ -118,15 +118,16 @@ def send_old_events_to_watchers_of_future_revisions(patch: pytest.MonkeyPatch) -
 
 def lose_deletes_in_compactions(patch: pytest.MonkeyPatch) -> None:
     """After a compaction at the revision of a delete, watchers do not receive the delete (etcd#18089, etcd#19179)."""
-    batches = ReadView.batches
+    select_events = ReadView.select_events
 
-    def without_first_deletes(self, from_revision, limit):
-        found = list(batches(self, from_revision, limit))
-        if found and from_revision == self.compacted_revision:
-            found[0] = tuple(event for event in found[0] if event.kv.version)
-        return found
+    def without_first_deletes(self, *arguments, **options):
+        for revision, events in select_events(self, *arguments, **options):
+            if revision == self.compacted_revision:
+                yield revision, [event for event in events if event.kv.version]
+            else:
+                yield revision, events
 
-    patch.setattr(ReadView, "batches", without_first_deletes)
+    patch.setattr(ReadView, "select_events", without_first_deletes)
 
 
 def forget_leases_in_snapshots(patch: pytest.MonkeyPatch) -> None:

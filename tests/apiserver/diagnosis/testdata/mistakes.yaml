@@ -53,13 +53,13 @@ spec:
   containers: [{name: main, image: "web:1", volumeMounts: [{name: v, mountPath: /v}]}]
   volumes: [{name: v, configMap: {name: optoins}}]
 ---
-# pod/probed: …Readiness probe errored …couldn't find port: web in container main
+# pod/probed: …Readiness probe errored …parsing "web": invalid syntax
 apiVersion: v1
 kind: Pod
 metadata: {name: probed}
 spec: {containers: [{name: main, image: "web:1", readinessProbe: {httpGet: {port: web}}}]}
 ---
-# pod/never-started: …Startup probe errored …couldn't find port: web in container main
+# pod/never-started: …Startup probe errored …parsing "web": invalid syntax
 apiVersion: v1
 kind: Pod
 metadata: {name: never-started}

@@ -300,7 +300,7 @@ class LocalBackend:
         check_observer(server, has_simulated_nodes=runtime == "simulated" and nodes > 0)
         self._applied = load_applied(apply)
         reject_bundles(install)
-        self._installed = load_applied(render_charts(install, "default", f"v{features.version}.0"))
+        self._installed = load_applied(render_charts(install, "default", f"v{features.release}"))
         if devices and runtime != "simulated":
             raise ValueError(
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"

@@ -197,9 +197,9 @@ async def test_the_field_of_an_invalid_claim_name(version, expected):
 async def test_the_error_for_a_changed_start_time(version, expected):
     jobs = "/apis/batch/v1/namespaces/default/jobs"
     async with api_of(version) as api:
-        await api.create(jobs, job())
+        await api.create(jobs, job("task"))
         for year in 2020, 2021:
-            reply = await api.send("PATCH", f"{jobs}/work/status", {"status": {"startTime": f"{year}-01-01T00:00:00Z"}})
+            reply = await api.send("PATCH", f"{jobs}/task/status", {"status": {"startTime": f"{year}-01-01T00:00:00Z"}})
         assert reply.body["message"].endswith(expected)
 
 

@@ -30,7 +30,7 @@ async def test_a_malformed_delete_deletes_nothing(http):
     ):
         assert await send(http, "DELETE", "?" + quote(query, safe="=")) == 400, query
     assert await send(http, "DELETE", "?dryRun=All%00All") == 422
-    assert await send(http, "DELETE", "/a", body='{"Kind":"X"}') == 500
+    assert await send(http, "DELETE", "/a", body='{"Kind":"X"}') == 400  # 500 before 1.35
     repeated = '{"preconditions":{"uid":"x"},"preconditions":{}}'
     assert await send(http, "DELETE", "/a", body=repeated) == 400  # upstream: 409
     assert await send(http, "DELETE", "/a", "Expect: x") == 417

@@ -428,7 +428,7 @@ async def test_a_list_of_events_at_any_version_keeps_to_its_limit(api):
 @pytest.mark.parametrize("options", [{"apiVersion": "apps/"}, {"Kind": 1}])
 async def test_a_delete_fails_if_the_type_of_its_options_is_unreadable(api, options: dict[str, Any]):
     await api.ok("POST", CONFIGMAPS, {"metadata": {"name": "c"}})
-    assert (await api.call("DELETE", f"{CONFIGMAPS}/c", options))[0] == 500
+    assert (await api.call("DELETE", f"{CONFIGMAPS}/c", options))[0] == 400  # 500 before 1.35
 
 
 async def test_a_watch_by_its_path_ignores_an_invalid_timeout(api):

@@ -13,8 +13,9 @@ COMPILED = {
     "kvcluster/support/encoding": "varints",
     "kvcluster/server": "connections driver",
     "apiserver/client": "objects",
-    "apiserver/objects/meta": "apply_merge causes codec compare field_set managed_fields names objects offloading overlay "
-    "patches quantity result_cache selectors shape strategic times typed",
+    "apiserver/objects/meta": "causes codec objects offloading patches result_cache selectors strategic typed",
+    "apiserver/objects/meta/apply": "apply_merge compare field_set managed_fields overlay shape",
+    "apiserver/objects/meta/values": "names quantity times",
     "apiserver/objects/kinds": "resource_lists catalogs decoding features fields metadata strategy",
     "apiserver/objects/kinds/core": "pod pod_subresources pod_update",
     "apiserver/objects/kinds/pod_template": "containers environment placement resources template volumes",

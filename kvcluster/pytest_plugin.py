@@ -167,7 +167,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def _check_real_files() -> None:
     """Raises RuntimeError while pyfakefs is active, before an import under it fails in some obscure way."""
     if "pyfakefs" in sys.modules:
-        import_module("kvcluster.support.process.fake_files").check_real_files()
+        import_module("kvcluster.support.files.fake_files").check_real_files()
 
 
 def _import_apiserver(module: str) -> ModuleType:

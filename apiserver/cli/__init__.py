@@ -14,7 +14,7 @@ app.py defines the commands and their flags, and help_sections.py groups them fo
 implementation lazily. An invalid flag gives exit code 2 and a failure gives 1, each with a one-line error message. Ctrl-C
 and SIGTERM stop a command with exit code 0; only `explore` and `run` exit with 130 or 143, so that they do not pass in CI.
 
-`serve` bypasses click: it takes kube-apiserver's flags in Go's notation (serve_flags.py), and must start fast.
+`serve` bypasses click: it takes kube-apiserver's flags in Go's notation (serve/flags.py), and must start fast.
 """
 
 # ruff: noqa: PLC0415 - each command loads only its own modules, after the GC is tuned for imports
@@ -40,7 +40,7 @@ def main() -> None:
     with fast_exit():
         if sys.argv[1:2] == ["serve"]:
             gc.disable()  # until the server has started; what it loads stays in memory
-            from apiserver.cli.serve_command import main_serve
+            from apiserver.cli.serve.command import main_serve
 
             sys.exit(main_serve(sys.argv[2:]))
         from apiserver.cli.app import app

@@ -13,8 +13,8 @@ from click.core import ParameterSource
 
 from apiserver.cli import help_sections, images
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
-from apiserver.cli.serve_command import main_serve
-from apiserver.cli.serve_flags import ComponentOptions
+from apiserver.cli.serve.command import main_serve
+from apiserver.cli.serve.flags import ComponentOptions
 from apiserver.config import KUBERNETES_VERSION, PATIENCE_S, VERSION_METAVAR
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, parse_version
 from kvcluster.cli.click_flags import (

@@ -20,11 +20,11 @@ from kvcluster.cluster.processes.state import (
     state_dir_flags,
     terminate_cluster,
 )
+from kvcluster.support.concurrency.lifecycle import EXIT_S
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.files.private_dir import write_private_file
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.daemon import start_daemon
-from kvcluster.support.process.lifecycle import EXIT_S
-from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.terminal import echo
 
 LOG_NAME = "apiserver.log"

@@ -20,9 +20,9 @@ from apiserver.client import Client, load_kubeconfig
 from apiserver.diagnosis.health import GRACE_S, Health, check_health, confirm_health
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import ClusterError
+from kvcluster.support.files.own_dir import check_own_dir, read_own_file
+from kvcluster.support.files.reserved_files import is_reserved
 from kvcluster.support.process.daemon import is_running
-from kvcluster.support.process.own_dir import check_own_dir, read_own_file
-from kvcluster.support.process.reserved_files import is_reserved
 from kvcluster.support.terminal import echo
 
 KUBECONFIG = Path(".kvcluster/kubeconfig")

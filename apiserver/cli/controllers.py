@@ -16,7 +16,7 @@ from apiserver.features.delays import Delays
 from apiserver.server.auth import KeyFileError, SigningKeys, issue_for_secret
 from kvcluster.cli.running import UsageError
 from kvcluster.support.configuration.settings import split_list
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 
 def _read_authority(certificate: Path | None, key: Path | None) -> Callable[[], tuple[bytes, bytes]] | None:

@@ -19,8 +19,8 @@ from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
 from kvcluster.cluster.processes.state import state_dir_flags
+from kvcluster.support.files.private_dir import RECORD_VARIABLE
 from kvcluster.support.process.child import Child, child_command, read_log
-from kvcluster.support.process.private_dir import RECORD_VARIABLE
 from kvcluster.support.shell import format_command
 from kvcluster.support.terminal import echo
 

@@ -7,9 +7,9 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from apiserver.cli import serve_flags
 from apiserver.cli.running import fail
 from apiserver.cli.script_directory import write_and_print
+from apiserver.cli.serve import flags as serve_flags
 from apiserver.config import ApiServerConfig, features_of
 from apiserver.envtest.assets import build_scripts, choose_directory, default_parent
 from kvcluster.cli import flags as etcd_flags

@@ -73,7 +73,7 @@ def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     from apiserver.nodes.runtime import RuntimeFailure
     from apiserver.real_nodes.node_host import run_container
     from kvcluster.cli.running import run_command
-    from kvcluster.support.process.lifecycle import EXIT_S
+    from kvcluster.support.concurrency.lifecycle import EXIT_S
 
     ports = dict(map(_parse_port, port))
 

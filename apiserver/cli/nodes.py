@@ -20,9 +20,9 @@ from apiserver.errors import ORDINARY_ERRORS, UnusableHostError, ignoring
 from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError
-from kvcluster.support.process.lifecycle import EXIT_S
-from kvcluster.support.process.listening import listen_tcp
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.lifecycle import EXIT_S
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.sockets.listening import listen_tcp
 from kvcluster.support.terminal import echo
 
 LOOPBACK = "127.0.0.1"

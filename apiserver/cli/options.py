@@ -8,7 +8,7 @@ from typing import Annotated, NamedTuple
 
 import click
 
-from apiserver.cli.serve_flags import CONTROLLERS
+from apiserver.cli.serve.flags import CONTROLLERS
 from apiserver.config import ApiServerConfig, Cloud, ExtraMount, Runtime
 from kvcluster.support.configuration.settings import Flag
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from urllib.parse import urlsplit
 
 from kvcluster.support.process.inspection import is_listening, is_paused, list_pids
-from kvcluster.support.process.listening import is_loopback
+from kvcluster.support.sockets.listening import is_loopback
 
 
 def find_paused_server(url: str) -> int | None:

@@ -26,10 +26,10 @@ from apiserver.diagnosis.assumptions import describe_assumptions, fetch_assumpti
 from apiserver.sandbox.host_token import ExposedTokenError, build_token_launcher
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
-from kvcluster.support.process.lifecycle import EXIT_S
-from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.proxies import build_no_proxy
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.lifecycle import EXIT_S
+from kvcluster.support.concurrency.tasks import Nursery
+from kvcluster.support.files.private_dir import PrivateDir
+from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.terminal import echo
 
 DIAGNOSIS_S = 10.0

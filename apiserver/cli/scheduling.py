@@ -16,7 +16,7 @@ from apiserver.objects.meta import load_config_file
 from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, check_config, parse_config
 from apiserver.scheduler.runtime.profile import PluginNotFoundError
 from kvcluster.cli.running import UsageError
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 
 def load_scheduler_config(options: SchedulerOptions, version: KubernetesVersion) -> SchedulerConfig:
@@ -79,7 +79,7 @@ def run_scheduler(
 def run_simulate(
     nodes: list[Path], pods: list[Path], options: SchedulerOptions, *, reschedule: bool, with_scores: bool
 ) -> int:
-    from apiserver.cli.simulation import run_simulation  # noqa: PLC0415 - rich is slow to load
+    from apiserver.cli.simulate.command import run_simulation  # noqa: PLC0415 - rich is slow to load
 
     try:
         loaded = load_scheduler_config(options, DEFAULT_VERSION)

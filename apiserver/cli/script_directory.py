@@ -7,7 +7,7 @@ from pathlib import Path
 
 from apiserver.cli.running import fail
 from apiserver.envtest.assets import write_scripts
-from kvcluster.support.process.own_dir import UnsafePathError
+from kvcluster.support.files.own_dir import UnsafePathError
 from kvcluster.support.terminal import echo
 
 

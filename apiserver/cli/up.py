@@ -23,7 +23,7 @@ from apiserver.cli.clusters import KUBECONFIG
 from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail, lock_names, run_command, usage_errors
 from apiserver.cli.scheduling import load_scheduler_config
-from apiserver.cli.serve_flags import with_tls
+from apiserver.cli.serve.flags import with_tls
 from apiserver.client import STDIN, Client, ManifestError, load_manifests
 from apiserver.cluster.data_version import choose_version
 from apiserver.cluster.hooks import CreateDashboard
@@ -43,15 +43,15 @@ from apiserver.testing.local_backend import LocalBackend, add_extra_mounts, fail
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.cli.running import UsageError
 from kvcluster.client import TlsConfig
+from kvcluster.support.concurrency.lifecycle import EXIT_S
 from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.errors import ConfigError
+from kvcluster.support.files.own_dir import check_not_link, make_own_dir
+from kvcluster.support.files.private_dir import PrivateDir, hide_from_pods, write_private_file
+from kvcluster.support.files.reserved_files import is_reserved, reserving_file
+from kvcluster.support.files.user_files import read_text_file
 from kvcluster.support.process.guard import exit_with_stdin
-from kvcluster.support.process.lifecycle import EXIT_S
-from kvcluster.support.process.listening import is_loopback
-from kvcluster.support.process.own_dir import check_not_link, make_own_dir
-from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods, write_private_file
-from kvcluster.support.process.reserved_files import is_reserved, reserving_file
-from kvcluster.support.process.user_files import read_text_file
+from kvcluster.support.sockets.listening import is_loopback
 from kvcluster.support.terminal import echo
 from kvcluster.support.timing.virtual_clock import VirtualClock
 

@@ -21,7 +21,7 @@ from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.diagnosis.health import check_health
 from apiserver.errors import ORDINARY_ERRORS
 from apiserver.objects.meta import format_local_time
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.terminal import echo, new_console, sanitize_line
 
 RESOURCES = {

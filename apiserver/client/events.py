@@ -19,8 +19,8 @@ from apiserver.client.client import Client, Object
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import AnyObject, check_dns1123_subdomain, format_micro_time, format_time
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Tasks, finish_all
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks, finish_all
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)

@@ -20,11 +20,11 @@ from apiserver.client.silence import SilenceDetector
 from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
+from kvcluster.support.files.user_files import read_text_file
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
 from kvcluster.support.kubeconfig import Kubeconfig
-from kvcluster.support.process.dialing import new_tcp_socket
-from kvcluster.support.process.user_files import read_text_file
 from kvcluster.support.security.trust import build_client_context
+from kvcluster.support.sockets.dialing import new_tcp_socket
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)

@@ -31,10 +31,10 @@ from apiserver.client.reflector import LaggingReceiver, ListOptions, Reflector
 from apiserver.client.resources import ResourceName, resource_name
 from apiserver.objects import api
 from apiserver.objects.meta import AnyObject
+from kvcluster.support.concurrency.failed_checks import report_bug, report_failed_check, sync_callback_errors
+from kvcluster.support.concurrency.tasks import FirstFailure, Tasks
+from kvcluster.support.concurrency.user_code import is_called_by_user, is_raised_by_own_code, running_user_code
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.failed_checks import report_bug, report_failed_check, sync_callback_errors
-from kvcluster.support.process.tasks import FirstFailure, Tasks
-from kvcluster.support.process.user_code import is_called_by_user, is_raised_by_own_code, running_user_code
 from kvcluster.support.timing.holds import copy_context_without_call, waiting_for_clock
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.objects.meta import load_documents, walk_strings
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _PLUGIN_FIELDS = ("generators", "transformers", "validators")

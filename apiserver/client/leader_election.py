@@ -19,9 +19,9 @@ from functools import partial
 from apiserver.client.client import Client, Object
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_micro_time
+from kvcluster.support.concurrency.lifecycle import finish
+from kvcluster.support.concurrency.tasks import Tasks, cancel_tasks, race
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.lifecycle import finish
-from kvcluster.support.process.tasks import Tasks, cancel_tasks, race
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)

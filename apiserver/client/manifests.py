@@ -16,7 +16,7 @@ from apiserver.client.client import Object
 from apiserver.client.kustomize import KustomizeError, build_kustomization, find_inputs, is_kustomization
 from apiserver.client.models import Model, as_object, is_model, to_plain
 from apiserver.objects.meta import Document, DuplicateKey, SizedCache, locate_documents, shrink_to_fit
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.timing import unpatched
 
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")

@@ -34,8 +34,8 @@ from apiserver.client.resources import resource_name
 from apiserver.client.responses import WatchStream, read_unshielded
 from apiserver.client.transport import Transport
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.user_code import is_raised_by_own_code
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.user_code import is_raised_by_own_code
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
 

@@ -12,7 +12,7 @@ import orjson
 from apiserver.client.transport import LineStream, TransportResponse
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.holds import copy_context_without_call, waiting_for_clock
 
 

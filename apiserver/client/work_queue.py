@@ -19,9 +19,9 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar
 
 from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusError
+from kvcluster.support.concurrency.failed_checks import callback_errors, report_failed_check
+from kvcluster.support.concurrency.tasks import Nursery, StrayCancellationError, track_cancellation
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
-from kvcluster.support.process.tasks import Nursery, StrayCancellationError, track_cancellation
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
 

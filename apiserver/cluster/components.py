@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Protocol
 from apiserver.client import TimerClock
 from apiserver.cluster.triggers import CONTROLLERS, NODES, SCHEDULER
 from apiserver.errors import ORDINARY_ERRORS, UnusableHostError
-from kvcluster.support.process.failed_checks import callback_errors
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
-from kvcluster.support.process.user_code import running_user_code
+from kvcluster.support.concurrency.failed_checks import callback_errors
+from kvcluster.support.concurrency.tasks import Tasks, cancel_tasks
+from kvcluster.support.concurrency.user_code import running_user_code
 
 if TYPE_CHECKING:
     from apiserver.cluster.dormancy import Dormancy

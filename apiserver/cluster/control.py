@@ -52,7 +52,7 @@ from kvcluster.cluster.status.members import (
     may_be_slow,
 )
 from kvcluster.support.errors import KvClusterError
-from kvcluster.support.process.listening import BACKLOG, PeerCredFilter
+from kvcluster.support.sockets.listening import BACKLOG, PeerCredFilter
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:

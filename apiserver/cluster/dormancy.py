@@ -21,7 +21,7 @@ from apiserver.cluster.triggers import GARBAGE_COLLECTOR, TRIGGERS, Ownership, T
 from apiserver.server.http import Request
 from apiserver.server.registry import Registry
 from kvcluster.client import Event
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.holds import waiting_for_clock
 
 LISTING_S = 5.0

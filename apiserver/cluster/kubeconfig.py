@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.server import Credentials
-from kvcluster.support.process.private_dir import write_private_file
-from kvcluster.support.process.reserved_files import is_reserved, reserving_file
-from kvcluster.support.process.user_dirs import find_home
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.private_dir import write_private_file
+from kvcluster.support.files.reserved_files import is_reserved, reserving_file
+from kvcluster.support.files.user_dirs import find_home
+from kvcluster.support.files.user_files import read_file
 
 NAME = "kvcluster"
 PLACEHOLDER_TOKEN = "placeholder"

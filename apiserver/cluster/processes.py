@@ -39,14 +39,14 @@ from apiserver.server.http import Request
 from kvcluster.client import TlsConfig
 from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster
 from kvcluster.cluster.status.members import describe_alarms, describe_disks
+from kvcluster.support.concurrency.lifecycle import STOP_TIMEOUT_S
+from kvcluster.support.concurrency.tasks import FirstFailure, Tasks, finish_all
 from kvcluster.support.configuration.settings import arguments_of
+from kvcluster.support.files.file_locks import list_kept_locks
+from kvcluster.support.files.private_dir import PrivateDir, choose_socket_dir
 from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.daemon import wait_paused
-from kvcluster.support.process.file_locks import list_kept_locks
 from kvcluster.support.process.inspection import find_identity, is_paused
-from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S
-from kvcluster.support.process.private_dir import PrivateDir, choose_socket_dir
-from kvcluster.support.process.tasks import FirstFailure, Tasks, finish_all
 from kvcluster.support.timing import unpatched
 
 GRACE_S = 1.5

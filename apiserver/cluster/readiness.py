@@ -20,7 +20,7 @@ from apiserver.client import (
 from apiserver.controllers import Controller, choose_controllers
 from apiserver.errors import ORDINARY_ERRORS
 from apiserver.nodes.simulated import DeviceSource
-from kvcluster.support.process.tasks import race
+from kvcluster.support.concurrency.tasks import race
 
 STALL_S = 60.0
 """How long to wait without progress before giving up. In total, thousands of nodes may take minutes.

@@ -11,7 +11,7 @@ import kvcluster  # it loads AsyncCluster and the network client only when they 
 from apiserver.cluster.store_access import StoreAccess
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.tls_files import TlsFiles
-from kvcluster.support.process.host_sockets import fits_socket
-from kvcluster.support.process.own_dir import UnsafePathError, make_own_dir
-from kvcluster.support.process.private_dir import PrivateDir, choose_socket_dir
+from kvcluster.support.files.own_dir import UnsafePathError, make_own_dir
+from kvcluster.support.files.private_dir import PrivateDir, choose_socket_dir
+from kvcluster.support.sockets.host_sockets import fits_socket
 
 MEMBER_PORTS = (0, 20_000, 30_000)
 """The offsets from the first member's port, which give 2379, 22379 and 32379, as in etcd's Procfile."""

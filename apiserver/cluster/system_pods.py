@@ -20,7 +20,7 @@ from apiserver.nodes.reports.pod_conditions import build_pod_conditions, preserv
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.nodes import is_external_node
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

@@ -38,11 +38,11 @@ from apiserver.controllers.controller import Controller, ControllerContext, Resu
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Nursery
+from kvcluster.support.concurrency.user_code import is_own_object, running_user_code
 from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Nursery
-from kvcluster.support.process.user_code import is_own_object, running_user_code
 from kvcluster.support.timing.holds import Callees
 
 log = logging.getLogger(__name__)

@@ -22,7 +22,7 @@ from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
 from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.timing import unpatched
 
 HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")

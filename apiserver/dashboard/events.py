@@ -34,7 +34,7 @@ from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
 from apiserver.diagnosis.health import check_health
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.placement.services import service_key_of
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 HEARTBEAT_S = 1.0

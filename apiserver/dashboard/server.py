@@ -12,7 +12,7 @@ from typing import Any
 
 from apiserver.client import Client
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
-from kvcluster.support.process.listening import BACKLOG, listen_tcp
+from kvcluster.support.sockets.listening import BACKLOG, listen_tcp
 
 SHUTDOWN_S = 0.2
 """How long a stop waits for requests.

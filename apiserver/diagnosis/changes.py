@@ -26,7 +26,7 @@ from apiserver.diagnosis.kinds import (
 )
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import parse_time
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 

@@ -20,7 +20,7 @@ from apiserver.diagnosis.kinds import (
 from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
 from apiserver.nodes.simulated.annotations import FROM_NODE
-from kvcluster.support.process.tasks import Tasks, run_all
+from kvcluster.support.concurrency.tasks import Tasks, run_all
 from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout

@@ -25,7 +25,7 @@ from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusErro
 from apiserver.features import DEFAULT_VERSION, nearest_version
 from apiserver.objects import api
 from apiserver.scheduler import Simulation
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.support.timing.timeouts import response_timeout
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")

@@ -18,7 +18,7 @@ from apiserver.diagnosis.kinds import (
 )
 from apiserver.diagnosis.known_objects import RESOURCES, Targets, builtin_kinds
 from apiserver.errors import ORDINARY_ERRORS, StatusError
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 
 MAX_CONCURRENT_READS = 8
 """The other reads wait. It equals MAX_CONCURRENT_LISTS of loading.py, for the same reason."""

@@ -20,10 +20,10 @@ from pathlib import Path
 
 from apiserver.client import find_kubectl
 from apiserver.envtest import placeholder
+from kvcluster.support.files.own_dir import make_own_dir
+from kvcluster.support.files.user_dirs import find_user_dir
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.process.interpreter import python_command
-from kvcluster.support.process.own_dir import make_own_dir
-from kvcluster.support.process.user_dirs import find_user_dir
-from kvcluster.support.process.user_files import read_file
 
 HASH_DIGITS = 12
 """48 bits, as in a short image ID. A collision among the few directories of one user is out of reach."""

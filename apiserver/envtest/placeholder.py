@@ -20,10 +20,10 @@ import threading
 from collections.abc import Sequence
 from contextlib import suppress
 
+from kvcluster.support.files.own_dir import find_data_dir_warning, make_own_dir
 from kvcluster.support.process.guard import exit_with_parent_id
-from kvcluster.support.process.host_sockets import check_no_shadowing, fits_socket
 from kvcluster.support.process.interpreter import python_command
-from kvcluster.support.process.own_dir import find_data_dir_warning, make_own_dir
+from kvcluster.support.sockets.host_sockets import check_no_shadowing, fits_socket
 
 DATA_DIR_HEADER = b"X-Kvcluster-Data-Dir"
 """The response header with the path of the data directory, in hexadecimal."""

@@ -17,9 +17,9 @@ from apiserver.envtest.placeholder import DATA_DIR_HEADER, LOCAL_ADDRESSES, SNAP
 from kvcluster import AsyncCluster
 from kvcluster.errors import CompactedError
 from kvcluster.raft import chunks_of
-from kvcluster.support.process.dialing import new_tcp_socket
-from kvcluster.support.process.own_dir import check_own_dir, read_own_file
-from kvcluster.support.process.private_dir import open_private_file, try_lock
+from kvcluster.support.files.own_dir import check_own_dir, read_own_file
+from kvcluster.support.files.private_dir import open_private_file, try_lock
+from kvcluster.support.sockets.dialing import new_tcp_socket
 from kvcluster.support.timing.virtual_clock import Time
 
 PROBE_TIMEOUT_S = 10.0

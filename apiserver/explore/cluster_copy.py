@@ -26,7 +26,7 @@ from apiserver.testing.access import (
     thread_of,
     with_caller,
 )
-from kvcluster.support.process.failed_checks import FailedChecks
+from kvcluster.support.concurrency.failed_checks import FailedChecks
 
 Result = TypeVar("Result")
 RESTART = "restart"

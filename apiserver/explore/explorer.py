@@ -46,7 +46,7 @@ from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.running.verdicts import VERDICTS, describe_recording, summarize
 from apiserver.explore.steps import build_scenario
 from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED, UNCONFIRMED, Tolerance
-from kvcluster.support.process.tasks import Nursery, run_all
+from kvcluster.support.concurrency.tasks import Nursery, run_all
 
 ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
 

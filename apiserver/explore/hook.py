@@ -26,8 +26,8 @@ from apiserver.testing.access import LocalCluster, backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.pod.operator_pod import describe_limitations
 from apiserver.testing.operator.supervisor import build_command
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.unpatched import monotonic
 
 PROGRESS_INTERVAL_S = 0.25

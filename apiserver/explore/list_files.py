@@ -8,7 +8,7 @@ from typing import Any
 import yaml
 
 from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_yaml
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 
 def read_list(file: Path, expected: str, *, may_be_empty: bool = False) -> list[Any]:

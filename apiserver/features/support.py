@@ -225,7 +225,7 @@ IMPLEMENTED: Mapping[str, str] = {
     "ProbeHostPodSecurityStandards": "server/admission/pod_standards.py",
     "ProcMountType": "real_nodes/kubelet/configs.py",
     "RelaxedDNSSearchValidation": "objects/kinds/pod_template/template.py",
-    "RelaxedEnvironmentVariableValidation": "objects/meta/names.py",
+    "RelaxedEnvironmentVariableValidation": "objects/meta/values/names.py",
     "RelaxedServiceNameValidation": "objects/kinds/fields.py",
     "RemoteRequestHeaderUID": "server/aggregation/aggregator.py",
     "ResilientWatchCacheInitialization": "server/http/watches/cold_caches.py",

@@ -10,7 +10,7 @@ import secrets
 
 from apiserver.errors import StatusError
 from apiserver.protocols.forwarding import is_pod_address
-from kvcluster.support.process.listening import is_loopback
+from kvcluster.support.sockets.listening import is_loopback
 
 HOST = "127.0.0.1"
 """The loopback address that servers with a capability URL listen on."""

@@ -10,12 +10,12 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
-from kvcluster.support.process.dialing import dial_socket, dial_streams
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.forks import keep_from_forks
-from kvcluster.support.process.host_sockets import check_no_shadowing
-from kvcluster.support.process.listening import BACKLOG
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Nursery
+from kvcluster.support.sockets.dialing import dial_socket, dial_streams
+from kvcluster.support.sockets.forks import keep_from_forks
+from kvcluster.support.sockets.host_sockets import check_no_shadowing
+from kvcluster.support.sockets.listening import BACKLOG
 
 _CHUNK_BYTES = 1 << 18
 """The most that asyncio receives from a socket at once, so a larger value would gain nothing."""

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Protocol
 
 from apiserver.objects.meta import Object
-from kvcluster.support.process.listening import SocketServer
-from kvcluster.support.process.local_socket import probe_local, serve_local
-from kvcluster.support.process.private_dir import PrivateDir, choose_socket_dir
+from kvcluster.support.files.private_dir import PrivateDir, choose_socket_dir
+from kvcluster.support.sockets.listening import SocketServer
+from kvcluster.support.sockets.local_socket import probe_local, serve_local
 
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
 HOST_ANNOTATION = "nodes.kvcluster/kubelet-host"

@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol
 from aiohttp import web
 
 from apiserver.protocols.forwarding import write_and_drain
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 
 BUFFER_BYTES = 64 * 1024
 """The default buffer limit of asyncio's streams. A peer that sends faster than we read is paused."""

@@ -27,8 +27,8 @@ from apiserver.real_nodes.runtimes.node_network import (
     open_node,
 )
 from apiserver.real_nodes.runtimes.process import ProcessRuntime
-from kvcluster.support.process.private_dir import PrivateDir, choose_socket_dir
-from kvcluster.support.process.tasks import Nursery, finish_all
+from kvcluster.support.concurrency.tasks import Nursery, finish_all
+from kvcluster.support.files.private_dir import PrivateDir, choose_socket_dir
 from kvcluster.support.timing.clock import Clock, SystemClock
 
 log = logging.getLogger(__name__)

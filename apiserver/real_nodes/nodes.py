@@ -34,9 +34,9 @@ from apiserver.real_nodes.node_host import NodeHost
 from apiserver.real_nodes.node_host import open_node_host as open_real_host
 from apiserver.real_nodes.proxy import ServiceNetwork, ServiceProxy
 from apiserver.real_nodes.runtimes.node_network import BareNode, NodeNamespace
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Nursery
+from kvcluster.support.files.private_dir import PrivateDir
 
 log = logging.getLogger(__name__)
 

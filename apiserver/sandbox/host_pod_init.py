@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from apiserver.sandbox import kernel, netlink
 from kvcluster.support.process import guard
-from kvcluster.support.process.socket_probe import open_diagnostics
+from kvcluster.support.sockets.socket_probe import open_diagnostics
 
 DIAGNOSTICS = b"diagnostics"
 """The message with which the host receives the socket of `open_diagnostics`."""

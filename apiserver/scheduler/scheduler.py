@@ -56,14 +56,14 @@ from apiserver.scheduler.runtime.plugin_calls import (
 from apiserver.scheduler.runtime.profile import PluginError, SchedulingProfile
 from apiserver.scheduler.runtime.sort_keys import SortKeys
 from apiserver.scheduler.runtime.watchdog import Watchdog
-from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.failed_checks import (
+from kvcluster.support.concurrency.failed_checks import (
     callback_errors,
     report_bug,
     report_failed_check,
     sync_callback_errors,
 )
-from kvcluster.support.process.tasks import FirstFailure, Nursery, Tasks, finish_all, run_in_task
+from kvcluster.support.concurrency.tasks import FirstFailure, Nursery, Tasks, finish_all, run_in_task
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.holds import Callees
 

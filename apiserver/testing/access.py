@@ -15,8 +15,8 @@ from apiserver.cluster.triggers import ROLE_AGGREGATION
 from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.local import LocalCluster
 from apiserver.testing.local_backend import LocalBackend
-from kvcluster.support.process.callers import BlockingCaller
-from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.concurrency.callers import BlockingCaller
+from kvcluster.support.concurrency.loop_thread import LoopThread
 
 if TYPE_CHECKING:
     from apiserver.cluster.hooks import RealNodes

@@ -19,7 +19,7 @@ from apiserver.server.registry import Registry
 from apiserver.server.storage import encode_value
 from apiserver.testing.webhooks import CRD
 from kvcluster.client import Client as KvClient
-from kvcluster.support.process.tasks import finish_all
+from kvcluster.support.concurrency.tasks import finish_all
 
 MAX_SHARED = 8
 """The values of `apply` that are kept, such as those of a few markers. Beyond it, the oldest is loaded again."""

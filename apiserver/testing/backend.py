@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from apiserver.client import Transport
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.service_accounts import AccountUse
-from kvcluster.support.process.lifecycle import Lifecycle
+from kvcluster.support.concurrency.lifecycle import Lifecycle
 
 
 class Backend(Protocol):

@@ -24,8 +24,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.kubeconfig import extract_context
-from kvcluster.support.process.loop_thread import LoopThread
 
 GENERATED_CLIENTS = ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
 """The packages that openapi-generator has made, and that therefore have the same modules and classes."""

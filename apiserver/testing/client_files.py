@@ -9,8 +9,8 @@ from pathlib import Path
 
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.server import Credentials
-from kvcluster.support.process.private_dir import PrivateDir, write_private_file
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.private_dir import PrivateDir, write_private_file
+from kvcluster.support.files.user_files import read_file
 
 
 class ClientFiles:

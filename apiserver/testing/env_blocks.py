@@ -26,11 +26,11 @@ from apiserver.testing.client_defaults import list_default_kubeconfigs, list_def
 from apiserver.testing.connection_guard import forbidding_connections, list_user_servers
 from apiserver.testing.in_cluster_logins import redirecting_logins
 from apiserver.testing.service_accounts import AccountUse, build_account_kubeconfig
+from kvcluster.support.concurrency.unstarted_calls import UnstartedCalls
+from kvcluster.support.files.private_dir import PrivateDir
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.kubeconfig import list_servers
-from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.proxies import bypassing_proxy
-from kvcluster.support.process.unstarted_calls import UnstartedCalls
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.sockets.proxies import bypassing_proxy
 
 
 class Account(NamedTuple):

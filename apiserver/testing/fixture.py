@@ -25,7 +25,7 @@ from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local import LocalCluster
 from apiserver.testing.session import FIXTURE, SessionScopes, check_arguments
-from kvcluster.support.process.proxies import bypassing_proxy
+from kvcluster.support.sockets.proxies import bypassing_proxy
 from kvcluster.testing.fixture import SEED, read_markers
 from kvcluster.testing.reports import add_section
 from kvcluster.testing.unused_faults import check_faults_of

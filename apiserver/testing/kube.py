@@ -24,9 +24,9 @@ from apiserver.testing.kube_async import AsyncKubeCluster
 from apiserver.testing.objects import MaybeNone, Patch
 from apiserver.testing.states import Until
 from apiserver.testing.webhooks import WebhookEndpoint
+from kvcluster.support.concurrency.callers import BlockingCaller
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.checks import Checks
-from kvcluster.support.process.callers import BlockingCaller
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.wait_limits import WAIT_S
 

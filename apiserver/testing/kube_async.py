@@ -16,9 +16,9 @@ from apiserver.testing.env_blocks import AsyncAccountBlock, ClientEnvironment, E
 from apiserver.testing.objects import MaybeNone, Patch
 from apiserver.testing.states import Until
 from apiserver.testing.webhooks import WebhookEndpoint
+from kvcluster.support.concurrency.callers import AsyncCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.checks import Checks
-from kvcluster.support.process.callers import AsyncCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.wait_limits import WAIT_S
 

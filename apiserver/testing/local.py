@@ -22,11 +22,11 @@ from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local_async import AsyncLocalCluster
 from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.node_handles import Node, Pods
+from kvcluster.support.concurrency.callers import BlockingCaller, ThreadCaller
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.arguments import with_arguments_of
 from kvcluster.support.faults.handles import Fault
-from kvcluster.support.process.callers import BlockingCaller, ThreadCaller
-from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S, Time, build_clock
 from kvcluster.support.timing.wait_limits import WAIT_S
 

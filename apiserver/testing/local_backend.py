@@ -81,14 +81,14 @@ from apiserver.testing.renewed_tokens import RenewedTokens, write_renewed_kubeco
 from apiserver.testing.service_accounts import AccountUse
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
+from kvcluster.support.concurrency.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
+from kvcluster.support.concurrency.tasks import finish_all
 from kvcluster.support.configuration.argument_types import check_choices, checked, checked_except
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import FaultRule
+from kvcluster.support.files.fake_files import check_real_files
 from kvcluster.support.gaps import LogGaps
-from kvcluster.support.process.fake_files import check_real_files
-from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
-from kvcluster.support.process.tasks import finish_all
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock

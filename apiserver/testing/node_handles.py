@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Generic, TextIO, TypeVar
 
 from apiserver.client import Object
 from apiserver.nodes.simulated import Devices
+from kvcluster.support.concurrency.callers import AsyncCaller, BlockingCaller, in_cluster_loop
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.handles import AsyncRuleHandle, RuleHandle
-from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop
 from kvcluster.support.timing.wait_limits import WAIT_S
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from apiserver.client.resources import name_selector
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
 from apiserver.testing.states import Until, format_wait_target, is_in_state, names_status
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.wait_limits import WaitLimit

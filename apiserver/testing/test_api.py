@@ -48,13 +48,13 @@ from apiserver.testing.local_async import AsyncLocalCluster
 from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.node_handles import AsyncNode
 from apiserver.testing.webhooks import WebhookEndpoint
+from kvcluster.support.concurrency.callers import DirectCaller
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.arguments import list_arguments
 from kvcluster.support.errors import IncompleteRecordError, SimulationError, UnusedFaultError
 from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.rules import FaultRule
-from kvcluster.support.process.callers import DirectCaller
-from kvcluster.support.process.listening import BACKLOG, listen_tcp
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.sockets.listening import BACKLOG, listen_tcp
 
 SHUTDOWN_S = 0.2
 """How long running calls may continue at shutdown. Then they are cancelled, since a `wait` could take minutes."""

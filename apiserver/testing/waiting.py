@@ -23,7 +23,7 @@ from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Problem, Severity, State
 from apiserver.errors import ORDINARY_ERRORS
-from kvcluster.support.process.tasks import race
+from kvcluster.support.concurrency.tasks import race
 
 SETTLED_S = 3.0
 """How long `wait_workloads` continues while no pod is starting. An unscheduled pod may be waiting for a volume.

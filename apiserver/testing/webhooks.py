@@ -16,8 +16,8 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from apiserver.client import ManifestError, Object
-from kvcluster.support.process.listening import listen_tcp
-from kvcluster.support.process.own_dir import make_own_dir
+from kvcluster.support.files.own_dir import make_own_dir
+from kvcluster.support.sockets.listening import listen_tcp
 
 CRD = "CustomResourceDefinition"
 KINDS = (CRD, "MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")

@@ -3,17 +3,22 @@
     plan = Plan(workload="put", endpoints=["127.0.0.1:2379"], clients=32, conns=4, total=40_000)
     result = asyncio.run(run_plan(plan))
 
-plan          the settings            workloads/        the requests            outage_rule when a client gives up
-connections   gRPC channels           worker, workers   worker processes        recorder    latencies and errors
-model         what a watch test does  model_file        its YAML file           result      the merged metrics
-engine/       runs and checks a model driver            a protocol's interface  etcd/       the driver for etcd
-tokens        auth tokens             permissions       a check before the run  reconnecting  the channel of all roles
-backlog       the growth of latency   usage             who uses the CPUs       doubts      what distorts a result
-sweep/        the search for the knee leader            --target-leader         cleanup     deletes the keys
-measurements  the result's components records           results as JSON         server_metrics  reads /metrics
-ownership     which keys are ours     claims            what a pass asserts     pacer             when an operation is due
-metrics       names and conditions    report/           text, files and plots
-clocks        offsets between hosts   cpu_quota         throttled containers
+plan                           the settings
+workloads/                     the requests of each workload
+model, model_file              what a watch test does, and its YAML file
+engine/                        runs and checks a model
+driver, etcd/                  the interface of a protocol, and the driver for etcd
+channels/                      gRPC channels, auth tokens and reconnects
+worker, workers                worker processes
+pacer, outage_rule             when an operation is due, and when a client gives up
+permissions, leader            a check before the run; --target-leader
+recorder, backlog              latencies and errors; the growth of latency
+host/, clocks, server_metrics  the host's CPUs, the offsets between hosts, and the servers' /metrics
+result, measurements, records  the merged result, its components, and its JSON
+metrics, claims, doubts        named metrics and conditions; what a pass asserts; what distorts a result
+sweep/                         the search for the knee
+report/                        text, files and plots
+cleanup, ownership             deletes the keys of load tests; tells them from other keys
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 The load tests for Kubernetes (apiserver/load) import only `driver` and this module, which has more names than `__all__` for them.
@@ -22,11 +27,12 @@ Upstream: etcd's tools/benchmark.
 """
 
 from kvcluster.bench.backlog import MAX_GROWTH, LatencyTrend
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.cleanup import delete_keys
-from kvcluster.bench.connections import LoadError
 from kvcluster.bench.dask import run_on_dask
-from kvcluster.bench.environment import describe_host
 from kvcluster.bench.histogram import Histogram
+from kvcluster.bench.host.environment import describe_host
+from kvcluster.bench.host.usage import CpuUsage, read_waited_s
 from kvcluster.bench.measurements import (
     SATURATED,
     STOPPED_BY_USER,
@@ -62,7 +68,6 @@ from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.sweep import Curve, Step, Sweep, run_sweep
 from kvcluster.bench.sweep.settings import build_search, parse_slo
 from kvcluster.bench.sweep.steps import MIN_SENT_SHARE, evaluate_step
-from kvcluster.bench.usage import CpuUsage, read_waited_s
 from kvcluster.bench.workers import BenchProgress, run_plan
 from kvcluster.support.claims import Claim, Outcome
 

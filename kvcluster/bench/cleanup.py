@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import groupby
 
-from kvcluster.bench.connections import LoadError
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.ownership import connect_client, is_marked, read_pages
 from kvcluster.bench.plan import Plan
 from kvcluster.client import Compare, DeleteOp, DeleteResult, RemoteClient, prefix_end

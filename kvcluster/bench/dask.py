@@ -22,8 +22,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.clocks import ClockOffset, ClockSample, estimate_offset
-from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import prepared
 from kvcluster.bench.leader import target_leader
@@ -33,8 +33,8 @@ from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workers import STOP_S, BenchRun, OnProgress, Worker
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import ConfigError
+from kvcluster.support.concurrency.tasks import Nursery, Tasks
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.tasks import Nursery, Tasks
 
 CONNECT_TIMEOUT_S = 10
 """A third of Dask's default, so that a wrong address is reported soon."""

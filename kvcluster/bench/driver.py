@@ -21,7 +21,7 @@ from kvcluster.bench.engine.lists import Listed
 from kvcluster.bench.model import Model, Readers, Watchers, Writers
 from kvcluster.bench.outage_rule import SILENT_CHECKS, MemberFailed, Outage, find_check_interval_s
 from kvcluster.bench.plan import Plan
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 
 class Failure(NamedTuple):

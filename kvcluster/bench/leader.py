@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvcluster import pb
-from kvcluster.bench.connections import STATUS, LoadError, open_channels
+from kvcluster.bench.channels.connections import STATUS, LoadError, open_channels
 from kvcluster.bench.plan import Plan
 
 MEMBER_LIST = "/etcdserverpb.Cluster/MemberList"

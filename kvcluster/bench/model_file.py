@@ -14,7 +14,7 @@ import yaml
 
 from kvcluster.bench.model import Model, PlanError
 from kvcluster.bench.plan import DEFAULT_DURATION_S, Plan
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 PLAN_FIELDS = ("duration_s", "put_total", "warm_up_s", "val_size", "key_size", "prefix", "namespace", "http1")
 _DESCRIPTIONS = {int: "a whole number", float: "a number", bool: "true or false", str: "a string", type(None): "null"}

@@ -7,8 +7,8 @@ import contextlib
 import ssl
 from collections.abc import Callable
 
-from kvcluster.bench.connections import BenchChannel, LoadError
-from kvcluster.bench.dialing import RunContext, connect_once, connect_when_serving
+from kvcluster.bench.channels.connections import BenchChannel, LoadError
+from kvcluster.bench.channels.dialing import RunContext, connect_once, connect_when_serving
 from kvcluster.bench.outage_rule import MIN_BACKOFF_S
 
 

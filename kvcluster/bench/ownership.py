@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 
-from kvcluster.bench.connections import LoadError
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.client import RangeResult, RemoteClient, connect
 from kvcluster.errors import PermissionDeniedError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from kvcluster import pb
-from kvcluster.bench.connections import LoadError, open_channels
+from kvcluster.bench.channels.connections import LoadError, open_channels
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workloads.unary import TXN
 from kvcluster.errors import PermissionDeniedError, UserEmptyError

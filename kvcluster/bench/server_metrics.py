@@ -15,15 +15,15 @@ from functools import partial
 from itertools import pairwise
 from typing import NamedTuple, Self
 
-from kvcluster.bench.connections import LoadError
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.measurements import ServerMetrics, ServerSample
 from kvcluster.bench.plan import Plan
 from kvcluster.client import Endpoint, parse_endpoints
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.dialing import new_tcp_socket
-from kvcluster.support.process.tasks import run_all
 from kvcluster.support.security.tls import build_grpc_client_context
+from kvcluster.support.sockets.dialing import new_tcp_socket
 
 CPU = "process_cpu_seconds_total"
 MEMORY = "process_resident_memory_bytes"

@@ -15,16 +15,16 @@ import time
 from typing import Any, Protocol
 
 from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset
-from kvcluster.bench.cpu_quota import QuotaMeter
 from kvcluster.bench.driver import make_tasks
+from kvcluster.bench.host.cpu_quota import QuotaMeter
+from kvcluster.bench.host.usage import read_waited_s
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.result import WorkerResult
-from kvcluster.bench.usage import read_waited_s
 from kvcluster.bench.workload import BenchWorkload, WorkerContext, clock_of
 from kvcluster.bench.workloads import count_processes, import_workload
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 
 TICK_S = 1.0
 LAG_SAMPLE_S = 0.02

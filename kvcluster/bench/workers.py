@@ -25,23 +25,23 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset
-from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import DRIVERS, prepared
-from kvcluster.bench.environment import describe_host, find_server_version, metrics_sources
+from kvcluster.bench.host.environment import describe_host, find_server_version, metrics_sources
+from kvcluster.bench.host.usage import CpuUsage
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.measurements import STOPPED_BY_USER
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result, WorkerResult, build_result
 from kvcluster.bench.server_metrics import MetricsScraper
-from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workload import clock_of
 from kvcluster.bench.workloads import count_processes
+from kvcluster.support.concurrency.event_loop import new_fastest_loop
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.support.process.pool import Connection, WorkerPool, WorkerProcess
 from kvcluster.version import build_version

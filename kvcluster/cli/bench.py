@@ -41,8 +41,8 @@ from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.claims import Outcome, derive_outcome
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.settings import split_list
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.terminal import echo
 
 if TYPE_CHECKING:

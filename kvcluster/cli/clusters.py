@@ -32,11 +32,11 @@ from kvcluster.cluster.processes.state import StateDir, default_state_dir, state
 from kvcluster.cluster.status.logs import LogReader
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
+from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.process.daemon import is_running
 from kvcluster.support.process.fast_exit import INTERRUPTED
-from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.proxies import build_no_proxy
 from kvcluster.support.shell import format_command, format_export
+from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.terminal import echo
 
 FOLLOW_POLL_S = 0.1

@@ -31,7 +31,7 @@ from kvcluster.cli.flags import (
     strip_experimental_prefix,
 )
 from kvcluster.errors import ConfigError
-from kvcluster.support.process.user_files import read_text_file
+from kvcluster.support.files.user_files import read_text_file
 
 _COMMON_TLS_KEYS = (
     "cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file", "client-cert-auth", "auto-tls",

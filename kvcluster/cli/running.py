@@ -10,10 +10,10 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
+from kvcluster.support.concurrency.event_loop import new_fastest_loop
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.process import guard
-from kvcluster.support.process.event_loop import new_fastest_loop
-from kvcluster.support.process.listening import raise_open_files_limit
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.sockets.listening import raise_open_files_limit
 from kvcluster.support.terminal import echo
 
 STOP_S = 1.9

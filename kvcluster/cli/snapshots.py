@@ -31,8 +31,8 @@ from kvcluster.client import RemoteClient, connect
 from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError, ConnectionLostError, EtcdError, KvClusterError, PermissionDeniedError
 from kvcluster.support.errors import ClusterError, is_timeout
-from kvcluster.support.process.private_dir import open_private_file
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.private_dir import open_private_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.terminal import echo
 
 snapshots = Group("snapshot", help="Save the store to a file, and start a new cluster from it.")

@@ -9,10 +9,10 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from kvcluster.cli.running import fail
+from kvcluster.support.files.private_dir import list_private_dirs
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.foreground_guard import NOT_EXECUTABLE, build_guard_command, list_forwarded_signals
 from kvcluster.support.process.guard import CANNOT_START
-from kvcluster.support.process.private_dir import list_private_dirs
 
 
 def check_command(command: Sequence[str], prog: str) -> int:

@@ -24,7 +24,7 @@ from kvcluster.client.endpoints import Endpoint
 from kvcluster.client.errors import INTERNAL, RpcError, error_of
 from kvcluster.client.tls_errors import explain_handshake_error, explain_rejection
 from kvcluster.errors import ConnectionLostError
-from kvcluster.support.process.dialing import dial_protocol
+from kvcluster.support.sockets.dialing import dial_protocol
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 from kvcluster.wire import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome, WireLimits

@@ -52,10 +52,10 @@ from kvcluster.client.interruption import Block, current_task
 from kvcluster.client.keepalive import KeepAlive, LeaseLost, build_gone_error
 from kvcluster.client.leader import confirm_leader
 from kvcluster.errors import CompactedError, KvClusterError, LeaseNotFoundError, PermissionDeniedError, StoppedError
+from kvcluster.support.concurrency.lifecycle import finish, wait_until
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.lifecycle import finish, wait_until
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

@@ -30,9 +30,9 @@ from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Client, LeaseInfo
 from kvcluster.client.interruption import Block
 from kvcluster.errors import KvClusterError, LeaseNotFoundError, StoppedError
+from kvcluster.support.concurrency.lifecycle import finish
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.lifecycle import finish
-from kvcluster.support.process.tasks import Tasks
 
 
 class LeaseLost(KvClusterError):

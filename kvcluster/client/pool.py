@@ -25,8 +25,8 @@ from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.errors import ConnectionLostError, WrongLoopError
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS, is_timeout
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import build_grpc_client_context
 from kvcluster.support.timing.timeouts import response_timeout
 

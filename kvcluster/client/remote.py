@@ -31,8 +31,8 @@ from kvcluster.client.pool import ChannelPool, build_pool
 from kvcluster.client.retry import call_hedged, call_with_retry
 from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError, ConnectionLostError
+from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.configuration.argument_types import checked
-from kvcluster.support.process.lifecycle import finish
 
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 

@@ -32,8 +32,8 @@ from kvcluster.client.errors import is_endpoint_failure, is_retryable
 from kvcluster.client.leader import PROBE_KEY
 from kvcluster.client.pool import ChannelPool
 from kvcluster.errors import EtcdError, NotSupportedForLearnerError, ProposalDroppedError
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
 

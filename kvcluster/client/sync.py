@@ -28,8 +28,8 @@ from kvcluster.client.remote import RemoteClient
 from kvcluster.client.remote import connect as connect_async
 from kvcluster.client.sync_holding import SyncElection, SyncHolding, SyncLock
 from kvcluster.client.watch import RemoteWatcher
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.configuration.argument_types import checked
-from kvcluster.support.process.loop_thread import LoopThread
 
 __all__ = [
     "SyncClient",

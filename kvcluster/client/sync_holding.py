@@ -17,9 +17,9 @@ from kvcluster.client.holding import Holding
 from kvcluster.client.interface import Compare, KeyValue
 from kvcluster.client.interruption import current_task
 from kvcluster.client.keepalive import LeaseLost
+from kvcluster.support.concurrency.loop_thread import LoopThread
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.support.configuration.argument_types import checked
-from kvcluster.support.process.loop_thread import LoopThread
-from kvcluster.support.process.tasks import cancel_tasks
 
 
 class _Holder:

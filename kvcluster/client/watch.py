@@ -54,8 +54,8 @@ from kvcluster.client.pool import ChannelPool
 from kvcluster.client.queue import WatchQueue
 from kvcluster.client.retry import Backoff, is_rejected_by_learner
 from kvcluster.errors import WatchCanceledError, WrongLoopError
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.wire import ClientStream
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from kvcluster.cluster.faults import ClusterFaults, Id
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.shortcuts import Shortcuts
-from kvcluster.support.process.callers import AsyncCaller, in_cluster_loop
+from kvcluster.support.concurrency.callers import AsyncCaller, in_cluster_loop
 
 
 class ClusterMethods(ABC, Generic[Id]):

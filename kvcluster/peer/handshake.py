@@ -14,7 +14,7 @@ from typing import Any
 from kvcluster.config import is_https, parse_url
 from kvcluster.peer.protocol import RESPONSE_BYTES, ResponseKind, decode_response, encode_join
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
-from kvcluster.support.process.dialing import dial_streams
+from kvcluster.support.sockets.dialing import dial_streams
 
 HANDSHAKE_S = 5.0
 """The timeout for connecting and the handshake, as the read timeout of etcd's peers (DefaultConnReadTimeout)."""

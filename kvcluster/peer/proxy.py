@@ -29,10 +29,10 @@ from kvcluster.member import decode_peer_message, is_for_client
 from kvcluster.peer.handshake import HANDSHAKE_S
 from kvcluster.peer.protocol import HELLO_BYTES, KEEPALIVE_KIND, LENGTH, URLS_KIND, decode_hello, encode_join
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
-from kvcluster.support.process.dialing import dial_streams
-from kvcluster.support.process.listening import BACKLOG
-from kvcluster.support.process.own_dir import read_own_file
-from kvcluster.support.process.tasks import race
+from kvcluster.support.concurrency.tasks import race
+from kvcluster.support.files.own_dir import read_own_file
+from kvcluster.support.sockets.dialing import dial_streams
+from kvcluster.support.sockets.listening import BACKLOG
 
 CHUNK_BYTES = 64 * 1024
 """The size of one read: the default buffer limit of asyncio's streams."""

@@ -11,7 +11,7 @@ import os
 from pathlib import Path
 
 from kvcluster.errors import ConfigError
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.shell import format_command
 
 MIN_SECRET_BYTES = 32

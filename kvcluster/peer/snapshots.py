@@ -20,8 +20,8 @@ from struct import Struct
 from kvcluster.member import IncomingSnapshot, decode_peer_message, encode_peer_message
 from kvcluster.peer.protocol import LENGTH
 from kvcluster.raft import Message, MessageType, chunks_of
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.encoding.chunking import resize_chunks
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

@@ -66,9 +66,9 @@ from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, Pe
 from kvcluster.peer.silence import ACCEPTOR_SILENT_PERIODS, SILENT_PERIODS, SilenceCounter
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
 from kvcluster.raft import Message
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.listening import SocketServer, close_servers, start_server
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.sockets.listening import SocketServer, close_servers, start_server
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.histogram import NETWORK_BUCKETS_S, Histogram
 

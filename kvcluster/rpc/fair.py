@@ -30,7 +30,7 @@ from kvcluster.errors import EtcdError, InternalError, TooManyRequestsError
 from kvcluster.member import Member
 from kvcluster.rpc.status import status_of
 from kvcluster.steps import RECORD_COST, Steps
-from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.wire import ServiceCall
 
 AGING_TURNS: Final = 16

@@ -19,7 +19,7 @@ from kvcluster.auth import AuthInfo, AuthStore
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.timing.clock import Clock
 
 DEFAULT_TTL_S: Final = 300

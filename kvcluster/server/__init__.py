@@ -10,12 +10,8 @@ data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a 
 compactor                           auto-compaction
 listener, connections               the client port, and its gRPC connections
 keepalive                           drops dead clients, and those that ping too often
-http_server, gateway, health        HTTP on the client port
+http/                               HTTP on the client port: the JSON gateway and the health checks
 metrics                             the response of /metrics
-exchange, http2_exchange            a request of either version of HTTP; those of HTTP/2
-plain_http, probe_connection        health checks and metrics without aiohttp, which is slow to load
-http_rules                          the rejections and redirects of Go's HTTP server
-origin_check                        protection against CSRF and DNS rebinding
 grpcio_transport                    the same gRPC methods served by grpc.aio, for comparison
 
 Modules are imported on first use, because an embedded member needs few of them.

@@ -65,9 +65,9 @@ def build_listener(
     methods: Methods | None = None,
 ) -> ClientListener:
     """Builds a listener for clients, which has no socket yet. It serves `methods`, by default those of the services."""
+    from kvcluster.server.http.origin_check import OriginPolicy, host_names
     from kvcluster.server.keepalive import build_keepalive_policy
     from kvcluster.server.listener import ClientListener
-    from kvcluster.server.origin_check import OriginPolicy, host_names
 
     return ClientListener(
         driver,

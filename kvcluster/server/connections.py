@@ -30,8 +30,8 @@ from time import perf_counter
 from typing import cast
 
 from kvcluster.server.driver import Driver, log_bug
-from kvcluster.server.http2_exchange import Http2Requests
-from kvcluster.server.http_server import HttpServer
+from kvcluster.server.http.http2_exchange import Http2Requests
+from kvcluster.server.http.http_server import HttpServer
 from kvcluster.server.keepalive import Keepalive, KeepaliveAction, KeepalivePolicy, RunningClock
 from kvcluster.support.process.free_memory import MemoryTrimmer
 from kvcluster.support.security.tls import extract_common_name

@@ -20,7 +20,7 @@ from kvcluster.errors import ConfigError, CorruptLogError, CorruptSnapshotError
 from kvcluster.member import MemberConfig, MemberRecord, check_snapshot_format
 from kvcluster.peer.identity import Identity, identity_from_json, identity_to_json
 from kvcluster.server.assembly import common_fields
-from kvcluster.support.process.own_dir import find_data_dir_warning, read_own_file
+from kvcluster.support.files.own_dir import find_data_dir_warning, read_own_file
 from kvcluster.support.shell import format_command
 from kvcluster.wal import LOCK_FILE, DirFiles, DiskStorage, peek_snapshot
 

@@ -16,7 +16,7 @@ from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError, TooMa
 from kvcluster.member import Member
 from kvcluster.server.disk_policy import DiskPolicy
 from kvcluster.server.disk_writer import DiskWriter
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)

@@ -39,9 +39,9 @@ from kvcluster.raft import LogStorage, MemoryStorage, Message, MessageType, Read
 from kvcluster.server.event_log import EventLog
 from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.server.start_gate import StartGate
-from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.process.free_memory import MemoryTrimmer
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.unpatched import monotonic
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ import grpc
 from kvcluster.server.driver import Driver
 from kvcluster.server.keepalive import MAX_STRIKES, KeepalivePolicy
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.wire import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler, codes
 
 _STATUS = {code.value[0]: code for code in grpc.StatusCode}

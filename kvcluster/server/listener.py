@@ -22,12 +22,13 @@ from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
 from kvcluster.server.connections import SNIFF_S, ClientPort, ClientProtocol
 from kvcluster.server.driver import Driver
-from kvcluster.server.http_server import HttpServer
+from kvcluster.server.http.http_server import HttpServer
+from kvcluster.server.http.origin_check import OriginPolicy
 from kvcluster.server.keepalive import KeepalivePolicy
-from kvcluster.server.origin_check import OriginPolicy
-from kvcluster.support.process.forks import keep_from_forks
-from kvcluster.support.process.host_sockets import MAX_SOCKET_PATH_BYTES, fits_socket
-from kvcluster.support.process.listening import (
+from kvcluster.support.security.tls import ReloadingTls
+from kvcluster.support.sockets.forks import keep_from_forks
+from kvcluster.support.sockets.host_sockets import MAX_SOCKET_PATH_BYTES, fits_socket
+from kvcluster.support.sockets.listening import (
     BACKLOG,
     HAS_UNIX_SOCKETS,
     Acceptor,
@@ -39,8 +40,7 @@ from kvcluster.support.process.listening import (
     serve_tcp,
     start_server,
 )
-from kvcluster.support.process.paced_tls import PacedTls
-from kvcluster.support.security.tls import ReloadingTls
+from kvcluster.support.sockets.paced_tls import PacedTls
 from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake, WireLimits
 
 TURN_REQUESTS = 1000

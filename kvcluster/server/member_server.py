@@ -39,9 +39,9 @@ from kvcluster.server.keepalive import build_keepalive_policy
 from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
 from kvcluster.server.peer_monitor import PeerMonitor
 from kvcluster.server.transitions import dismiss_waiters, hold_clients_until_ready
-from kvcluster.support.process.listening import is_unix_socket
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.security.tls import ReloadingTls, build_peer_client_context
+from kvcluster.support.sockets.listening import is_unix_socket
 
 if TYPE_CHECKING:
     from kvcluster.embedded import EmbeddedClient

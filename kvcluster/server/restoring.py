@@ -18,8 +18,8 @@ from kvcluster.raft import ConfState, HardState, Snapshot
 from kvcluster.server.assembly import draw_id
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.member_server import build_member_config
-from kvcluster.support.process.own_dir import check_not_link, make_data_dir
-from kvcluster.support.process.private_dir import hide_from_pods
+from kvcluster.support.files.own_dir import check_not_link, make_data_dir
+from kvcluster.support.files.private_dir import hide_from_pods
 from kvcluster.wal import find_snapshot
 
 HASH_BYTES = 32

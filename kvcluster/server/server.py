@@ -22,9 +22,9 @@ from kvcluster.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import StoppedError
 from kvcluster.server.member_server import MemberServer
+from kvcluster.support.concurrency.lifecycle import STOP_TIMEOUT_S, Lifecycle
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.argument_types import check_fields, checked
-from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
-from kvcluster.support.process.tasks import Tasks
 
 log = logging.getLogger(__name__)
 

@@ -1,6 +1,9 @@
 """Utilities that the store and the control plane share. This package imports nothing else of the project.
 
-process/        child processes, threads, sockets, private files and memory
+process/        child processes, daemons and workers; the memory of this process
+concurrency/    the owners of tasks, event loops in threads, and the start and stop of clusters
+sockets/        outgoing connections and listeners
+files/          private files, directories and file locks
 timing/         injectable clocks, backoff and latency histograms
 configuration/  command-line flags, and checks of arguments
 security/       certificates, TLS and mTLS

@@ -26,8 +26,8 @@ from pathlib import Path
 from stat import S_ISREG
 from typing import Any, NamedTuple
 
-from kvcluster.support.process.private_dir import hide_from_pods
-from kvcluster.support.process.user_files import read_file, read_text_file
+from kvcluster.support.files.private_dir import hide_from_pods
+from kvcluster.support.files.user_files import read_file, read_text_file
 from kvcluster.support.security.trust import build_client_context, load_certificate
 
 PLUGIN_TIMEOUT_S = 60.0

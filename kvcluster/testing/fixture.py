@@ -11,7 +11,7 @@ import pytest
 
 import kvcluster
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.proxies import bypassing_proxy
+from kvcluster.support.sockets.proxies import bypassing_proxy
 from kvcluster.testing.reports import add_section
 from kvcluster.testing.unused_faults import check_faults_of
 

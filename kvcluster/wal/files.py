@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Protocol
 
 from kvcluster.errors import ConfigError
-from kvcluster.support.process.file_locks import acquire_lock_file
-from kvcluster.support.process.own_dir import make_data_dir, open_without_link
+from kvcluster.support.files.file_locks import acquire_lock_file
+from kvcluster.support.files.own_dir import make_data_dir, open_without_link
 
 if sys.platform == "darwin":
     import fcntl
@@ -108,7 +108,7 @@ class Files(Protocol):
 
 
 def _hide_from_pods(directory: Path) -> None:
-    from kvcluster.support.process.private_dir import hide_from_pods  # noqa: PLC0415 - members start faster without it
+    from kvcluster.support.files.private_dir import hide_from_pods  # noqa: PLC0415 - members start faster without it
 
     hide_from_pods(directory)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kvcluster.errors import CorruptLogError
 from kvcluster.raft import Snapshot, chunks_of, decode_snapshot, decode_snapshot_header, encode_snapshot_header
-from kvcluster.support.process.own_dir import open_without_link
+from kvcluster.support.files.own_dir import open_without_link
 from kvcluster.wal.files import Files
 
 CHECKSUM_BYTES = 4

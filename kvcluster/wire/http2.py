@@ -54,7 +54,7 @@ Most requests fit into it, and need no further round trip. It is not much more t
 HEADER_BLOCK_CHECKS: Final = 30
 """A connection is closed if a header block stays incomplete for this many calls of `check_header_block`.
 
-With a check each second, it equals the timeout for the headers of HTTP/1.1 (server/http_server.py).
+With a check each second, it equals the timeout for the headers of HTTP/1.1 (server/http/http_server.py).
 """
 
 HEADER_BYTES_PER_FRAME: Final = 512

@@ -3,7 +3,7 @@
 Normally, clients send without asking. When a connection or the server holds too many bytes of unfinished requests, each further
 request needs a *grant*: room for its whole size. A request with a grant can always be completed, so requests that are sent
 interleaved cannot wait for each other. A request without a grant waits, because its client gets no flow-control window
-(unfinished.py), or because its socket is not read (server/metering.py).
+(unfinished.py), or because its socket is not read (server/http/metering.py).
 
     a connection's first grant     needs room below the server's limit
     its further grants             need room below half of that limit, and below the limit of the connection
@@ -35,7 +35,7 @@ pause. With more, the large requests of other clients would wait for longer.
 SILENT_CHECKS: Final = 30
 """A connection loses its grants if it has sent nothing for them in this many checks, and any request waits for the room.
 
-With a check each second, it equals the gateway's timeout for a body (server/http_server.py).
+With a check each second, it equals the gateway's timeout for a body (server/http/http_server.py).
 """
 
 

@@ -18,7 +18,7 @@ import pytest
 import apiserver
 import kvcluster
 from apiserver.testing.access import thread_of
-from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from tests.helpers.class_pairs import PAIRS
 from tests.helpers.signatures import find_differences, list_methods, list_public_names
 from tests.helpers.waiting import WAIT_S

@@ -1,4 +1,4 @@
-"""Only kvcluster.support.process.dialing opens TCP connections, so that all of them have TCP keepalive."""
+"""Only kvcluster.support.sockets.dialing opens TCP connections, so that all of them have TCP keepalive."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ REQUIRED_KEYWORDS = {
 """The functions that dial, each with the argument that makes it use the caller's socket instead, if it has one."""
 MAY_DIAL = re.compile("|".join(REQUIRED_KEYWORDS))
 EXEMPT = {
-    "kvcluster/support/process/dialing.py",
-    "kvcluster/support/process/local_socket.py",  # Unix sockets, or their substitute on this host
+    "kvcluster/support/sockets/dialing.py",
+    "kvcluster/support/sockets/local_socket.py",  # Unix sockets, or their substitute on this host
     "apiserver/protocols/kubelet_socket.py",  # a blocking probe that closes its connection at once
 }
 
@@ -53,7 +53,7 @@ def test_no_other_module_dials():
         name, source = path.relative_to(ROOT).as_posix(), path.read_text()
         if name not in EXEMPT and MAY_DIAL.search(source):
             dials += [f"{name}:{line}" for line in find_dials(source)]
-    assert not dials, "use kvcluster.support.process.dialing"
+    assert not dials, "use kvcluster.support.sockets.dialing"
 
 
 @pytest.mark.parametrize(

@@ -133,7 +133,7 @@ def test(etcd):
 def test_the_fixture_etcd_and_its_health_check_load_no_large_package(tmp_path: Path):
     (tmp_path / "test_user.py").write_text(USE_THE_FIXTURE_ETCD)
     found = set(subprocess.check_output([*RUN_PYTEST, "-s", "test_user.py"], cwd=tmp_path, text=True).split())
-    assert "kvcluster.server.health" in found
+    assert "kvcluster.server.http.health" in found
     assert not RARELY_NEEDED & found
 
 

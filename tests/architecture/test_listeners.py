@@ -22,4 +22,4 @@ def test_every_listener_sets_its_backlog():
         and CREATES_SERVER.fullmatch(f".{call.func.attr}")
         and "backlog" not in [keyword.arg for keyword in call.keywords]
     ]
-    assert not without, "pass backlog=BACKLOG, or use serve_tcp (kvcluster.support.process.listening)"
+    assert not without, "pass backlog=BACKLOG, or use serve_tcp (kvcluster.support.sockets.listening)"

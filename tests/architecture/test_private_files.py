@@ -1,4 +1,4 @@
-"""Files with secrets are written only by kvcluster/support/process/private_dir.py, which lets nobody else read them, nor pods."""
+"""Files with secrets are written only by kvcluster/support/files/private_dir.py, which lets nobody else read them, nor pods."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ OTHERS = {
     "kvcluster/support/process/child.py open_log": "the logs of processes: created with mode 0600",
     "kvcluster/support/process/child.py Child.__init__": "nothing: it is a pipe",
     "kvcluster/support/process/daemon.py start_daemon": "the PID of a daemon: created with mode 0600",
-    "kvcluster/support/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
-    "kvcluster/support/process/private_dir.py _record": "paths, which it appends to a file with mode 0600",
-    "kvcluster/support/process/private_dir.py open_private_file": "what all others use",
-    "kvcluster/support/process/reserved_files.py reserving_file": "nothing: the file stays empty",
+    "kvcluster/support/files/file_locks.py acquire_lock_file": "nothing: the file stays empty",
+    "kvcluster/support/files/private_dir.py _record": "paths, which it appends to a file with mode 0600",
+    "kvcluster/support/files/private_dir.py open_private_file": "what all others use",
+    "kvcluster/support/files/reserved_files.py reserving_file": "nothing: the file stays empty",
 }
 """The functions and packages that create files without `open_private_file`, and what these files contain."""
 

@@ -1,4 +1,4 @@
-"""Each rule about processes and directories has one function in kvcluster/support/process. These tests find other ways."""
+"""Each rule about processes and directories has one function in kvcluster/support. These tests find other ways."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PROCESS = "kvcluster/support/process/"
+FILES = "kvcluster/support/files/"
 
 
 @cache
@@ -59,7 +60,7 @@ def test_one_module_identifies_and_measures_processes():
 
 
 OTHER_DIRECTORIES = {
-    PROCESS + "private_dir.py": "it checks the parent of all temporary directories",
+    FILES + "private_dir.py": "it checks the parent of all temporary directories",
     "apiserver/cli/kind/commands.py": "the user names it, and `export logs` only replaces files in it",
     "apiserver/cli/kind/kubeconfig.py": "the parent of a file that the user names",
     "apiserver/cli/kind/server.py": "the host paths of extraMounts, which hold the user's own files",
@@ -76,4 +77,4 @@ OTHER_DIRECTORIES = {
 
 
 def test_each_directory_for_scripts_or_state_gets_the_owner_check():
-    assert find(r"\b(mkdir|makedirs)\(", outside=(PROCESS + "own_dir.py", *OTHER_DIRECTORIES)) == []
+    assert find(r"\b(mkdir|makedirs)\(", outside=(FILES + "own_dir.py", *OTHER_DIRECTORIES)) == []

@@ -86,7 +86,10 @@ IMPURE_MODULES = {
     "apiserver.testing.operator.observer",
     "apiserver.testing.operator.pod",
     "apiserver.testing.operator.supervisor",
+    "kvcluster.support.concurrency",
+    "kvcluster.support.files",
     "kvcluster.support.process",
+    "kvcluster.support.sockets",
     "kvcluster.support.timing",
 }
 """What a deciding module must not import. Each name includes its submodules."""

@@ -26,7 +26,7 @@ from apiserver.server.assembly.repair import RepairLoop
 from apiserver.server.configuration.custom_resources import CrdController
 from apiserver.server.configuration.watches import ConfigurationWatch
 from kvcluster import AsyncCluster, Cluster, Lock, Server, ServerConfig, Session, connect
-from kvcluster.support.process import tasks
+from kvcluster.support.concurrency import tasks
 from kvcluster.support.timing.timers import LoopClock
 from tests.helpers.ports import free_ports
 from tests.helpers.repetitions import integration_after

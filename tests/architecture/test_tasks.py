@@ -1,4 +1,4 @@
-"""Only kvcluster/support/process starts tasks by itself. All other code uses an owner from its module `tasks`."""
+"""Only the owners of tasks start tasks. All other code uses an owner from kvcluster/support/concurrency/tasks.py."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 SPAWNS = ("create_task", "ensure_future", "TaskGroup")
 MAY_SPAWN = re.compile("|".join([*SPAWNS, r"Task\(", "gather"]))
+OWNERS = ("kvcluster/support/concurrency/", "kvcluster/support/sockets/listening.py")
+"""The modules that implement an owner. A listener owns the tasks that set up its accepted connections."""
 HOT_PATHS: dict[str, str] = {}
 """The modules in which an owner would cost too much, each with its measurement."""
 
@@ -36,7 +38,7 @@ def test_every_task_has_an_owner():
     spawns = []
     for path in (*(ROOT / "kvcluster").rglob("*.py"), *(ROOT / "apiserver").rglob("*.py")):
         name, source = path.relative_to(ROOT).as_posix(), path.read_text()
-        if not name.startswith("kvcluster/support/process/") and name not in HOT_PATHS and MAY_SPAWN.search(source):
+        if not name.startswith(OWNERS) and name not in HOT_PATHS and MAY_SPAWN.search(source):
             spawns += [f"{name}:{line}" for line in find_spawns(source)]
     assert not spawns, "use a Nursery or a Tasks:\n" + "\n".join(spawns)
 

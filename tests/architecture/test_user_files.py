@@ -1,4 +1,4 @@
-"""Files that users name are read only by kvcluster/support/process/user_files.py, which does not wait for named pipes."""
+"""Files that users name are read only by kvcluster/support/files/user_files.py, which does not wait for named pipes."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ READS = re.compile(r"\.read_(bytes|text)\(|tarfile\.open\(file\)")
 OWN = (
     "apiserver/cli/clusters.py", "apiserver/cli/detached.py", "apiserver/cluster/processes.py", "apiserver/nodes/",
     "apiserver/objects/", "apiserver/server/auth/bootstrap_policy.py", "apiserver/dashboard/handlers.py", "kvcluster/cluster/",
-    "kvcluster/wal/", "kvcluster/bench/cpu_quota.py", "kvcluster/bench/usage.py", "kvcluster/pb/", "kvcluster/peer/proxy.py",
-    "kvcluster/server/data_dir.py", "apiserver/real_nodes/",
+    "kvcluster/wal/", "kvcluster/bench/host/cpu_quota.py", "kvcluster/bench/host/usage.py", "kvcluster/pb/",
+    "kvcluster/peer/proxy.py", "kvcluster/server/data_dir.py", "apiserver/real_nodes/",
     "apiserver/testing/operator/pod/process.py", "apiserver/testing/operator/supervisor.py", "apiserver/cli/paused_server.py",
 )  # fmt: skip
 """Modules that read files of the packages, of the system, and those that this project has written."""
@@ -24,4 +24,4 @@ def test_only_one_module_reads_files_of_users():
         for path in sorted((ROOT / top).rglob("*.py"))
         if READS.search(path.read_text())
     ]
-    assert not [path for path in found if not path.startswith(OWN)], "use kvcluster.support.process.user_files"
+    assert not [path for path in found if not path.startswith(OWN)], "use kvcluster.support.files.user_files"

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from kvcluster.support.process.listening import raise_open_files_limit
+from kvcluster.support.sockets.listening import raise_open_files_limit
 from tests.connections.plan import draw_lasting_plan, draw_plan
 from tests.connections.run import run_and_report
 from tests.helpers.processes import find_binary

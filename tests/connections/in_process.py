@@ -26,7 +26,7 @@ from kvcluster.cli.serving import build_config
 from kvcluster.client import TlsConfig
 from kvcluster.server.disk_writer import DiskWriter
 from kvcluster.server.member_server import MemberServer
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from tests.connections.plan import Component
 from tests.connections.rounds import Kill
 from tests.histories.in_process import LoopTimeClock

@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from enum import StrEnum
 
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.concurrency.tasks import Tasks, cancel_tasks
 from tests.helpers.ports import free_ports
 
 CHUNK_BYTES = 4096

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from kvcluster.client import TlsConfig
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from tests.connections.plan import Component, Disturb
 from tests.connections.relay import Injection, Relay
 from tests.histories.faults import wait_until

@@ -30,7 +30,7 @@ from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.errors import StatusError
 from apiserver.objects.api import CRON_JOBS, JOBS
 from apiserver.objects.meta import format_time
-from apiserver.objects.meta.times import parse_duration
+from apiserver.objects.meta.values.times import parse_duration
 from tests.decisions.player import Player
 from tests.decisions.time_zones import record_zones
 

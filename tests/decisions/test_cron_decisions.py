@@ -13,7 +13,7 @@ from apiserver.client import Object
 from apiserver.controllers.job.cron_timing import NeverFiresError, find_missed, next_time_s
 from apiserver.objects.api import CRON_JOBS
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
+from apiserver.objects.meta.values.cron import CronError, Schedule, parse_schedule
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.decisions.cron_cases import RECORDED, build_cron_job, observe, stage

@@ -148,7 +148,7 @@ kube = stack.enter_context(apiserver.LocalCluster(nodes=0))
 """,
     "kvcluster.support.faults.rules": CLUSTER,
     "kvcluster.mvcc.chunks": "chunks = [bytes(60), bytes(40)]",
-    "kvcluster.support.process.loop_thread": "from kvcluster import AsyncCluster\ncluster = AsyncCluster(members=1)",
+    "kvcluster.support.concurrency.loop_thread": "from kvcluster import AsyncCluster\ncluster = AsyncCluster(members=1)",
     "kvcluster.support.timing.virtual_clock": "def evict(): ...",
     "kvcluster.watch": """
 from unittest.mock import Mock

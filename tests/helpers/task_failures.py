@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
-from kvcluster.support.process.tasks import MAX_FAILURES
+from kvcluster.support.concurrency.tasks import MAX_FAILURES
 from tests.helpers.waiting import WAIT_S
 
 POLL_S = 0.01
-PLUMBING = ("kvcluster.support.process.tasks:", "kvcluster.support.timing.", "asyncio.")
+PLUMBING = ("kvcluster.support.concurrency.tasks:", "kvcluster.support.timing.", "asyncio.")
 Task = asyncio.Task[Any]
 
 
@@ -105,7 +105,7 @@ def plant_lasting_bug(monkeypatch: pytest.MonkeyPatch, owner: object, name: str)
         return await original(*arguments, **options)
 
     monkeypatch.setattr(owner, name, fail)
-    monkeypatch.setattr("kvcluster.support.process.tasks.INITIAL_BACKOFF_S", 0.0)
+    monkeypatch.setattr("kvcluster.support.concurrency.tasks.INITIAL_BACKOFF_S", 0.0)
     return has_outlasted
 
 

@@ -19,7 +19,7 @@ from apiserver.controllers import ControllerManager
 from apiserver.server import ApiServer, connect_to_store
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
 from kvcluster import AsyncCluster
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.support.timing.holds import Holds
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.histories.faults import ControlPlane

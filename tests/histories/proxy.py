@@ -18,7 +18,7 @@ from functools import partial
 from random import Random
 from urllib.parse import urlsplit
 
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.concurrency.tasks import Tasks, cancel_tasks
 
 CHUNK_BYTES = 64 * 1024
 MAX_LATENCY_S = 0.002

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from kvcluster.support.process.dialing import dial_protocol, dial_socket, dial_streams, new_tcp_socket
+from kvcluster.support.sockets.dialing import dial_protocol, dial_socket, dial_streams, new_tcp_socket
 
 
 @pytest.fixture

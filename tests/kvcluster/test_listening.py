@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 import pytest
 import uvloop
 
-from kvcluster.support.process.listening import Acceptor, close_servers, listen_tcp, serve_tcp
+from kvcluster.support.sockets.listening import Acceptor, close_servers, listen_tcp, serve_tcp
 from tests.helpers.waiting import WAIT_S
 
 CLIENTS = 100
@@ -109,7 +109,7 @@ async def test_an_acceptor_survives_a_lack_of_files_and_closes_unfinished_connec
 
     accept = socket.socket.accept
     monkeypatch.setattr(socket.socket, "accept", fail_once)
-    monkeypatch.setattr("kvcluster.support.process.listening.ACCEPT_BACKOFF_S", 0)
+    monkeypatch.setattr("kvcluster.support.sockets.listening.ACCEPT_BACKOFF_S", 0)
     listening = listen_tcp("127.0.0.1", 0)
     reader, writer = await asyncio.open_connection(*listening.getsockname())
     with closing(writer), closing(Acceptor(listening, wait_for_client)) as acceptor:

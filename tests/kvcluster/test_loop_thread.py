@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.concurrency.loop_thread import LoopThread
 
 
 class InterruptedLoop(asyncio.SelectorEventLoop):

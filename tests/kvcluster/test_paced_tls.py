@@ -15,9 +15,9 @@ from unittest.mock import Mock
 import pytest
 import uvloop
 
-from kvcluster.support.process import paced_tls
-from kvcluster.support.process.listening import listen_tcp, serve_tcp
 from kvcluster.support.security.pki import make_self_signed, write_pair
+from kvcluster.support.sockets import paced_tls
+from kvcluster.support.sockets.listening import listen_tcp, serve_tcp
 from tests.helpers.waiting import WAIT_S
 
 MIB = 1 << 20

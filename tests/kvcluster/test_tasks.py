@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.support.process.tasks import MAX_FAILURES, Nursery, StrayCancellationError, Tasks, finish_all, race
+from kvcluster.support.concurrency.tasks import MAX_FAILURES, Nursery, StrayCancellationError, Tasks, finish_all, race
 
 pytestmark = pytest.mark.logs_errors("planted")
 

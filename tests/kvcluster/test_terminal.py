@@ -8,7 +8,7 @@ import os
 import pytest
 from rich.text import Text
 
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.terminal import new_console, sanitize
 
 

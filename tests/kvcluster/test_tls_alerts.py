@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from kvcluster.support.configuration.tls_files import TlsFiles
-from kvcluster.support.process.listening import close_servers, listen_tcp, serve_tcp
 from kvcluster.support.security.pki import make_self_signed, write_pair
 from kvcluster.support.security.tls import build_server_context
+from kvcluster.support.sockets.listening import close_servers, listen_tcp, serve_tcp
 from tests.helpers.waiting import WAIT_S
 
 ALERT_RECORD = 21

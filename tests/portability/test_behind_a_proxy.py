@@ -13,7 +13,7 @@ from urllib.request import build_opener
 import pytest
 
 from apiserver import LocalCluster
-from kvcluster.support.process.proxies import build_no_proxy, bypassing_proxy
+from kvcluster.support.sockets.proxies import build_no_proxy, bypassing_proxy
 from tests.helpers.waiting import WAIT_S
 
 PROXY = {"http_proxy": "http://127.0.0.1:9", "https_proxy": "http://127.0.0.1:9"}

@@ -15,7 +15,7 @@ from apiserver.cluster.store_access import StoreAccess
 from apiserver.protocols.forwarding import open_port
 from kvcluster import AsyncCluster
 from kvcluster.cluster.in_process import members
-from kvcluster.support.process.listening import listen_tcp
+from kvcluster.support.sockets.listening import listen_tcp
 from tests.helpers.ports import free_ports
 
 HOST = "127.0.0.1"

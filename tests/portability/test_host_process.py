@@ -18,7 +18,7 @@ from apiserver import LocalCluster
 from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.test_api import serve_test_api
 from kvcluster import Cluster
-from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.timing import unpatched
 from tests.helpers.waiting import WAIT_S
 
@@ -38,7 +38,8 @@ assert not kubeconfig.exists()
 
 CHILD_IS_HELD = """
 import os
-from kvcluster.support.process import forks, listening
+from kvcluster.support.sockets import forks
+from kvcluster.support.sockets import listening
 forks.CHILD_TIMEOUT_S = 1
 reading, writing = os.pipe()
 def hold():

@@ -17,7 +17,7 @@ from urllib.request import urlopen
 import pytest
 
 from kvcluster.client.sync import connect
-from kvcluster.support.process import local_socket
+from kvcluster.support.sockets import local_socket
 from tests.helpers.ports import free_ports
 from tests.helpers.processes import RUN_PYTEST, run_process
 from tests.helpers.waiting import WAIT_S

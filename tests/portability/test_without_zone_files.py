@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.objects.meta.time_zones import find_zone
+from apiserver.objects.meta.values.time_zones import find_zone
 
 
 def test_the_zones_are_a_dependency():

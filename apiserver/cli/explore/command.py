@@ -24,7 +24,7 @@ from apiserver.features import KubernetesVersion
 from apiserver.testing.local import LocalCluster
 from kvcluster.cli.running import UsageError
 from kvcluster.support.configuration.settings import parse_duration, split_list
-from kvcluster.support.process.listening import raise_open_files_limit
+from kvcluster.support.sockets.listening import raise_open_files_limit
 from kvcluster.support.terminal import echo, log_to_terminal
 
 

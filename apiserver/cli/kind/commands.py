@@ -29,11 +29,11 @@ from apiserver.cli.kind.launcher import Launcher
 from apiserver.cli.kind.state import ClusterInfo, Clusters, Order
 from kvcluster.support.configuration.settings import parse_duration
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.files.own_dir import read_own_file
+from kvcluster.support.files.private_dir import PrivateDir, write_private_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.process.fast_exit import INTERRUPTED
 from kvcluster.support.process.interpreter import python_command
-from kvcluster.support.process.own_dir import read_own_file
-from kvcluster.support.process.private_dir import PrivateDir, write_private_file
-from kvcluster.support.process.user_files import read_file
 from kvcluster.support.shell import format_command
 from kvcluster.support.terminal import echo
 

@@ -22,9 +22,9 @@ from typing import Any
 import yaml
 
 from apiserver.cli.kind.config import KindError
-from kvcluster.support.process.private_dir import open_private_file
-from kvcluster.support.process.user_dirs import find_home
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.private_dir import open_private_file
+from kvcluster.support.files.user_dirs import find_home
+from kvcluster.support.files.user_files import read_file
 
 SECTIONS = ("clusters", "contexts", "users")
 MARKER = "kvcluster"

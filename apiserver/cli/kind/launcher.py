@@ -13,8 +13,8 @@ import socket
 import sys
 from contextlib import suppress
 
+from kvcluster.support.files.file_locks import keep_lock
 from kvcluster.support.process.child import Child
-from kvcluster.support.process.file_locks import keep_lock
 from kvcluster.support.process.interpreter import python_command
 
 FIRST_FREE_DESCRIPTOR = 3

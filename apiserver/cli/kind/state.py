@@ -17,8 +17,8 @@ from apiserver.cli.background import LOG_NAME, STOP_S, abandon_process, detach_p
 from apiserver.cli.kind.config import ClusterConfig, KindError, check_name
 from apiserver.cli.kind.launcher import Launcher
 from kvcluster.cluster.processes.state import AlreadyRunningError, NoClusterError, StateDir, terminate_cluster
+from kvcluster.support.files.own_dir import read_own_file
 from kvcluster.support.process.child import read_log
-from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.support.terminal import echo
 
 PREFIX = "kind-"

@@ -25,7 +25,7 @@ from apiserver.server import ApiServer
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.http import Request, Response, is_builtin_component, parse_bool
 from apiserver.server.storage import Page
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 MAX_DELETED = 100

@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol, cast
 from apiserver.client import Object
 from apiserver.objects import api
 from apiserver.objects.meta import deep_copy
-from kvcluster.support.process.user_code import is_own_object
+from kvcluster.support.concurrency.user_code import is_own_object
 
 
 class Instance(NamedTuple):

@@ -42,7 +42,7 @@ from apiserver.features.delays import REALISTIC
 from apiserver.objects import api
 from apiserver.objects.meta import deep_copy, format_time
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
-from kvcluster.support.process.tasks import finish_all
+from kvcluster.support.concurrency.tasks import finish_all
 
 MANAGER = "kubernetes.io/job-controller"
 RECHECK_S = 1.0

@@ -30,7 +30,7 @@ from apiserver.controllers.workload.pod_control import is_namespace_terminating
 from apiserver.errors import StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
-from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
+from apiserver.objects.meta.values.cron import CronError, Schedule, parse_schedule
 
 SCHEDULED_AT = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 RESYNC_S = 12 * 3600.0

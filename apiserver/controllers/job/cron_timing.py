@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from apiserver.objects import api
 from apiserver.objects.meta import parse_time
-from apiserver.objects.meta.cron import CronError, Schedule
+from apiserver.objects.meta.values.cron import CronError, Schedule
 
 MANY_MISSED = 100
 """As upstream, more missed times than this cause a warning Event."""

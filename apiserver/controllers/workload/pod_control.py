@@ -18,7 +18,7 @@ from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import deep_copy
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.clock import Clock
 
 EXPIRY_S = 300.0

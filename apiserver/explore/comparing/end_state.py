@@ -31,8 +31,8 @@ from apiserver.explore.tolerances import EVENTS_AND_LEASES, Tolerances
 from apiserver.objects.kinds.resource import Resource
 from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
 from kvcluster.client import Event, Watcher
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import KvClusterError
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.times import TIME, is_near, parse_time
 from apiserver.explore.differences import POD, ObjectName
 from apiserver.objects.meta import NAME_ALPHABET
-from apiserver.objects.meta.names import MAX_GENERATED_BASE, RANDOM_CHARS
+from apiserver.objects.meta.values.names import MAX_GENERATED_BASE, RANDOM_CHARS
 
 HASH_LABELS = frozenset(["pod-template-hash", "controller-revision-hash", "controller.kubernetes.io/hash"])
 """The labels with the hash of a pod template. The templates are compared, so their hashes need not be."""

@@ -20,7 +20,7 @@ from apiserver.explore.running.experiment import Recording, Symptoms
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.verdicts import mark_not_checked, summarize, tolerate
 from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, UNCONFIRMED
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 
 CONTROLS = 3
 """The controls for each checkpoint at which a run fails. If that run has waited for a timer, so does one control.

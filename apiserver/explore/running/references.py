@@ -15,7 +15,7 @@ from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.running.verdicts import describe_recording
 from apiserver.testing.operator.permissions import list_missing_rules
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 
 REFERENCES = 3
 """The number of runs that define what is right.

@@ -30,7 +30,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_time
 from apiserver.server.interception import Stored, WatchCache, encode_value, parse_selection
 from kvcluster.bench import STOPPED_BY_USER, LoadError, PlanError
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 
 if TYPE_CHECKING:
     from apiserver.testing.access import LocalBackend

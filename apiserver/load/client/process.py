@@ -22,8 +22,8 @@ from apiserver.testing.operator.redaction import read_hidden_values, redact
 from apiserver.testing.operator.samples import ProcessUsage
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.bench import STOPPED_BY_USER, Incident, LoadError, Pacer, Plan, read_waited_s
-from kvcluster.support.process.failed_checks import FailedChecks
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.failed_checks import FailedChecks
+from kvcluster.support.concurrency.tasks import Tasks
 
 if TYPE_CHECKING:
     from apiserver.testing.access import LocalBackend

@@ -5,7 +5,7 @@
 
 That the server has sent an event says little: the buffers of a connection can hold thousands of events. So a watch notes
 at which byte of its connection each batch of events ends, and asks the kernel how many bytes the client has read
-(kvcluster/support/process/socket_probe.py). What the client does after it has read an event cannot be seen here.
+(kvcluster/support/sockets/socket_probe.py). What the client does after it has read an event cannot be seen here.
 
 A watch that has ended keeps its place until the client opens another one. A client that never does so falls behind.
 """
@@ -35,7 +35,7 @@ from apiserver.server.interception import (
     parse_selection,
 )
 from apiserver.testing.operator.supervisor import Supervisor
-from kvcluster.support.process.socket_probe import SocketProbe
+from kvcluster.support.sockets.socket_probe import SocketProbe
 
 TLS_RECORD_BYTES = 16 * 1024
 TLS_OVERHEAD_BYTES = 21

@@ -30,7 +30,7 @@ from apiserver.load.driver.requests import Collection
 from apiserver.load.driver.servers import Exchange, RequestError, Servers
 from kvcluster.bench import LoadError, Watchers
 from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Listed, Watcher, make_tasks
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 
 MAX_STARTING = 100
 """The most watchers of a worker that start at the same time, before the test. The others wait, and are not timed meanwhile.

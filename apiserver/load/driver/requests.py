@@ -20,7 +20,7 @@ from apiserver.load.driver.objects import RunObjects
 from apiserver.load.driver.servers import MAX_RETRIES, Query, RequestError, Servers
 from kvcluster.bench import LoadError, Readers, Writers
 from kvcluster.bench.driver import CREATE, UPDATE, DriverContext, Failure, Listed, ReadDone, WriteDone
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 OPEN_LOOP_CONNECTIONS = 64
 """The default pool of an open loop. It sustains 6,400 requests per second that take 10 ms each.

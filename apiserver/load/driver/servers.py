@@ -22,10 +22,10 @@ from apiserver.load.driver.failover import Failover, ServerState
 from apiserver.load.driver.http2 import NOT_PROCESSED, Http2Connection, Stream
 from kvcluster.bench import LoadError, Plan
 from kvcluster.bench.driver import DriverContext
+from kvcluster.support.files.user_files import read_file, read_text_file
 from kvcluster.support.kubeconfig import KubeconfigError, load_kubeconfig
-from kvcluster.support.process.dialing import dial_protocol
-from kvcluster.support.process.user_files import read_file, read_text_file
 from kvcluster.support.security.trust import build_client_context, load_ca_bundle
+from kvcluster.support.sockets.dialing import dial_protocol
 
 USER_AGENT = "kvcluster-load"
 """It is also the name of our field manager, which a server derives from it."""

@@ -22,7 +22,7 @@ from apiserver.client import Client, InformerFactory, TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import parse_time
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)

@@ -15,7 +15,7 @@ from apiserver.client import Client, ObjectT, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError
 from apiserver.nodes.reports.pod_conditions import build_status_patch, is_overwritten, is_reported, order_conditions
 from apiserver.objects import api
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.concurrency.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)

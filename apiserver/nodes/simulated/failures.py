@@ -16,7 +16,7 @@ from textwrap import indent
 from apiserver.client import key_of
 from apiserver.nodes.reports.assumptions import MAX_COMMAND_CHARACTERS
 from apiserver.objects import api
-from kvcluster.support.process.user_code import is_user_frame
+from kvcluster.support.concurrency.user_code import is_user_frame
 from kvcluster.support.terminal import sanitize, sanitize_line
 
 RecordFailure = Callable[[str], None]

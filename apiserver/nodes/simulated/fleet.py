@@ -59,10 +59,10 @@ from apiserver.nodes.simulated.pods.simulated_pod import RunContext
 from apiserver.objects import api
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import MAX_NEAREST
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing.skipping import Skipper
 from kvcluster.support.timing.steady_time import SteadyTime
 

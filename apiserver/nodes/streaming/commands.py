@@ -27,7 +27,7 @@ from apiserver.nodes.streaming.streams import Stream, run_while_reading
 from apiserver.objects import api
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
-from kvcluster.support.process.tasks import Nursery, race, run_all
+from kvcluster.support.concurrency.tasks import Nursery, race, run_all
 from kvcluster.support.timing import unpatched
 
 CHANNELS = ("stdin", "stdout", "stderr", "error", "resize")

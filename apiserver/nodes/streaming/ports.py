@@ -23,7 +23,7 @@ from apiserver.nodes.streaming.streams import Link, SocketLink, Stream, run_whil
 from apiserver.protocols.forwarding import write_and_drain
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_and_proxy, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 
 TUNNEL = "SPDY/3.1+portforward.k8s.io"
 SOCKET_PROTOCOLS = (TUNNEL, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "")

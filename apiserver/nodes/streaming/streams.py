@@ -13,8 +13,8 @@ from typing import Any, Protocol
 from apiserver.errors import ORDINARY_ERRORS
 from apiserver.protocols.spdy import SpdyError
 from apiserver.protocols.web_sockets import WebSocket
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Nursery, finish_all
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Nursery, finish_all
 
 log = logging.getLogger(__name__)
 

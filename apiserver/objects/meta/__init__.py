@@ -1,12 +1,11 @@
 """API machinery: functions that work on the objects of every kind. Upstream: k8s.io/apimachinery.
 
-objects, times, quantity, names, addresses, urls, selectors, causes, cron   field values and field errors
+objects, selectors, causes                                   fields by their path, selectors, and field errors
+values/                                                      names, quantities, times, schedules, addresses and URLs
 codec, documents, yaml_reader, yaml_writer, schema, typed    decode and encode JSON and YAML, and check the types of fields
 zero_values, spelling                                        Go's zero values, and semantic equality
 patches, strategic                                           apply the patches of PATCH requests
-managed_fields, field_set, shape, compare, apply_merge       server-side apply
-field_versions                                               field ownership across API versions
-overlay                                                      merges fields like server-side apply, but without owners
+apply/                                                       server-side apply, and the owners of fields
 table                                                        tables for `kubectl get`
 structural/                                                  structural schemas of CRDs
 cel/                                                         the Common Expression Language
@@ -16,19 +15,27 @@ deadlines, defaults_budget                                   the deadline of a w
 Only `decode_typed`, `decode_changed` and `set_field` change their arguments.
 """
 
-from apiserver.objects.meta.addresses import (
-    INVALID_CIDR,
-    INVALID_IP,
-    STRICT_ERRORS,
-    cidr_error,
-    cidr_warnings,
-    ip_error,
-    ip_warnings,
-    parse_cidr,
-    parse_legacy_cidr,
-    parse_legacy_ip,
+from apiserver.objects.meta.apply.apply_merge import check_typed, fits_shape
+from apiserver.objects.meta.apply.field_set import Node as FieldNode
+from apiserver.objects.meta.apply.field_set import difference, set_of_path
+from apiserver.objects.meta.apply.field_set import has as has_field
+from apiserver.objects.meta.apply.field_versions import FieldVersion, FindVersion
+from apiserver.objects.meta.apply.managed_fields import (
+    LAST_APPLIED,
+    Managed,
+    Owned,
+    WriteContext,
+    apply_configuration,
+    check_live,
+    create_entries,
+    decode_managed,
+    decode_stored_entries,
+    encode_managed,
+    equal_ignoring_times,
+    update_entries,
 )
-from apiserver.objects.meta.apply_merge import check_typed, fits_shape
+from apiserver.objects.meta.apply.overlay import overlay
+from apiserver.objects.meta.apply.shape import Shape, shape_of
 from apiserver.objects.meta.causes import (
     RATCHETED,
     at,
@@ -87,46 +94,8 @@ from apiserver.objects.meta.deadlines import (
 )
 from apiserver.objects.meta.defaults_budget import DefaultsBudget
 from apiserver.objects.meta.documents import Document, DuplicateKey
-from apiserver.objects.meta.field_set import Node as FieldNode
-from apiserver.objects.meta.field_set import difference, set_of_path
-from apiserver.objects.meta.field_set import has as has_field
-from apiserver.objects.meta.field_versions import FieldVersion, FindVersion
 from apiserver.objects.meta.generated import load_table
 from apiserver.objects.meta.lines import split_lines
-from apiserver.objects.meta.managed_fields import (
-    LAST_APPLIED,
-    Managed,
-    Owned,
-    WriteContext,
-    apply_configuration,
-    check_live,
-    create_entries,
-    decode_managed,
-    decode_stored_entries,
-    encode_managed,
-    equal_ignoring_times,
-    update_entries,
-)
-from apiserver.objects.meta.names import (
-    MAX_ANNOTATIONS_BYTES,
-    MAX_GENERATED_BASE,
-    MAX_LABEL,
-    MAX_SUBDOMAIN,
-    NAME_ALPHABET,
-    SEMVER,
-    check_config_key,
-    check_dns1035_label,
-    check_dns1123_label,
-    check_dns1123_subdomain,
-    check_dns_search,
-    check_env_name,
-    check_label_value,
-    check_long_name,
-    check_path_segment,
-    check_port_name,
-    check_qualified_name,
-    generate_name,
-)
 from apiserver.objects.meta.objects import (
     AnyObject,
     Object,
@@ -150,17 +119,7 @@ from apiserver.objects.meta.offloading import (
     offload_if_slow,
     yaml_weight,
 )
-from apiserver.objects.meta.overlay import overlay
 from apiserver.objects.meta.patches import json_patch, merge_patch
-from apiserver.objects.meta.quantity import (
-    canonical_quantity,
-    format_quantity,
-    int_value,
-    milli_value,
-    parse_quantity,
-    quantity_format,
-    sum_quantities,
-)
 from apiserver.objects.meta.result_cache import ResultCache, SizedCache
 from apiserver.objects.meta.schema import Field, Type, Types
 from apiserver.objects.meta.selectors import (
@@ -177,7 +136,6 @@ from apiserver.objects.meta.selectors import (
     parse_label_selector,
     serialize_label_selector,
 )
-from apiserver.objects.meta.shape import Shape, shape_of
 from apiserver.objects.meta.spelling import spelled_like
 from apiserver.objects.meta.strategic import strategic_merge
 from apiserver.objects.meta.table import (
@@ -190,7 +148,49 @@ from apiserver.objects.meta.table import (
     partial_object,
     partial_object_list,
 )
-from apiserver.objects.meta.times import (
+from apiserver.objects.meta.typed import ZERO_TIMES, DecodeError, decode_changed, decode_typed, wrap_integers
+from apiserver.objects.meta.values.addresses import (
+    INVALID_CIDR,
+    INVALID_IP,
+    STRICT_ERRORS,
+    cidr_error,
+    cidr_warnings,
+    ip_error,
+    ip_warnings,
+    parse_cidr,
+    parse_legacy_cidr,
+    parse_legacy_ip,
+)
+from apiserver.objects.meta.values.names import (
+    MAX_ANNOTATIONS_BYTES,
+    MAX_GENERATED_BASE,
+    MAX_LABEL,
+    MAX_SUBDOMAIN,
+    NAME_ALPHABET,
+    SEMVER,
+    check_config_key,
+    check_dns1035_label,
+    check_dns1123_label,
+    check_dns1123_subdomain,
+    check_dns_search,
+    check_env_name,
+    check_label_value,
+    check_long_name,
+    check_path_segment,
+    check_port_name,
+    check_qualified_name,
+    generate_name,
+)
+from apiserver.objects.meta.values.quantity import (
+    canonical_quantity,
+    format_quantity,
+    int_value,
+    milli_value,
+    parse_quantity,
+    quantity_format,
+    sum_quantities,
+)
+from apiserver.objects.meta.values.times import (
     age,
     format_local_time,
     format_micro_time,
@@ -199,6 +199,5 @@ from apiserver.objects.meta.times import (
     parse_duration,
     parse_time,
 )
-from apiserver.objects.meta.typed import ZERO_TIMES, DecodeError, decode_changed, decode_typed, wrap_integers
-from apiserver.objects.meta.urls import BAD_ESCAPE, decode_base64url, parse_request_uri, split_query
+from apiserver.objects.meta.values.urls import BAD_ESCAPE, decode_base64url, parse_request_uri, split_query
 from apiserver.objects.meta.zero_values import after_protobuf, with_zero_values

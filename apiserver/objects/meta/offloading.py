@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from typing import ParamSpec, TypeVar
 
 from apiserver.objects.meta.deadlines import deadline_exceeded, remaining_s
-from kvcluster.support.process.thread_pool import TransientThreadPool
+from kvcluster.support.concurrency.thread_pool import TransientThreadPool
 
 A = TypeVar("A")
 P = ParamSpec("P")

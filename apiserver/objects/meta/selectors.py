@@ -20,7 +20,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from apiserver.errors import bad_request
-from apiserver.objects.meta.names import check_label_value, check_qualified_name
+from apiserver.objects.meta.values.names import check_label_value, check_qualified_name
 
 IN = "In"
 NOT_IN = "NotIn"

@@ -11,8 +11,8 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.objects.meta.objects import Object
-from apiserver.objects.meta.quantity import equal_quantities
 from apiserver.objects.meta.schema import LIST, MAP, QUANTITY, STRUCT, Type
+from apiserver.objects.meta.values.quantity import equal_quantities
 
 
 def spelled_like(old: Object, new: Object, type_: Type) -> Object:

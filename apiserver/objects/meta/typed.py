@@ -19,7 +19,6 @@ import orjson
 
 from apiserver.features import is_enabled
 from apiserver.objects.meta.codec import JSON_NAMES, deep_copy, go_float, shrink_to_fit
-from apiserver.objects.meta.quantity import canonical_quantity
 from apiserver.objects.meta.result_cache import ResultCache
 from apiserver.objects.meta.schema import (
     BOOLEAN,
@@ -38,7 +37,8 @@ from apiserver.objects.meta.schema import (
     TIME,
     Type,
 )
-from apiserver.objects.meta.times import canonical_micro_time, canonical_time
+from apiserver.objects.meta.values.quantity import canonical_quantity
+from apiserver.objects.meta.values.times import canonical_micro_time, canonical_time
 
 MAX_UNKNOWN = 100
 """The limit on strict errors in upstream's decoder (sigs.k8s.io/json). Further unknown fields are not reported."""

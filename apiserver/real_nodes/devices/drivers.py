@@ -20,7 +20,7 @@ from apiserver.errors import StatusError
 from apiserver.real_nodes.devices.health import DeviceHealth
 from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)

@@ -31,7 +31,7 @@ from apiserver.real_nodes.devices.registry import DriverRegistry
 from apiserver.real_nodes.devices.sockets import DriverError, serve
 from apiserver.real_nodes.node_files import CDI, NodeFiles
 from kvcluster import pb
-from kvcluster.support.process.tasks import FirstFailure, race, run_all
+from kvcluster.support.concurrency.tasks import FirstFailure, race, run_all
 
 log = logging.getLogger(__name__)
 

@@ -27,8 +27,8 @@ from apiserver.objects.placement.resources import is_native
 from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket, PluginRequest, open_socket_dir, serve
 from apiserver.sandbox.safe_open import read_beneath
 from kvcluster import pb
-from kvcluster.support.process.private_dir import write_private_file
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.files.private_dir import write_private_file
 from kvcluster.wire import UNARY, RpcMethod, ServiceCall, codes
 
 log = logging.getLogger(__name__)

@@ -17,8 +17,8 @@ from typing import Protocol
 from apiserver.client import TimerClock
 from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)

@@ -15,9 +15,9 @@ from apiserver.client import TimerClock
 from apiserver.sandbox.safe_open import open_beneath, path_of, resolve_beneath
 from kvcluster.client import Channel, Endpoint, open_channel
 from kvcluster.errors import ConnectionLostError, RequestTooLargeError, UnimplementedError
+from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.errors import KvClusterError
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.sockets.listening import BACKLOG
 from kvcluster.wire import CLIENT_LIMITS, Methods, ServerConnection, codes
 
 MAX_CONNECTIONS = 100

@@ -30,7 +30,7 @@ from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects import api
 from apiserver.protocols.requesting import InvalidResponseError, send_request
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.support.security.trust import build_client_context
 from kvcluster.wire import ClientConnection, Outcome, codes
 

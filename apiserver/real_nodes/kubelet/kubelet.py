@@ -51,9 +51,9 @@ from apiserver.real_nodes.kubelet.pod_worker import PodWorker, PodWorkerContext
 from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.real_nodes.kubelet.secure_port import Check, SecurePort
 from apiserver.real_nodes.node_files import DIR_ANNOTATION, NodeFiles
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.own_dir import make_own_dir
-from kvcluster.support.process.tasks import Nursery, run_all
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Nursery, run_all
+from kvcluster.support.files.own_dir import make_own_dir
 
 log = logging.getLogger(__name__)
 

@@ -68,8 +68,8 @@ from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.real_nodes.kubelet.volumes import Volumes
 from apiserver.real_nodes.node_files import NodeFiles
 from apiserver.real_nodes.runtimes.host import read_resolver
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import INITIAL_BACKOFF_S, Tasks
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import INITIAL_BACKOFF_S, Tasks
 from kvcluster.support.timing import unpatched
 
 _WITHOUT_CHANGE = ("hook", "probe", "resize")

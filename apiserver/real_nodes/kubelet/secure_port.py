@@ -22,9 +22,9 @@ from apiserver.errors import StatusError
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.protocols.forwarding import is_pod_address
 from apiserver.protocols.kubelet_socket import ConnectionServer
-from kvcluster.support.process.listening import close_servers, listen_tcp, serve_tcp
 from kvcluster.support.security.tls import explain_rejections
 from kvcluster.support.security.trust import load_ca_bundle
+from kvcluster.support.sockets.listening import close_servers, listen_tcp, serve_tcp
 
 if TYPE_CHECKING:
     from aiohttp import web

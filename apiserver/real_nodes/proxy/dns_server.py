@@ -25,8 +25,8 @@ from apiserver.protocols.forwarding import serve_connections, write_and_drain
 from apiserver.real_nodes.proxy.names import ClusterNames
 from apiserver.real_nodes.proxy.service_ports import SERVICE_NAME, SLICES, Endpoint
 from apiserver.real_nodes.runtimes.host import read_resolver
-from kvcluster.support.process.dialing import dial_streams
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.sockets.dialing import dial_streams
 
 NAME, NAMESPACE = "kube-dns", "kube-system"
 _LABELS = {"k8s-app": NAME, "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS"}

@@ -25,7 +25,7 @@ from apiserver.real_nodes.proxy.node_ports import NodePortForwarder
 from apiserver.real_nodes.proxy.rules import NO_RULES, RuleSet, build_base_table, build_changes, build_rules
 from apiserver.real_nodes.proxy.service_ports import SLICES, Endpoint, ServicePort, read_service, service_key_of
 from apiserver.real_nodes.runtimes.node_network import NODE_RANGE, NodeNamespace
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 
 log = logging.getLogger(__name__)
 

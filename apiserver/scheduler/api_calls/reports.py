@@ -19,8 +19,8 @@ from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusErro
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks
 
 log = logging.getLogger(__name__)
 

@@ -41,7 +41,7 @@ from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.runtime.plugin_calls import PluginFailure, call_plugin, check_nomination, rejection_of
 from apiserver.scheduler.runtime.plugin_results import PluginResults
 from apiserver.scheduler.runtime.profile import SchedulingProfile
-from kvcluster.support.process.failed_checks import report_bug, report_failed_check, sync_callback_errors
+from kvcluster.support.concurrency.failed_checks import report_bug, report_failed_check, sync_callback_errors
 
 log = logging.getLogger(__name__)
 

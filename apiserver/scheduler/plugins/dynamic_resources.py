@@ -40,7 +40,7 @@ from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, err
 from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.runtime.plugin_results import Reads
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 if TYPE_CHECKING:
     from apiserver.scheduler.dra.device_search import DeviceSearch

@@ -30,7 +30,7 @@ from apiserver.scheduler.config.extender_config import ExtenderConfig
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable, unschedulable
 from apiserver.scheduler.node_to_status import Candidate, NodeToStatus
 from apiserver.scheduler.plugins import extender_responses
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.security.trust import build_client_context, load_certificate
 from kvcluster.support.timing.holds import Callees
 

@@ -22,14 +22,14 @@ from apiserver.errors import ORDINARY_ERRORS
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SKIP, SUCCESS, Code, Status, error
 from apiserver.scheduler.node_to_status import Candidate, Nomination
-from kvcluster.support.process.failed_checks import (
+from kvcluster.support.concurrency.failed_checks import (
     callback_errors,
     report_bug,
     report_failed_check,
     sync_callback_errors,
 )
-from kvcluster.support.process.tasks import StrayCancellationError, run_in_task
-from kvcluster.support.process.user_code import UserCodeError, is_own_object, is_user_error
+from kvcluster.support.concurrency.tasks import StrayCancellationError, run_in_task
+from kvcluster.support.concurrency.user_code import UserCodeError, is_own_object, is_user_error
 from kvcluster.support.timing.holds import Callees
 
 log = logging.getLogger(__name__)

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from kvcluster.support.process.failed_checks import sync_callback_errors
+from kvcluster.support.concurrency.failed_checks import sync_callback_errors
 
 log = logging.getLogger(__name__)
 

@@ -19,8 +19,8 @@ from types import FrameType
 from typing import Any
 
 from apiserver.scheduler.runtime.plugin_calls import PluginFailure, call_plugin, name_method
-from kvcluster.support.process.failed_checks import sync_callback_errors
-from kvcluster.support.process.user_code import is_in_debugger
+from kvcluster.support.concurrency.failed_checks import sync_callback_errors
+from kvcluster.support.concurrency.user_code import is_in_debugger
 
 DEBUGGER_CHECK_S = 0.25
 """How often a slow call is checked for a debugger. A person stays at a breakpoint for longer."""

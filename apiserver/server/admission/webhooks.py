@@ -44,7 +44,7 @@ from apiserver.server.admission.reviews import (
     read_response,
 )
 from apiserver.server.auth import Decide
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 
 
 class Call(Protocol):

@@ -40,9 +40,9 @@ from apiserver.server.auth import User
 from apiserver.server.http import Request, Response, Serve, object_response, openapi_v2_response, text_response
 from apiserver.server.registry import Registry, Write, as_change
 from apiserver.server.upstreams import ServiceAddresses, tls_context
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.holds import Callees, waiting_for_clock
 from kvcluster.support.timing.virtual_clock import sleep_period
 

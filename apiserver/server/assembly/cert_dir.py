@@ -17,8 +17,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from apiserver.config import CERT_DIR_WAY_OUT
-from kvcluster.support.process.own_dir import check_own_dir, make_own_dir
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.own_dir import check_own_dir, make_own_dir
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.security.pki import (
     KeyPair,
     PkiError,

@@ -24,8 +24,8 @@ from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credent
 from apiserver.server.assembly.initial_objects import ServerNetwork
 from apiserver.server.assembly.ports import Port
 from apiserver.server.http import Pipeline, PipelineSwitch
-from kvcluster.support.process.listening import SocketServer, bind_port, serve_tcp
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.sockets.listening import SocketServer, bind_port, serve_tcp
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:

@@ -9,9 +9,9 @@ from __future__ import annotations
 import socket
 from collections.abc import Awaitable, Callable
 
-from kvcluster.support.process.host_sockets import CAN_REFUSE
-from kvcluster.support.process.listening import BACKLOG, SocketServer, close_servers
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.sockets.host_sockets import CAN_REFUSE
+from kvcluster.support.sockets.listening import BACKLOG, SocketServer, close_servers
 
 
 class Port:

@@ -80,8 +80,8 @@ from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import Egress, ServiceAddresses
 from kvcluster.client import Client, TlsConfig
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS, ConfigError, is_timeout
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 from kvcluster.support.timing.virtual_clock import VirtualClock
 

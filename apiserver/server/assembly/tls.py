@@ -25,7 +25,7 @@ from pathlib import Path
 from apiserver.config import AccessConfig
 from apiserver.server.assembly.cert_dir import FRONT_PROXY_CA, CertDir, generate_ca
 from apiserver.server.assembly.identity import PROXY_NAME, ServerIdentity
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.security.pki import KeyPair, issue_client, issue_serving
 from kvcluster.support.security.tls import explain_rejections
 from kvcluster.support.security.trust import load_ca_bundle, load_certificate, split_certificates

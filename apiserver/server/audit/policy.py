@@ -14,7 +14,7 @@ from apiserver.features import is_enabled
 from apiserver.objects.meta import check_dns1123_subdomain, load_documents
 from apiserver.server.auth import User
 from apiserver.server.http import Request
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 LEVELS = ("None", "Metadata", "Request", "RequestResponse")
 RECEIVED = "RequestReceived"

@@ -15,7 +15,7 @@ from apiserver.objects.kinds.fields import too_many
 from apiserver.objects.meta import Object, duplicate, forbidden, invalid, missing
 from apiserver.server.auth.config_files import format_causes, read_config_file
 from apiserver.server.auth.id_tokens import ALGORITHMS, Issuer
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.security.trust import build_client_context
 
 MAX_ISSUERS = 64

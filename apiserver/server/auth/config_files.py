@@ -15,7 +15,7 @@ import yaml
 from apiserver.errors import Cause
 from apiserver.objects.meta import JSON_NAMES, Object
 from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_yaml
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 API_VERSIONS = tuple(f"apiserver.config.k8s.io/{version}" for version in ("v1", "v1beta1", "v1alpha1"))
 _KINDS = ("AuthenticationConfiguration", "AuthorizationConfiguration")

@@ -16,7 +16,7 @@ from typing import Any
 
 from apiserver.objects.meta import Object, parse_time
 from apiserver.server.auth.user import User, with_authenticated
-from kvcluster.support.process.user_files import read_text_file
+from kvcluster.support.files.user_files import read_text_file
 
 SECRET_TYPE = "bootstrap.kubernetes.io/token"
 NAMESPACE = "kube-system"

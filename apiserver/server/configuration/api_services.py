@@ -17,7 +17,7 @@ from apiserver.objects.kinds.catalogs import GROUPS, Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, join_api_version
 from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 
 GROUP = "apiregistration.k8s.io"
 MANAGED = "kube-aggregator.kubernetes.io/automanaged"

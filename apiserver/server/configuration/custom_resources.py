@@ -53,9 +53,9 @@ from apiserver.server.registry import (
     track_update,
 )
 from apiserver.server.storage import Stored
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timers import TimerClock
 

@@ -20,7 +20,7 @@ from apiserver.server import auth  # loads the Node authorizer on first use
 from apiserver.server.http import field_indexer
 from apiserver.server.registry import Registry
 from apiserver.server.storage import Indexer, Stored, Term, WatchCache
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 RESOURCES = [
     ("", "pods"),

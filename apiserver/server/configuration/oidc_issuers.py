@@ -27,7 +27,7 @@ from apiserver.objects.meta import Object
 from apiserver.server.auth import InvalidTokenError, User, id_tokens, issuer_documents
 from apiserver.server.upstreams import Egress, Upstream, open_session, tls_context
 from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, keep_encoding, read_body
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)

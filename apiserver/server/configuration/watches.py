@@ -19,9 +19,9 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
 from apiserver.server.storage import EncodedLines, Replacement, Stored, WatchCache
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import BACKOFF_RESET_S, Tasks
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import BACKOFF_RESET_S, Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock

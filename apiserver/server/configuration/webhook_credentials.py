@@ -6,9 +6,9 @@ import asyncio
 import logging
 import math
 
-from apiserver.objects.meta.times import parse_time
+from apiserver.objects.meta.values.times import parse_time
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError, load_kubeconfig
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

@@ -63,7 +63,7 @@ from apiserver.server.http.requests import (
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
 from apiserver.server.http.watches.cold_caches import ColdCaches
 from apiserver.server.registry import Registry, set_write_author
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 Serve = Callable[[Request], Awaitable[Response]]
 Extension = Callable[[Request, Serve], Awaitable[Response | None]]

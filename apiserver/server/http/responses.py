@@ -82,8 +82,8 @@ from apiserver.server.storage import (
     size_of,
 )
 from kvcluster.errors import ConnectionLostError, EtcdError
+from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.errors import KvClusterError
-from kvcluster.support.process.failed_checks import report_bug
 
 WATCH_BUFFER_BYTES = 4 * 1024 * 1024
 """The size of the write buffer above which a watch is terminated.

@@ -11,8 +11,8 @@ from operator import attrgetter
 from apiserver.errors import StatusError
 from apiserver.server.registry.registry import Registry
 from kvcluster.client import Client
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import run_all
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

@@ -46,8 +46,8 @@ from kvcluster.errors import (
     RequestTimeoutError,
     StoppedError,
 )
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import run_all
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
 

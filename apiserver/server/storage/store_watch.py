@@ -28,10 +28,10 @@ from apiserver.server.storage.object_store import read_with_retries
 from apiserver.server.storage.stored import Stored
 from kvcluster.client import Client, Event, Watcher, prefix_end
 from kvcluster.errors import CompactedError
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.encoding.packed import GroupCompressor, Packed
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

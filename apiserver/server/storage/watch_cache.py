@@ -56,8 +56,8 @@ from apiserver.server.storage.watches import (
 )
 from kvcluster.client import Event, KeyValue, prefix_end
 from kvcluster.errors import CompactedError
+from kvcluster.support.concurrency.tasks import Tasks, cancel_tasks
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

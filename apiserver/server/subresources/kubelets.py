@@ -26,7 +26,7 @@ from apiserver.objects.meta import Object
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, SOCKET_NAME
 from apiserver.server.registry import Registry
 from apiserver.server.upstreams import Upgrade, Upstream, open_session, tls_context, upgrade
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 if TYPE_CHECKING:
     import aiohttp

@@ -27,7 +27,7 @@ from apiserver.server.registry import Registry
 from apiserver.server.storage import PageRequest, Stored, encode_value
 from apiserver.server.subresources.kubelets import Kubelets
 from apiserver.server.upstreams import Upstream
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 
 TIMEOUT_S = 5.0
 """A slower kubelet is left out of the metrics. Every `kubectl top` waits this long while one hangs."""

@@ -23,9 +23,9 @@ from weakref import WeakKeyDictionary
 
 from apiserver.protocols.requesting import MAX_HEAD_BYTES, InvalidResponseError, send_request
 from apiserver.server.upstreams.services import Upstream
-from kvcluster.support.process.dialing import dial_protocol
-from kvcluster.support.process.local_socket import connect_local
 from kvcluster.support.security.trust import build_client_context, load_certificate
+from kvcluster.support.sockets.dialing import dial_protocol
+from kvcluster.support.sockets.local_socket import connect_local
 
 if TYPE_CHECKING:
     from http.client import HTTPMessage

@@ -10,7 +10,7 @@ import aiohttp
 from yarl import URL
 
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
-from kvcluster.support.process.dialing import new_tcp_socket
+from kvcluster.support.sockets.dialing import new_tcp_socket
 
 Connect = Callable[[Callable[[], Any]], Awaitable[tuple[Any, Any]]]
 """A dial function that takes a protocol factory, and returns (transport, protocol) or raises OSError."""

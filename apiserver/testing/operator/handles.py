@@ -6,11 +6,11 @@ import warnings
 from typing import Self
 
 from apiserver.testing.operator.runner import OperatorRunner
+from kvcluster.support.concurrency.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
+from kvcluster.support.concurrency.lifecycle import finish
+from kvcluster.support.concurrency.user_code import find_user_level
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.checks import Checks
-from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
-from kvcluster.support.process.lifecycle import finish
-from kvcluster.support.process.user_code import find_user_level
 from kvcluster.support.timing.wait_limits import WAIT_S
 
 

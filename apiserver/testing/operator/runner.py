@@ -29,8 +29,8 @@ from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 from apiserver.testing.operator.redaction import LOG_LINES, read_hidden_values, redact
 from apiserver.testing.operator.supervisor import Command, Supervisor
-from kvcluster.support.process.lifecycle import finish
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.lifecycle import finish
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.wait_limits import WAIT_S

@@ -16,9 +16,9 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.real.cleanup import Leftovers, delete_created, find_leftovers
 from apiserver.testing.real.run import RUN_LABEL, Inventory, Run
 from apiserver.testing.real.transport import USER_AGENT, KubeconfigTransport, save_kubeconfig
+from kvcluster.support.concurrency.loop_thread import LoopThread
+from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.kubeconfig import ContextDocument, KubeconfigError
-from kvcluster.support.process.loop_thread import LoopThread
-from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.shell import format_command
 
 MAX_NAMES = 10

@@ -15,9 +15,9 @@ from apiserver.testing.real.cleanup import CLEANUP_S, release_scope
 from apiserver.testing.real.commands import ScopedCommands
 from apiserver.testing.real.run import NAMESPACES, Scope
 from apiserver.testing.real.transport import USER_AGENT, KubeconfigTransport, ScopedTransport, save_kubeconfig
+from kvcluster.support.concurrency.lifecycle import STOP_TIMEOUT_S, Lifecycle
+from kvcluster.support.files.private_dir import PrivateDir, write_private_file
 from kvcluster.support.kubeconfig import ContextDocument
-from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
-from kvcluster.support.process.private_dir import PrivateDir, write_private_file
 from kvcluster.support.timing import unpatched
 
 LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}

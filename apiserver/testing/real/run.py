@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
 from apiserver.client import Object, ResourceName
-from kvcluster.support.process.file_locks import acquire_lock_file
+from kvcluster.support.files.file_locks import acquire_lock_file
 from kvcluster.support.timing import unpatched
 
 RUN_LABEL = "pytest.kvcluster/run"

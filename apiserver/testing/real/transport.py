@@ -32,9 +32,9 @@ from apiserver.testing.real.isolation import (
 )
 from apiserver.testing.real.run import NAMESPACES, RUN_LABEL, Created, Scope
 from apiserver.testing.real.targets import Target, parse_target
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.files.private_dir import write_private_file
 from kvcluster.support.kubeconfig import ContextDocument, KubeconfigError
-from kvcluster.support.process.private_dir import write_private_file
-from kvcluster.support.process.tasks import Tasks
 
 USER_AGENT = "kvcluster-pytest"
 _READS = ("GET", "HEAD", "OPTIONS")

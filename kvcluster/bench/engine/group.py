@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from kvcluster.bench.connections import LoadError
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.driver import Driver, make_tasks
 from kvcluster.bench.engine.catch_up import POLL_S, CatchUp, CatchUpReport
 from kvcluster.bench.engine.checker import Tally, check_watchers

@@ -11,7 +11,7 @@ import asyncio
 import math
 from typing import Any
 
-from kvcluster.bench.connections import LoadError
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.driver import Driver
 from kvcluster.bench.engine.clients import Writer
 from kvcluster.bench.engine.peers import Peers

@@ -16,7 +16,7 @@ from kvcluster.bench.outage_rule import find_check_interval_s
 from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
 from kvcluster.bench.workload import WorkerContext
-from kvcluster.support.process.tasks import race
+from kvcluster.support.concurrency.tasks import race
 
 MAX_IN_FLIGHT = 10_000
 """The open loop's limit on requests in flight. At the limit, due requests are not sent and count as failed.

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from kvcluster.bench.driver import Driver, DriverContext
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 
 DRIVERS = {"etcd": "kvcluster.bench.etcd.driver", "kubernetes": "apiserver.load.driver"}
 """The module with `make_driver(context)` for each protocol. It is loaded by name: `kvcluster` never imports `apiserver`."""

@@ -15,7 +15,7 @@ import math
 from collections import Counter
 from typing import Any
 
-from kvcluster.bench.connections import LoadError
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.driver import DriverContext, make_tasks
 from kvcluster.bench.engine.clients import ConditionalWriter, LeaseWriter, PutWriter, Reader, Writer
 from kvcluster.bench.engine.events import Lineage
@@ -34,7 +34,7 @@ from kvcluster.bench.model import Model, Writers
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
-from kvcluster.support.process.tasks import race
+from kvcluster.support.concurrency.tasks import race
 
 __all__ = ["make", "merge", "processes"]
 

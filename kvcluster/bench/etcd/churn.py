@@ -7,10 +7,10 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from kvcluster import pb
-from kvcluster.bench.connections import BenchChannel, UnaryConnection
+from kvcluster.bench.channels.connections import BenchChannel, UnaryConnection
+from kvcluster.bench.channels.reconnecting import ReconnectingChannel
+from kvcluster.bench.channels.tokens import Done
 from kvcluster.bench.etcd.stream import WATCH
-from kvcluster.bench.reconnecting import ReconnectingChannel
-from kvcluster.bench.tokens import Done
 from kvcluster.wire import ClientConnection, Outcome, codes
 
 

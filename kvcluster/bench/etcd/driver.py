@@ -7,8 +7,9 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 
 from kvcluster import pb
-from kvcluster.bench.connections import RANGE, STATUS, BenchChannel, LoadError, open_channels
-from kvcluster.bench.dialing import connect_to_any
+from kvcluster.bench.channels.connections import RANGE, STATUS, BenchChannel, LoadError, open_channels
+from kvcluster.bench.channels.dialing import connect_to_any
+from kvcluster.bench.channels.reconnecting import ReconnectingChannel
 from kvcluster.bench.driver import (
     Deliveries,
     DriverContext,
@@ -31,7 +32,6 @@ from kvcluster.bench.model import Readers, Watchers, Writers
 from kvcluster.bench.observer import observe_member
 from kvcluster.bench.ownership import check_compaction, check_overwrites
 from kvcluster.bench.permissions import check_permissions
-from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.client import prefix_end
 from kvcluster.wire import Outcome, codes
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from google.protobuf.message import DecodeError
 
 from kvcluster import pb
-from kvcluster.bench.connections import BenchChannel
+from kvcluster.bench.channels.connections import BenchChannel
 from kvcluster.bench.driver import Batch, Deliveries, Watcher
 from kvcluster.bench.etcd.codec import EVENT_TAG, Codec
 from kvcluster.bench.model import Watchers

@@ -7,14 +7,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
-from kvcluster.bench.dialing import connect_to_any
+from kvcluster.bench.channels.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.channels.dialing import connect_to_any
+from kvcluster.bench.channels.reconnecting import ReconnectingChannel
 from kvcluster.bench.driver import Deliveries, DriverContext, Watcher, make_tasks
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.stream import StreamContext, WatchStream
 from kvcluster.bench.model import Watchers
-from kvcluster.bench.reconnecting import ReconnectingChannel
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.wire import CLIENT_LIMITS, Outcome, Pipeline, codes
 
 SLOW_WINDOW_BYTES = 256 * 1024

@@ -10,13 +10,13 @@ from functools import partial
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.connections import RANGE, BenchChannel, RevisionReader, open_channels
+from kvcluster.bench.channels.connections import RANGE, BenchChannel, RevisionReader, open_channels
+from kvcluster.bench.channels.reconnecting import ReconnectingChannel
 from kvcluster.bench.driver import CREATE, DriverContext, Failure, Grant, PutsDone, WriteDone, make_tasks
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.model import Writers
 from kvcluster.bench.observer import observe_member
 from kvcluster.bench.ownership import NOT_OURS, is_marked
-from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.bench.workloads import unary
 from kvcluster.wire import Outcome
 

@@ -11,7 +11,7 @@ from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.records import to_json
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
 
 COLUMNS = ("s", "span_s", "ops", "errors", "p50_ms", "p99_ms", "max_ms")
 

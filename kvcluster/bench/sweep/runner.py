@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.claims import BenchStatement, merge_claims
-from kvcluster.bench.connections import LoadError
 from kvcluster.bench.doubts import collect_doubts
 from kvcluster.bench.measurements import STOPPED_BY_USER
 from kvcluster.bench.plan import Plan

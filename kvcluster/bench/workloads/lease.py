@@ -15,12 +15,12 @@ from itertools import cycle
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.connections import BenchChannel, LoadError
+from kvcluster.bench.channels.connections import BenchChannel, LoadError
 from kvcluster.bench.durability import LOST_WRITES
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import FILL_AHEAD, Unary, fill
 from kvcluster.client import UNAVAILABLE
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.wire import ClientConnection, ClientStream, Outcome
 
 GRANT, REVOKE, KEEP_ALIVE = (

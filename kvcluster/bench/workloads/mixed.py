@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from random import Random
 
-from kvcluster.bench.connections import RANGE
+from kvcluster.bench.channels.connections import RANGE
 from kvcluster.bench.measurements import READS, WRITES
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.range import build_range_request, fill_requests

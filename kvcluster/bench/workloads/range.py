@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterator
 
 from kvcluster import pb
-from kvcluster.bench.connections import RANGE
+from kvcluster.bench.channels.connections import RANGE
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import Unary, draw_keys, make_key, put_template

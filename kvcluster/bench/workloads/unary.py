@@ -15,17 +15,24 @@ from itertools import count
 from random import Random
 
 from kvcluster import pb
-from kvcluster.bench.connections import RANGE, BenchChannel, LoadError, RevisionReader, UnaryConnection, open_channels
-from kvcluster.bench.dialing import connect_to_any
+from kvcluster.bench.channels.connections import (
+    RANGE,
+    BenchChannel,
+    LoadError,
+    RevisionReader,
+    UnaryConnection,
+    open_channels,
+)
+from kvcluster.bench.channels.dialing import connect_to_any
+from kvcluster.bench.channels.reconnecting import ReconnectingChannel
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.observer import observe_member
 from kvcluster.bench.ownership import MARK, check_overwrites
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
-from kvcluster.support.process.tasks import race
+from kvcluster.support.concurrency.tasks import race
 from kvcluster.wire import Outcome
 
 Source = Callable[[int], tuple[str, bytes]]

@@ -52,6 +52,9 @@ from kvcluster.errors import ConfigError, EtcdError, StoppedError
 from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
 from kvcluster.raft import MemoryStorage, Snapshot
 from kvcluster.server import Driver
+from kvcluster.support.concurrency.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
+from kvcluster.support.concurrency.lifecycle import STOP_TIMEOUT_S, Lifecycle
+from kvcluster.support.concurrency.tasks import Tasks, finish_all
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.faults.checks import Checks
@@ -59,10 +62,7 @@ from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.open_streams import wait_for_stream
 from kvcluster.support.faults.request_log import MAX_REQUESTS
-from kvcluster.support.process.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
-from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
-from kvcluster.support.process.tasks import Tasks, finish_all
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.timers import LoopClock
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock

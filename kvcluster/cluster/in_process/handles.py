@@ -7,9 +7,9 @@ from typing import Unpack
 
 from kvcluster.cluster.in_process.request_log import LoggedRequest, RequestLog
 from kvcluster.cluster.in_process.request_matching import Match
+from kvcluster.support.concurrency.callers import in_cluster_loop
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.handles import AsyncLogHandle, LogHandle
-from kvcluster.support.process.callers import in_cluster_loop
 from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S
 
 

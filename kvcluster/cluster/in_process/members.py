@@ -30,11 +30,11 @@ from kvcluster.server import Driver
 from kvcluster.server.assembly import build_listener, build_services
 from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.server.transitions import dismiss_waiters, hold_clients_until_ready
+from kvcluster.support.concurrency.tasks import finish_all
 from kvcluster.support.configuration.tls_files import TlsFiles
-from kvcluster.support.process.forks import keep_from_forks
-from kvcluster.support.process.host_sockets import CAN_REFUSE, new_tcp_socket
-from kvcluster.support.process.tasks import finish_all
 from kvcluster.support.security.tls import ReloadingTls
+from kvcluster.support.sockets.forks import keep_from_forks
+from kvcluster.support.sockets.host_sockets import CAN_REFUSE, new_tcp_socket
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:

@@ -21,11 +21,11 @@ from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.status.members import MemberStatus
 from kvcluster.errors import EtcdError
 from kvcluster.raft import Snapshot
+from kvcluster.support.concurrency.callers import BlockingCaller, ThreadCaller
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.arguments import with_arguments_of
 from kvcluster.support.faults.handles import Fault
-from kvcluster.support.process.callers import BlockingCaller, ThreadCaller
-from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.virtual_clock import Time, build_clock
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from kvcluster.cluster.processes.state import MemberProcess
+from kvcluster.support.files.file_locks import list_kept_locks
 from kvcluster.support.process.child import Child, child_command
 from kvcluster.support.process.daemon import start_daemon
-from kvcluster.support.process.file_locks import list_kept_locks
 from kvcluster.support.process.spares import start_in_spare
 
 

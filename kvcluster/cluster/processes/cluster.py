@@ -58,14 +58,14 @@ from kvcluster.cluster.status.members import MemberStatus, cluster_status, etcdc
 from kvcluster.config import ServerConfig, request_timeout_ms
 from kvcluster.errors import ConfigError
 from kvcluster.links import Links
+from kvcluster.support.concurrency.callers import DirectCaller
+from kvcluster.support.concurrency.lifecycle import Lifecycle, finish
 from kvcluster.support.configuration.argument_types import checked, checked_except
 from kvcluster.support.configuration.go_flags import parse_int
-from kvcluster.support.process.callers import DirectCaller
+from kvcluster.support.files.private_dir import write_private_file
 from kvcluster.support.process.daemon import GRACE_S, POLL_S, is_running, terminate_processes
-from kvcluster.support.process.lifecycle import Lifecycle, finish
-from kvcluster.support.process.private_dir import write_private_file
-from kvcluster.support.process.proxies import build_no_proxy
 from kvcluster.support.reprs import format_repr
+from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.timing import unpatched
 
 READY_S = 20.0

@@ -9,10 +9,10 @@ from kvcluster.client import MemberInfo, RemoteClient, connect
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, client_tls, list_members_if_starting, query_members
 from kvcluster.errors import AuthFailedError, ConfigError
+from kvcluster.support.concurrency.tasks import race, run_all
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.daemon import POLL_S, is_running
 from kvcluster.support.process.inspection import is_paused
-from kvcluster.support.process.tasks import race, run_all
 from kvcluster.support.timing import unpatched
 
 CONNECT_S = 20.0

@@ -19,8 +19,8 @@ from typing import NamedTuple
 from kvcluster.cluster.processes.state import ClusterError, try_lock_dir, unlock_dir
 from kvcluster.config import MEMBER_FILE
 from kvcluster.errors import ConfigError
-from kvcluster.support.process.own_dir import find_data_dir_warning, make_data_dir, read_own_file
-from kvcluster.support.process.private_dir import open_private_file
+from kvcluster.support.files.own_dir import find_data_dir_warning, make_data_dir, read_own_file
+from kvcluster.support.files.private_dir import open_private_file
 from kvcluster.support.shell import format_command
 
 log = logging.getLogger(__name__)

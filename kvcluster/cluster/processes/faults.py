@@ -14,8 +14,8 @@ from kvcluster.cluster.processes.links import edit_links
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.links import Links
+from kvcluster.support.files.own_dir import read_own_file
 from kvcluster.support.process.daemon import is_running, kill_processes, send_signal, wait_paused
-from kvcluster.support.process.own_dir import read_own_file
 
 
 class HasProcesses(HasLeader[str], Protocol):

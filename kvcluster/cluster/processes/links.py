@@ -15,9 +15,9 @@ from contextlib import asynccontextmanager
 from kvcluster.cluster.processes.readiness import build_process_error
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
+from kvcluster.support.files.own_dir import read_own_file
+from kvcluster.support.files.private_dir import write_private_file
 from kvcluster.support.process.daemon import is_running, send_signal
-from kvcluster.support.process.own_dir import read_own_file
-from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.timing import unpatched
 
 APPLY_TIMEOUT_S = 10.0

@@ -28,9 +28,9 @@ from kvcluster.cluster.processes.layout import Layout
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.config import ServerConfig, can_listen_on
 from kvcluster.support.configuration.go_flags import GO_BOOLEANS
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.process.daemon import POLL_S
-from kvcluster.support.process.listening import listen_tcp
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.sockets.listening import listen_tcp
 from kvcluster.support.timing import unpatched
 
 RESERVED_FLAGS = (

@@ -12,11 +12,11 @@ from kvcluster.cluster.processes.state import PROXY, ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
 from kvcluster.config import find_socket_path
 from kvcluster.errors import NoLeaderError
+from kvcluster.support.concurrency.tasks import Nursery, race
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.child import read_log
 from kvcluster.support.process.daemon import POLL_S, is_running
-from kvcluster.support.process.dialing import dial_streams
-from kvcluster.support.process.tasks import Nursery, race
+from kvcluster.support.sockets.dialing import dial_streams
 from kvcluster.support.timing import unpatched
 
 PROBE_INTERVAL_S = 0.01

@@ -28,6 +28,21 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from kvcluster.support.errors import ClusterError
+from kvcluster.support.files.file_locks import HAS_FLOCK, flock, unlock
+from kvcluster.support.files.own_dir import (
+    UnsafePathError,
+    check_not_link,
+    check_own_dir,
+    make_own_dir,
+    read_own_file,
+)
+from kvcluster.support.files.private_dir import (
+    find_temp_files,
+    hide_from_pods,
+    remove_recorded_dirs,
+    write_private_file,
+)
+from kvcluster.support.files.user_dirs import find_user_dir
 from kvcluster.support.process.daemon import (
     EXIT_TIMEOUT_S,
     GRACE_S,
@@ -40,21 +55,6 @@ from kvcluster.support.process.daemon import (
     terminate_processes,
     wait_exited,
 )
-from kvcluster.support.process.file_locks import HAS_FLOCK, flock, unlock
-from kvcluster.support.process.own_dir import (
-    UnsafePathError,
-    check_not_link,
-    check_own_dir,
-    make_own_dir,
-    read_own_file,
-)
-from kvcluster.support.process.private_dir import (
-    find_temp_files,
-    hide_from_pods,
-    remove_recorded_dirs,
-    write_private_file,
-)
-from kvcluster.support.process.user_dirs import find_user_dir
 from kvcluster.support.shell import format_command
 from kvcluster.support.timing import unpatched
 

@@ -31,8 +31,8 @@ from kvcluster.cluster.status.members import (
     query_published,
     query_status,
 )
+from kvcluster.support.concurrency.tasks import Nursery, race
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import Nursery, race
 from kvcluster.support.timing.timeouts import response_timeout
 
 QUORUM_TIMEOUT_S = 0.8

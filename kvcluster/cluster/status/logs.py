@@ -13,7 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from kvcluster.support.process.own_dir import open_without_link
+from kvcluster.support.files.own_dir import open_without_link
 
 _CONSOLE_LINE = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3}) [A-Z]+ [\w.]+: (.*)")
 

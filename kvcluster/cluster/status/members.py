@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kvcluster.client import MemberInfo, TlsConfig, UnaryCalls
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
+from kvcluster.support.concurrency.tasks import race, run_all
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.child import read_log
-from kvcluster.support.process.tasks import race, run_all
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from kvcluster.client import MemberInfo, TlsConfig
 from kvcluster.config import find_socket_path
 from kvcluster.support.errors import ClusterError
-from kvcluster.support.process.dialing import new_tcp_socket
 from kvcluster.support.security.tls import build_grpc_client_context
+from kvcluster.support.sockets.dialing import new_tcp_socket
 
 TIMEOUT_S = 5.0
 """The timeout of each request. A member loads its HTTP server on the first one.

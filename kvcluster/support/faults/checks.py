@@ -10,12 +10,12 @@ import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
+from kvcluster.support.concurrency.failed_checks import FailedChecks
+from kvcluster.support.concurrency.lifecycle import Lifecycle
+from kvcluster.support.concurrency.loop_thread import LoopThread
+from kvcluster.support.concurrency.unstarted_calls import UnstartedCalls
 from kvcluster.support.errors import SimulationError, UnusedFaultError
 from kvcluster.support.faults.ledger import Ledger
-from kvcluster.support.process.failed_checks import FailedChecks
-from kvcluster.support.process.lifecycle import Lifecycle
-from kvcluster.support.process.loop_thread import LoopThread
-from kvcluster.support.process.unstarted_calls import UnstartedCalls
 
 
 class Checks:

@@ -1,7 +1,7 @@
 """The handles of injected faults and of request logs, which the store and the fake Kubernetes cluster share.
 
 A handle stands for an object in the cluster's event loop. An asynchronous handle has that object and the AsyncCaller of its
-cluster. A blocking handle has the asynchronous handle and the BlockingCaller (kvcluster/support/process/callers.py).
+cluster. A blocking handle has the asynchronous handle and the BlockingCaller (kvcluster/support/concurrency/callers.py).
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, Protocol, Self, TypeVar
 
+from kvcluster.support.concurrency.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.rules import FaultRule
-from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S
 

@@ -18,10 +18,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import IO, TYPE_CHECKING
 
-from kvcluster.support.process.file_locks import LOCKS_VARIABLE
+from kvcluster.support.files.file_locks import LOCKS_VARIABLE
+from kvcluster.support.files.own_dir import open_without_link, read_own_file
 from kvcluster.support.process.guard import DETACH
 from kvcluster.support.process.interpreter import python_command
-from kvcluster.support.process.own_dir import open_without_link, read_own_file
 
 if TYPE_CHECKING:
     from pathlib import Path

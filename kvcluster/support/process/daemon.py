@@ -21,11 +21,11 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from kvcluster.support.errors import ClusterError
+from kvcluster.support.files.file_locks import flock, is_flocked
+from kvcluster.support.files.own_dir import open_without_link
 from kvcluster.support.process import guard
 from kvcluster.support.process.child import Child, find_child
-from kvcluster.support.process.file_locks import flock, is_flocked
 from kvcluster.support.process.inspection import find_identity, is_alive, is_paused
-from kvcluster.support.process.own_dir import open_without_link
 from kvcluster.support.timing import unpatched
 
 GRACE_S = 3.0

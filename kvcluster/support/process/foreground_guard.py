@@ -71,7 +71,7 @@ def _guard(pipe: int, directories: Sequence[str], command: Sequence[str]) -> int
         kill_children()
         return shell_exit_code(status)
 
-    from kvcluster.support.process.private_dir import remove_private_dir  # noqa: PLC0415 - it would delay the command
+    from kvcluster.support.files.private_dir import remove_private_dir  # noqa: PLC0415 - it would delay the command
 
     os.kill(pid, signal.SIGKILL)
     kill_children()

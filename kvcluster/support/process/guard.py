@@ -98,7 +98,7 @@ def run_module() -> None:
     """Runs the module of `child_command` in this process."""
     import runpy  # noqa: PLC0415 - a guard need not load it
 
-    from kvcluster.support.process.file_locks import keep_inherited_locks  # noqa: PLC0415 - as above
+    from kvcluster.support.files.file_locks import keep_inherited_locks  # noqa: PLC0415 - as above
 
     del sys.argv[0]
     keep_inherited_locks()

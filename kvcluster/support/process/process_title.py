@@ -13,7 +13,7 @@ import os
 import struct
 from collections.abc import Sequence
 
-from kvcluster.support.process.own_dir import read_own_file
+from kvcluster.support.files.own_dir import read_own_file
 
 PR_SET_NAME = 15
 PR_SET_MM = 35

@@ -22,8 +22,8 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from typing import Never
 
+from kvcluster.support.files.file_locks import LOCKS_VARIABLE
 from kvcluster.support.process import guard
-from kvcluster.support.process.file_locks import LOCKS_VARIABLE
 
 MAX_DESCRIPTORS = 253
 """Linux passes at most this many descriptors in one message. Source: SCM_MAX_FD in unix(7)."""

@@ -6,7 +6,7 @@ import logging
 import os
 import socket
 
-from kvcluster.support.process.listening import HAS_UNIX_SOCKETS
+from kvcluster.support.sockets.listening import HAS_UNIX_SOCKETS
 
 log = logging.getLogger(__name__)
 

@@ -29,8 +29,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kvcluster.support.process.private_dir import open_private_file, write_private_file
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.private_dir import open_private_file, write_private_file
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.timing import unpatched
 
 CA_DAYS = 3650

@@ -21,8 +21,8 @@ from typing import Any
 
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.errors import ConfigError
-from kvcluster.support.process.listening import accepted_socket
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.files.user_files import read_file
+from kvcluster.support.sockets.listening import accepted_socket
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -46,7 +46,7 @@ class ReloadingTls:
 
         `client_context`, from `build_peer_client_context`, gets reloaded certificates too.
         """
-        from kvcluster.support.process.private_dir import PrivateDir
+        from kvcluster.support.files.private_dir import PrivateDir
 
         self._client_context = client_context
         self._own_dir = None if files.cert_file else PrivateDir()  # deleted when this object is freed

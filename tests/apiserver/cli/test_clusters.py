@@ -10,7 +10,7 @@ import pytest
 
 from apiserver.cli.clusters import find_kubeconfig
 from kvcluster.cluster import ClusterError
-from kvcluster.support.process.reserved_files import reserving_file
+from kvcluster.support.files.reserved_files import reserving_file
 
 
 @pytest.fixture(autouse=True)

@@ -25,7 +25,7 @@ from click.testing import CliRunner
 import kvcluster
 from apiserver.cli.app import app
 from apiserver.cli.envtest import run_envtest
-from apiserver.cli.serve_flags import ComponentOptions
+from apiserver.cli.serve.flags import ComponentOptions
 from benchmarks.envtest_binaries import Environment
 from kvcluster.support.security.pki import issue_serving, make_ca
 from kvcluster.support.security.trust import load_certificate

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.cli.serve_flags import ServeOptions, help_text, parse_flags
-from apiserver.cli.upstream_flags import UPSTREAM_FLAGS
+from apiserver.cli.serve.flags import ServeOptions, help_text, parse_flags
+from apiserver.cli.serve.upstream_flags import UPSTREAM_FLAGS
 from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.settings import settings_of
 

@@ -9,7 +9,8 @@ from tests.helpers.waiting import WAIT_S
 
 COUNT_TUNERS_WHEN_SERVING = """
 import gc, os
-from apiserver.cli import main, serving
+from apiserver.cli.serve import serving
+from apiserver.cli import main
 
 def report(*args, **kwargs):
     print([callback.__qualname__ for callback in gc.callbacks].count("GcTuner.on_collection"), flush=True)

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from apiserver.cli.app import app
-from apiserver.cli.serve_flags import parse_flags
+from apiserver.cli.serve.flags import parse_flags
 from apiserver.config import ApiServerConfig
 from kvcluster.cli.click_flags import with_flags
 from kvcluster.support.configuration.settings import Setting, arguments_of, build, settings_of

@@ -13,7 +13,7 @@ from typing import Any
 
 from apiserver.client import Object, find_condition, is_ready
 from apiserver.objects import api
-from apiserver.objects.meta.times import parse_time
+from apiserver.objects.meta.values.times import parse_time
 from apiserver.testing.local_backend import LocalBackend
 
 STEP_S = 1.0

@@ -25,7 +25,7 @@ from apiserver.controllers import Controller
 from apiserver.controllers.clouds import Cloud
 from apiserver.errors import StatusError
 from apiserver.scheduler import SUCCESS, ExtenderConfig, SchedulerConfig
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.support.timing import holds
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.helpers import builders

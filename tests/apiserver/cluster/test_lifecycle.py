@@ -22,8 +22,8 @@ from apiserver.controllers import Controller
 from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.access import thread_of
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, Server, ServerConfig
-from kvcluster.support.process import loop_thread
-from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S
+from kvcluster.support.concurrency import loop_thread
+from kvcluster.support.concurrency.lifecycle import STOP_TIMEOUT_S
 from tests.apiserver.pytest_plugin.runs import run_pytest
 from tests.helpers.builders import pod
 from tests.helpers.cancellations import PHASES, Phase, cancel_at_every_turn, list_open_files

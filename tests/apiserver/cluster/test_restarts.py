@@ -17,8 +17,8 @@ from apiserver.cluster import components, processes
 from apiserver.cluster.processes import SupervisedCluster
 from apiserver.controllers import Controller
 from apiserver.testing.local_backend import LocalBackend
+from kvcluster.support.concurrency.tasks import MAX_FAILURES
 from kvcluster.support.process.inspection import is_paused
-from kvcluster.support.process.tasks import MAX_FAILURES
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.changes import changed
 from tests.helpers.clocks import ManualTimerClock

@@ -13,7 +13,7 @@ from apiserver.client import Informer, InformerFactory, key_of
 from apiserver.controllers.deployment.controller import DeploymentController
 from apiserver.nodes.pods import StatusWriter
 from apiserver.scheduler import Scheduler, scheduler
-from kvcluster.support.process.failed_checks import FailedChecks, TaskFailedError
+from kvcluster.support.concurrency.failed_checks import FailedChecks, TaskFailedError
 from tests.apiserver.cluster.test_restarts import WEB
 from tests.helpers.builders import container, pod
 from tests.helpers.repetitions import integration_after_rows

@@ -7,7 +7,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.explore.explorer import Explorer
 from apiserver.testing.access import thread_of
-from kvcluster.support.process.failed_checks import TaskFailedError, report_bug
+from kvcluster.support.concurrency.failed_checks import TaskFailedError, report_bug
 
 
 @pytest.mark.logs_errors("the task 'planted' failed")

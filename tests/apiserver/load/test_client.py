@@ -285,7 +285,7 @@ async def test_a_client_that_exits_interrupts_the_run(tmp_path: Path) -> None:
 @pytest.mark.integration
 async def test_the_report_names_a_cpu_quota_that_throttled_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     quota = CpuQuota(cores=0.5, throttled_periods=3)
-    monkeypatch.setattr("kvcluster.bench.cpu_quota.QuotaMeter.read", lambda meter: [quota])
+    monkeypatch.setattr("kvcluster.bench.host.cpu_quota.QuotaMeter.read", lambda meter: [quota])
     report = format_client_report(await run_client_load(build_load("reads", duration_s=0.1)))
     assert "CPU quota: 0.5 cores" in report and "a CPU quota throttled the run" in report
 

@@ -171,7 +171,9 @@ async def test_a_kubelet_that_fails_is_started_again_and_other_nodes_continue(
     client, clock, eventually, caplog, monkeypatch
 ):
     """node-0 fails once, and both fail again when they are cancelled."""
-    monkeypatch.setattr("kvcluster.support.process.failed_checks.FailedChecks.record", lambda *_: None)  # planted bugs
+    monkeypatch.setattr(
+        "kvcluster.support.concurrency.failed_checks.FailedChecks.record", lambda *_: None
+    )  # planted bugs
     runtimes = {name: FailingRuntime(clock, failures) for name, failures in (("node-0", 1), ("node-1", 0))}
 
     def starts() -> list[int]:

@@ -198,7 +198,7 @@ def test_an_invalid_workload_is_a_usage_error(simulate: Simulate, document: Obje
 
 
 def test_the_number_of_pods_is_limited(simulate: Simulate, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("apiserver.cli.simulation_workloads.MAX_PODS", 10)
+    monkeypatch.setattr("apiserver.cli.simulate.workloads.MAX_PODS", 10)
     result = simulate(builders.deployment(replicas=2**31 - 1))
     assert result.exit_code == 2
     assert "deployment/web: the workloads have more than 10 pods" in result.output

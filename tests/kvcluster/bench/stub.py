@@ -17,7 +17,7 @@ from kvcluster.bench import Plan, Result, build_result
 from kvcluster.bench.engine.preparation import prepared
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import count_processes
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.wire.method import BIDI, UNARY, RpcMethod, ServiceCall
 from kvcluster.wire.server import ServerConnection
 

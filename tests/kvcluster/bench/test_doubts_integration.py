@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-from kvcluster.bench import GeneratorUsage, Host, Latency, Plan, Result, TimelineRow, build_result, usage
+from kvcluster.bench import GeneratorUsage, Host, Latency, Plan, Result, TimelineRow, build_result
 from kvcluster.bench.doubts import find_doubts
+from kvcluster.bench.host import usage
 from kvcluster.bench.report import build_csv, build_html, build_text, parse_condition, plots, spread_text
 from kvcluster.support.process import inspection
 

@@ -12,7 +12,7 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.bench import Model, Plan, Readers, Result, Watchers, Writers
-from kvcluster.bench.connections import LoadError
+from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.driver import Failure, Write, WriteDone
 from kvcluster.bench.engine.phases import NOT_SENT, PhaseRunner
 from kvcluster.bench.etcd.driver import EtcdDriver

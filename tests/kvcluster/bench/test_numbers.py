@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from kvcluster.bench import Plan, Result, build_result
 from kvcluster.bench.clocks import ClockOffset, ClockSample, estimate_offset
-from kvcluster.bench.cpu_quota import QuotaMeter
+from kvcluster.bench.host.cpu_quota import QuotaMeter
 from kvcluster.bench.measurements import HEALTHY_EVENTS, WRITES, ServerMetrics, ServerSample, WatchResult
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.report import build_text, parse_condition, plots

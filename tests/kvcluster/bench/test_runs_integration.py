@@ -19,7 +19,7 @@ import pytest
 
 from kvcluster import AsyncCluster
 from kvcluster.bench import LoadError, Plan, Sweep, run_plan, run_sweep
-from kvcluster.bench.connections import open_channels
+from kvcluster.bench.channels.connections import open_channels
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workers import BenchRun, Worker
@@ -218,7 +218,7 @@ async def test_run_stops_if_a_worker_is_killed(url: str):
 
 async def test_connecting_to_a_silent_server_times_out(monkeypatch: pytest.MonkeyPatch):
     """The server accepts the connection but never sends its HTTP/2 settings, so only the connect timeout aborts the attempt."""
-    monkeypatch.setattr("kvcluster.bench.connections.CONNECT_TIMEOUT_S", 0.01)
+    monkeypatch.setattr("kvcluster.bench.channels.connections.CONNECT_TIMEOUT_S", 0.01)
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()

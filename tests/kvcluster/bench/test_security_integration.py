@@ -25,11 +25,11 @@ from cryptography.hazmat.primitives.serialization import (
 
 from kvcluster import AsyncCluster, cli, pb
 from kvcluster.bench import BenchProgress, LoadError, Model, Plan, Readers, run_on_dask, run_plan
+from kvcluster.bench.channels.connections import open_channels
+from kvcluster.bench.channels.reconnecting import ReconnectingChannel
 from kvcluster.bench.cleanup import describe_removal
-from kvcluster.bench.connections import open_channels
 from kvcluster.bench.ownership import MARK
 from kvcluster.bench.permissions import check_permissions
-from kvcluster.bench.reconnecting import ReconnectingChannel
 from kvcluster.bench.workloads.unary import PUT
 from kvcluster.client import connect, prefix_end, sync
 from kvcluster.client.admin import READ, READWRITE, WRITE

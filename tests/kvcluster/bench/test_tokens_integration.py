@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvcluster import pb
-from kvcluster.bench.tokens import AUTHENTICATE, AuthenticatedConnection, Done, Token
+from kvcluster.bench.channels.tokens import AUTHENTICATE, AuthenticatedConnection, Done, Token
 from kvcluster.wire import Outcome
 
 

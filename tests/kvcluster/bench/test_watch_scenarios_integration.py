@@ -11,7 +11,7 @@ import pytest
 
 from kvcluster import AsyncCluster, pb
 from kvcluster.bench import LoadError, Plan, PlanError, Result, run_plan
-from kvcluster.bench.connections import BenchChannel
+from kvcluster.bench.channels.connections import BenchChannel
 from kvcluster.bench.metrics import is_measured_in
 from kvcluster.bench.report import build_html, build_text, parse_condition
 from kvcluster.client import connect

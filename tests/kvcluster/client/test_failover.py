@@ -15,7 +15,7 @@ from kvcluster.client import RemoteClient, Watcher
 from kvcluster.client.concurrency import SessionExpired
 from kvcluster.client.interface import LeaseInfo
 from kvcluster.client.sync import connect as connect_sync
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from tests.helpers.repetitions import integration_after
 from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.failover.virtual import in_virtual_time

@@ -9,7 +9,7 @@ import pytest
 
 from kvcluster import AsyncCluster, Client, ClientClosedError, Cluster, Compare, Namespaced, connect
 from kvcluster.client import sync
-from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.client.conftest import Key
 

@@ -32,7 +32,7 @@ from kvcluster.client.concurrency import (
 )
 from kvcluster.client.keepalive import LeaseLost
 from kvcluster.errors import CompactedError
-from kvcluster.support.process.failed_checks import TaskFailedError
+from kvcluster.support.concurrency.failed_checks import TaskFailedError
 from tests.helpers.repetitions import divide_seeds
 from tests.kvcluster.failover.virtual import in_virtual_time
 

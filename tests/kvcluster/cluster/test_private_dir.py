@@ -12,8 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kvcluster.support.kubeconfig import load_kubeconfig
-from kvcluster.support.process.private_dir import (
+from kvcluster.support.files.private_dir import (
     PrivateDir,
     find_temp_files,
     hide_from_pods,
@@ -25,6 +24,7 @@ from kvcluster.support.process.private_dir import (
     try_lock,
     write_private_file,
 )
+from kvcluster.support.kubeconfig import load_kubeconfig
 
 ORDINARY_USER = 54321
 
@@ -40,7 +40,7 @@ def ordinary_user() -> Iterator[None]:
     os.seteuid(0)
 
 
-CREATE_DIR = "from kvcluster.support.process.private_dir import *; f = PrivateDir(); print(f.name, flush=True); input()"
+CREATE_DIR = "from kvcluster.support.files.private_dir import *; f = PrivateDir(); print(f.name, flush=True); input()"
 
 
 @pytest.mark.integration
@@ -117,7 +117,7 @@ def test_symlinks_in_protected_directories_are_removed_and_not_followed(ordinary
 
 MOUNT = """
 import pathlib, subprocess, sys
-from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.files.private_dir import PrivateDir
 directory = PrivateDir()
 mounted = pathlib.Path(directory.name, "with space/mounted")
 mounted.mkdir(parents=True)

@@ -29,9 +29,9 @@ from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer.handshake import fetch_membership
 from kvcluster.peer.secret import read_secret
+from kvcluster.support.files.private_dir import TEMP_SUFFIX
 from kvcluster.support.process.child import read_log
 from kvcluster.support.process.inspection import is_alive, is_paused
-from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.helpers.ports import free_ports
 from tests.helpers.processes import delay_sigstop
 from tests.helpers.repetitions import slow_after

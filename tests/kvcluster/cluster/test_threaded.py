@@ -15,7 +15,7 @@ from kvcluster import AsyncCluster, Cluster, ProcessCluster, connect
 from kvcluster.cli.app import app
 from kvcluster.client.sync import connect as connect_blocking
 from kvcluster.errors import CompactedError, ConfigError, LeaseNotFoundError, NoSpaceError
-from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.concurrency.loop_thread import LoopThread
 from tests.helpers.waiting import WAIT_S
 
 

@@ -9,7 +9,7 @@ from contextvars import ContextVar
 
 import pytest
 
-from kvcluster.support.process.thread_pool import TransientThreadPool
+from kvcluster.support.concurrency.thread_pool import TransientThreadPool
 from kvcluster.support.timing import virtual_clock
 from kvcluster.support.timing.virtual_clock import MIN_PURGE, VirtualClock
 

@@ -17,7 +17,7 @@ from kvcluster.peer.proxy import Proxy
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import Entry, EntryType, Message, MessageType
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from tests.helpers.ports import free_ports
 from tests.kvcluster.peer.gatekeepers import build_gatekeeper
 

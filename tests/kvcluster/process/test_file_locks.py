@@ -7,7 +7,7 @@ from pathlib import Path
 
 import psutil
 
-from kvcluster.support.process.file_locks import acquire_lock_file
+from kvcluster.support.files.file_locks import acquire_lock_file
 
 
 def test_a_lock_is_released_although_a_child_has_a_copy_of_its_descriptor(tmp_path: Path):

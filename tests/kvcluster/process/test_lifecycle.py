@@ -9,8 +9,8 @@ from contextlib import suppress
 
 import pytest
 
-from kvcluster.support.process.lifecycle import Lifecycle
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.lifecycle import Lifecycle
+from kvcluster.support.concurrency.tasks import Tasks
 from tests.helpers.cancellations import PHASES, Phase, cancel_at_every_turn
 from tests.helpers.repetitions import integration_after
 

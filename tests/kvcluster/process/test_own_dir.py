@@ -13,7 +13,7 @@ import pytest
 
 from kvcluster.cluster import ClusterError, ProcessCluster
 from kvcluster.errors import ConfigError
-from kvcluster.support.process.own_dir import UnsafePathError, check_own_dir, find_data_dir_warning, make_own_dir
+from kvcluster.support.files.own_dir import UnsafePathError, check_own_dir, find_data_dir_warning, make_own_dir
 from kvcluster.wal.files import DirFiles
 from tests.helpers.waiting import WAIT_S
 

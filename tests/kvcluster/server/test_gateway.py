@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from kvcluster.server import MemberServer
-from kvcluster.server.gateway import MAX_UNREAD_BYTES, Gateway, build_routes
+from kvcluster.server.http.gateway import MAX_UNREAD_BYTES, Gateway, build_routes
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.watch import WatcherState
 from kvcluster.wire import codes

@@ -12,8 +12,8 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.server import MemberServer
-from kvcluster.server.gateway_json import encode_response
-from kvcluster.server.gateway_pieces import BATCH_BYTES, BATCH_ELEMENTS, encode_pieces
+from kvcluster.server.http.gateway_json import encode_response
+from kvcluster.server.http.gateway_pieces import BATCH_BYTES, BATCH_ELEMENTS, encode_pieces
 from tests.helpers.repetitions import integration_after
 
 KVS = [{"key": b"k%d" % number, "value": bytes(number % 200), "lease": -number} for number in range(600)]

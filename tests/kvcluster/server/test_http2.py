@@ -16,7 +16,8 @@ import aiohttp
 import pytest
 from h2.errors import ErrorCodes
 
-from kvcluster.server import MemberServer, http2_exchange
+from kvcluster.server import MemberServer
+from kvcluster.server.http import http2_exchange
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.watch import WatcherState
 from tests.helpers.http2_client import Headers, Http2Client, Stream, StreamResetError, connect_http2

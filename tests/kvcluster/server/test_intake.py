@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from kvcluster.server import MemberServer
-from kvcluster.server.metering import RequestMeter
+from kvcluster.server.http.metering import RequestMeter
 from kvcluster.wire import Grants, ServerIntake
 from kvcluster.wire.intake import SLOW_CHECKS
 from tests.helpers.repetitions import integration_after

@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 from kvcluster.errors import ConfigError
-from kvcluster.support.process.listening import UNSENT_BYTES, listen_tcp
+from kvcluster.support.sockets.listening import UNSENT_BYTES, listen_tcp
 from tests.helpers.ports import free_ports
 
 from .conftest import StartServer

@@ -11,7 +11,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from kvcluster.server import MemberServer
-from kvcluster.server.origin_check import OriginPolicy
+from kvcluster.server.http.origin_check import OriginPolicy
 
 from .conftest import StartServer
 

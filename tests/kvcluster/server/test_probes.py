@@ -10,7 +10,7 @@ from email.utils import parsedate_to_datetime
 import pytest
 
 from kvcluster.server import MemberServer
-from kvcluster.server.plain_http import NotAProbeError, parse_probe
+from kvcluster.server.http.plain_http import NotAProbeError, parse_probe
 
 from .conftest import StartServer, dial
 
@@ -126,7 +126,7 @@ async def test_an_unexpected_error_is_logged(
     def import_without_descriptors(name: str) -> None:
         raise OSError("too many open files")
 
-    monkeypatch.setattr("kvcluster.server.http_server.import_module", import_without_descriptors)
+    monkeypatch.setattr("kvcluster.server.http.http_server.import_module", import_without_descriptors)
     reader, writer = await dial(server)
     writer.write(sent)
     received = await reader.read()

@@ -15,7 +15,7 @@ from kvcluster import AsyncCluster, ProcessCluster, connect
 from kvcluster.cluster import ClusterError
 from kvcluster.config import ServerConfig
 from kvcluster.server import extract_database, restore_snapshot
-from kvcluster.support.process.own_dir import UnsafePathError, make_data_dir
+from kvcluster.support.files.own_dir import UnsafePathError, make_data_dir
 from tests.helpers.waiting import WAIT_S
 
 from .conftest import StartServer

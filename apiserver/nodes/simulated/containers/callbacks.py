@@ -17,8 +17,8 @@ from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.simulated.containers.run_log import RunLog, split_lines
 from apiserver.nodes.simulated.failures import RecordFailure, explain_callback_error, name_container
 from apiserver.objects import api
-from kvcluster.support.process.failed_checks import InvalidResultError, report_failed_check, will_fail_test
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.failed_checks import InvalidResultError, report_failed_check, will_fail_test
+from kvcluster.support.concurrency.tasks import Tasks
 
 logger = logging.getLogger(__name__)
 

@@ -45,8 +45,8 @@ from apiserver.nodes.simulated.node.evictions import was_evicted
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
 from apiserver.objects import api
 from apiserver.objects.meta import parse_time
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.support.gaps import Gap, LogGaps
-from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing.steady_time import SteadyTime
 
 MAX_ASSUMPTIONS = 5

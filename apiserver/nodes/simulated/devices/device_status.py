@@ -23,7 +23,7 @@ from apiserver.nodes.simulated.devices.devices import Key
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.resource_claims import claim_devices
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 log = logging.getLogger(__name__)
 

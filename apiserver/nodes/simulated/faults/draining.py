@@ -9,7 +9,7 @@ from __future__ import annotations
 from apiserver.client import Client, controller_of, is_finished, is_mirror, key_of
 from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
 from apiserver.objects import api
-from kvcluster.support.process.tasks import run_all
+from kvcluster.support.concurrency.tasks import run_all
 from kvcluster.support.timing.wait_limits import WaitLimit
 
 RETRY_S = 5

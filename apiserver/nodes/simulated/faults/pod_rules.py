@@ -72,8 +72,8 @@ from apiserver.objects import api
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import MAX_NEAREST, check_count
+from kvcluster.support.files.user_files import read_file
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.user_files import read_file
 
 RULES = (
     "crash_loop", "evict", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready",

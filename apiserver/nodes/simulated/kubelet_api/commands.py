@@ -50,8 +50,8 @@ from apiserver.nodes.simulated.failures import (
 from apiserver.nodes.simulated.kubelet_api.processes import MAX_STDIN_BYTES, Program, SimulatedProcess, Stdin
 from apiserver.nodes.streaming import is_stream_request, serve_command
 from apiserver.objects import api
+from kvcluster.support.concurrency.failed_checks import InvalidResultError
 from kvcluster.support.predicates import is_generator_function
-from kvcluster.support.process.failed_checks import InvalidResultError
 
 log = logging.getLogger(__name__)
 

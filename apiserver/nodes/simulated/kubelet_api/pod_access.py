@@ -25,7 +25,7 @@ from apiserver.nodes.simulated.kubelet_api.kubelet_requests import KubeletReques
 from apiserver.nodes.streaming import is_stream_request, send_text
 from apiserver.objects import api
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.concurrency.tasks import Nursery
 
 _KUBELET_PATHS = re.compile(
     r"/(configz|flagz|statusz|pods|runningpods|stats/summary|metrics(/(cadvisor|probes|resource|slis))?)/?"

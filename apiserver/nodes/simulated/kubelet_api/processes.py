@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.pods.pod_runtime import KILLED
-from kvcluster.support.process.tasks import Nursery, Tasks, cancel_tasks
+from kvcluster.support.concurrency.tasks import Nursery, Tasks, cancel_tasks
 
 MAX_STDIN_BYTES = 16 * 1024 * 1024
 """The unread input that is kept in memory. It allows for `kubectl cp` of small files; with more, the command fails."""

@@ -62,8 +62,8 @@ from apiserver.nodes.simulated.node.node_specs import (
 from apiserver.objects import api
 from apiserver.objects.meta import format_micro_time
 from apiserver.protocols.kubelet_socket import socket_annotations
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import FirstFailure, run_all
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import FirstFailure, run_all
 from kvcluster.support.timing.skipping import PeriodicWork, Skipper
 
 log = logging.getLogger(__name__)

@@ -38,8 +38,8 @@ from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.pods.service_hosts import ServiceHosts, ServiceName, parse_service_name
 from apiserver.objects import api
 from apiserver.objects.meta import parse_time
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.steady_time import SteadyTime
 

@@ -19,8 +19,8 @@ from apiserver.nodes.simulated.pods.pod_run import PodRun
 from apiserver.nodes.simulated.pods.simulated_pod import RunContext
 from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.concurrency.tasks import Tasks
 
 FindBehaviors = Callable[[api.Pod, Container[object]], Mapping[str, Behavior]]
 """A callback that returns the behavior of each container by name.

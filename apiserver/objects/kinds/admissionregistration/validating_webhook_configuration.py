@@ -19,7 +19,7 @@ from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import check_each, choice, service_port, unique
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing, not_supported
-from apiserver.objects.meta.urls import parse_url
+from apiserver.objects.meta.values.urls import parse_url
 
 _SIDE_EFFECTS = ("None", "NoneOnDryRun")
 

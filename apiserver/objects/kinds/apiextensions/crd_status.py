@@ -15,7 +15,7 @@ from typing import Any
 
 from apiserver.errors import Cause
 from apiserver.objects.meta import Object, deep_copy, find_field, is_condition_true, set_condition
-from apiserver.objects.meta.urls import parse_request_uri
+from apiserver.objects.meta.values.urls import parse_request_uri
 
 CA_BUNDLE = "spec.conversion.webhook.clientConfig.caBundle"
 _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]*+-----END CERTIFICATE-----")

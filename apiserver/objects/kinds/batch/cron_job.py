@@ -16,8 +16,8 @@ from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import empty_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, nested, table_of, workload_columns
 from apiserver.objects.meta import Column, Object, age, invalid, missing
-from apiserver.objects.meta.cron import CronError, parse_schedule
-from apiserver.objects.meta.time_zones import find_zone
+from apiserver.objects.meta.values.cron import CronError, parse_schedule
+from apiserver.objects.meta.values.time_zones import find_zone
 
 _MAX_NAME = 52  # the names of its Jobs are 11 characters longer
 _ZONE_SEGMENT = re.compile(r"[A-Za-z.\-_0-9+]{1,14}")

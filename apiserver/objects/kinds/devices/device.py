@@ -32,7 +32,7 @@ from apiserver.objects.meta import (
     parse_quantity,
     too_long,
 )
-from apiserver.objects.meta.quantity import equal_quantities
+from apiserver.objects.meta.values.quantity import equal_quantities
 
 MAX_ATTRIBUTES = 32
 """Maximum number of attributes and capacities of a device."""

@@ -14,11 +14,11 @@ from collections.abc import Callable
 from functools import cache
 
 from apiserver.features import is_enabled
-from apiserver.objects.meta.addresses import parse_cidr, parse_ip, strip_leading_zeros
-from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 from apiserver.objects.meta.structural.mail import is_mail_address
-from apiserver.objects.meta.times import parse_duration_ns
-from apiserver.objects.meta.urls import parse_request_uri
+from apiserver.objects.meta.values.addresses import parse_cidr, parse_ip, strip_leading_zeros
+from apiserver.objects.meta.values.names import check_dns1123_label, check_dns1123_subdomain
+from apiserver.objects.meta.values.times import parse_duration_ns
+from apiserver.objects.meta.values.urls import parse_request_uri
 
 _SPACE = r"[\t\n\f\r ]"  # \s in Go
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from functools import cache
 
-from apiserver.objects.meta.addresses import parse_ip
+from apiserver.objects.meta.values.addresses import parse_ip
 
 MAX_COMMENT_DEPTH = 8
 """An address with more deeply nested comments is invalid.

@@ -22,10 +22,10 @@ from urllib.parse import quote, unquote
 
 from apiserver.nodes.runtime import full_name
 from apiserver.real_nodes.runtimes.host import architecture
-from kvcluster.support.process.own_dir import check_own_dir, make_own_dir
-from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.user_dirs import find_user_dir
-from kvcluster.support.process.user_files import open_file
+from kvcluster.support.files.own_dir import check_own_dir, make_own_dir
+from kvcluster.support.files.private_dir import PrivateDir
+from kvcluster.support.files.user_dirs import find_user_dir
+from kvcluster.support.files.user_files import open_file
 from kvcluster.support.shell import format_command
 
 Commands = Callable[[str, Path, Path], list[list[str]]]

@@ -40,10 +40,10 @@ from apiserver.real_nodes.runtimes.node_network import (
     open_http_proxy,
 )
 from apiserver.real_nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.files.own_dir import make_own_dir
+from kvcluster.support.files.private_dir import PrivateDir, hide_from_pods
 from kvcluster.support.process.interpreter import python_command
-from kvcluster.support.process.own_dir import make_own_dir
-from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

@@ -41,9 +41,9 @@ from apiserver.real_nodes.runtimes.node_network import HostPorts, MemoryLimits, 
 from apiserver.sandbox.safe_open import make_dir, set_group
 from kvcluster import pb
 from kvcluster.client import Channel, open_channel, parse_endpoints
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import KvClusterError
-from kvcluster.support.process.private_dir import remove_dir
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.files.private_dir import remove_dir
 from kvcluster.support.timing import unpatched
 
 POLL_S = 1.0

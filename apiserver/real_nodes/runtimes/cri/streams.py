@@ -20,8 +20,8 @@ from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.protocols.forwarding import NewSocket, write_and_drain
 from apiserver.protocols.requesting import InvalidResponseError, send_request
 from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
-from kvcluster.support.process.dialing import dial_socket
-from kvcluster.support.process.tasks import Tasks, run_all
+from kvcluster.support.concurrency.tasks import Tasks, run_all
+from kvcluster.support.sockets.dialing import dial_socket
 
 REMOTE_COMMAND_PROTOCOL, PORT_FORWARD_PROTOCOL = "v4.channel.k8s.io", "portforward.k8s.io"
 """The subprotocols on top of SPDY."""

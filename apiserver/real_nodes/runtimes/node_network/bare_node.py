@@ -26,10 +26,10 @@ from apiserver.real_nodes.runtimes.isolation.usage import read_private_memory, r
 from apiserver.real_nodes.runtimes.node_network.namespace import RunningProcess, StdioFds, finish_start
 from apiserver.sandbox.host_token import ACCOUNT_DIR, has_host_token
 from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of, set_group
-from kvcluster.support.process.dialing import dial_streams
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.files.private_dir import PrivateDir, private_paths, remove_dir
 from kvcluster.support.process.interpreter import python_command
-from kvcluster.support.process.private_dir import PrivateDir, private_paths, remove_dir
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.sockets.dialing import dial_streams
 
 _SUPERVISOR = python_command("apiserver.real_nodes.runtimes.isolation.supervisor", is_isolated=True)
 _DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty")

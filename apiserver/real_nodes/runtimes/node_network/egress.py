@@ -18,7 +18,7 @@ from urllib.request import getproxies
 
 from apiserver.protocols.forwarding import Connect, connect_for_pod, forward, relay, serve_connections, write_and_drain
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
-from kvcluster.support.process.dialing import dial_streams
+from kvcluster.support.sockets.dialing import dial_streams
 
 _ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 _SERVICE_RANGE = "10.96.0.0/12"

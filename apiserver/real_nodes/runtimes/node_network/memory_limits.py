@@ -11,7 +11,7 @@ from typing import NamedTuple
 from apiserver.nodes.runtime import Limits, RuntimeFailure
 from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 CHECK_S = 1.0

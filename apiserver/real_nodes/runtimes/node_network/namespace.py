@@ -30,8 +30,8 @@ from apiserver.protocols.forwarding import connect_socket
 from apiserver.real_nodes.runtimes.isolation.launch import ProcessSpec
 from apiserver.real_nodes.runtimes.isolation.node_init import MAX_MESSAGE_BYTES
 from apiserver.real_nodes.runtimes.requirements import search_path
+from kvcluster.support.files.private_dir import private_paths, remove_dir
 from kvcluster.support.process.interpreter import python_command
-from kvcluster.support.process.private_dir import private_paths, remove_dir
 
 POD_CIDR = IPv4Network("10.244.0.0/16")
 """The pod CIDR, which contains the addresses of the bridge (the first one), the pods and the nodes."""

@@ -44,7 +44,7 @@ from apiserver.real_nodes.runtimes.process.entrypoints import (
 from apiserver.real_nodes.runtimes.process.streams import ParentStdio, ProcessStreams
 from apiserver.sandbox.safe_open import open_beneath
 from kvcluster import __version__
-from kvcluster.support.process.tasks import Tasks, run_all
+from kvcluster.support.concurrency.tasks import Tasks, run_all
 from kvcluster.support.timing.clock import Clock, SystemClock
 
 _PAUSE_COMMAND = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]

@@ -24,7 +24,7 @@ from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request
 from apiserver.server.http.responses import Response, StreamSink, text_response
 from apiserver.server.storage import EncodedLines
 from apiserver.server.upstreams import Upstream, open_session, upgrade
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 Headers = Sequence[tuple[str, str]]
 

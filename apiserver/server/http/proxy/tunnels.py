@@ -18,7 +18,7 @@ from apiserver.protocols.upgrading import BUFFER_BYTES, upgrade_and_proxy
 from apiserver.server.http.responses import BodyStream, Response, StreamSink, Tunnel
 from apiserver.server.http.watches.watching import read_stream
 from apiserver.server.storage import EncodedLines
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 # The frames of a WebSocket server (RFC 6455 5.2) have no mask. The low bits of the first byte are the opcode.
 _OPCODE_BITS = 0x0F

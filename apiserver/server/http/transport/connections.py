@@ -26,8 +26,8 @@ from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.transport.exchanges import ServerState
 from apiserver.server.http.transport.http1 import Http1Connection
 from apiserver.server.http.transport.http2 import Http2Connection, Http2Settings
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.process.free_memory import return_free_memory
-from kvcluster.support.process.tasks import Nursery
 
 MAX_UNREAD_BYTES = 256 * 1024 * 1024
 """The total of all write buffers: 64 watches at WATCH_BUFFER_BYTES.

@@ -27,8 +27,8 @@ from apiserver.server.http.transport.exchanges import Exchange, RequestHead, Ser
 from apiserver.server.http.transport.parsing import read_headers
 from apiserver.server.http.transport.uploads import no_room_error
 from apiserver.server.storage import EncodedLines
-from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.process.listening import acknowledged_bytes
+from kvcluster.support.concurrency.failed_checks import report_bug
+from kvcluster.support.sockets.listening import acknowledged_bytes
 
 FIRST_REQUEST_S = 32.0
 """kube-apiserver's ReadHeaderTimeout. A new connection without a request is closed after it."""

@@ -32,8 +32,8 @@ from apiserver.server.http.transport.exchanges import Exchange, RequestHead, Ser
 from apiserver.server.http.transport.parsing import read_headers
 from apiserver.server.http.transport.uploads import no_room_error
 from apiserver.server.storage import EncodedLines
-from kvcluster.support.process.listening import acknowledged_bytes
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.sockets.listening import acknowledged_bytes
 from kvcluster.support.timing import unpatched
 from kvcluster.wire import frames
 from kvcluster.wire.blocks import encode_block, encode_field

@@ -23,7 +23,7 @@ from apiserver.objects.meta import parse_request_uri
 from apiserver.protocols.web_sockets import WebSocket, check_handshake, upgrade_to_websocket
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response
 from apiserver.server.storage import EncodedLines
-from kvcluster.support.process.tasks import race
+from kvcluster.support.concurrency.tasks import race
 
 LOG_TYPE = "text/plain"
 LOG_PROTOCOLS = ("", "binary.k8s.io", "base64.binary.k8s.io")

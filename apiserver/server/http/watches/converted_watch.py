@@ -28,7 +28,7 @@ from apiserver.server.http.watches.watch_events import INITIAL_EVENTS_END, build
 from apiserver.server.http.watches.watching import WatchBodyStream, open_watch, read_changes
 from apiserver.server.registry import Registry
 from apiserver.server.storage import ADDED, BOOKMARK, DELETED, MODIFIED, EncodedLines, PageRequest, Stored
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 
 async def open_converted_watch(

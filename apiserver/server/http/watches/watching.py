@@ -66,7 +66,7 @@ from apiserver.server.storage import (
     end_of_chunk,
     join_lines,
 )
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.holds import waiting_for_clock
 from kvcluster.support.timing.timers import LoopClock, TimerClock

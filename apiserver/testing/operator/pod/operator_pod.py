@@ -54,11 +54,11 @@ from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PO
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
 from apiserver.testing.renewed_tokens import RenewedToken
-from kvcluster.support.process.dialing import dial_socket, dial_streams
-from kvcluster.support.process.listening import set_connection_options
-from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.socket_probe import Address, SocketProbe, open_diagnostics
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.files.private_dir import PrivateDir
+from kvcluster.support.sockets.dialing import dial_socket, dial_streams
+from kvcluster.support.sockets.listening import set_connection_options
+from kvcluster.support.sockets.socket_probe import Address, SocketProbe, open_diagnostics
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

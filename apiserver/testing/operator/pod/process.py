@@ -21,8 +21,8 @@ from apiserver.testing.renewed_tokens import RenewedToken
 from kvcluster.support.process import guard
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.inspection import read_usage
-from kvcluster.support.process.listening import listen_tcp
-from kvcluster.support.process.proxies import build_no_proxy
+from kvcluster.support.sockets.listening import listen_tcp
+from kvcluster.support.sockets.proxies import build_no_proxy
 
 if TYPE_CHECKING:
     from apiserver.sandbox.host_pod import HostPod

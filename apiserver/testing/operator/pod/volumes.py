@@ -33,7 +33,7 @@ from apiserver.sandbox.safe_open import resolve_beneath
 from apiserver.server.auth import EXTENDED_SECONDS
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.renewed_tokens import RenewedToken, RenewedTokens
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.concurrency.tasks import Tasks
 
 
 class Mount(NamedTuple):

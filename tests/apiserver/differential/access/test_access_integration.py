@@ -1,6 +1,6 @@
 """Our server asks its authorizer what kube-apiserver 1.34.3 asked, and responds to each answer as it did."""
 
-from apiserver.cli.serve_flags import parse_flags
+from apiserver.cli.serve.flags import parse_flags
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.differential import recordings

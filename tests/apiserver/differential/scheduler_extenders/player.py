@@ -20,7 +20,7 @@ from apiserver.scheduler import Scheduler, parse_config
 from apiserver.server import ApiServer
 from apiserver.server.auth import User
 from kvcluster import AsyncCluster
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.concurrency.tasks import cancel_tasks
 from tests.apiserver.differential.fields import differing_fields
 from tests.apiserver.differential.scheduler_extenders.scenarios import NODES, Case, Scenario, configuration, node
 from tests.apiserver.differential.scheduler_queue.player import DISABLED_ADMISSION, NAMESPACE, VERSION

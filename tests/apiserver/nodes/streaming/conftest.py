@@ -18,7 +18,7 @@ from aiohttp import web
 from apiserver import LocalCluster
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.streaming import serve_attached, serve_command, serve_ports
-from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.concurrency.loop_thread import LoopThread
 
 POD = {
     "apiVersion": "v1",

@@ -11,17 +11,17 @@ from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Types
-from apiserver.objects.meta.apply_merge import find_schema_errors
-from apiserver.objects.meta.compare import compare
-from apiserver.objects.meta.field_set import set_of_path, sort_field_set, union
-from apiserver.objects.meta.managed_fields import (
+from apiserver.objects.meta.apply.apply_merge import find_schema_errors
+from apiserver.objects.meta.apply.compare import compare
+from apiserver.objects.meta.apply.field_set import set_of_path, sort_field_set, union
+from apiserver.objects.meta.apply.managed_fields import (
     WriteContext,
     apply_configuration,
     create_entries,
     equal_ignoring_times,
     update_entries,
 )
-from apiserver.objects.meta.shape import shape_of
+from apiserver.objects.meta.apply.shape import shape_of
 
 TYPES = Types(
     {

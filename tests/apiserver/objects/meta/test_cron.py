@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.meta.cron import CronError, parse_schedule
+from apiserver.objects.meta.values.cron import CronError, parse_schedule
 
 
 def next_times(schedule: str, after: str, zone: str = "", count: int = 1) -> list[str]:

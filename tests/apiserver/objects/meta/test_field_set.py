@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from apiserver.objects.meta.field_set import (
+from apiserver.objects.meta.apply.field_set import (
     LEAF,
     difference,
     has,

@@ -7,8 +7,8 @@ import pytest
 from apiserver.objects.kinds.custom.cel_values import to_cel
 from apiserver.objects.kinds.pod_template.environment import field_ref
 from apiserver.objects.meta import parse_duration, parse_label_selector, parse_quantity
-from apiserver.objects.meta.cron import CronError, parse_schedule
 from apiserver.objects.meta.structural import PathError, Schema, compile_path
+from apiserver.objects.meta.values.cron import CronError, parse_schedule
 
 SIZE = 500_000
 

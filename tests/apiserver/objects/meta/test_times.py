@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.objects.meta import age, format_micro_time, format_time, human_duration, parse_duration, parse_time
-from apiserver.objects.meta.times import canonical_micro_time, canonical_time
+from apiserver.objects.meta.values.times import canonical_micro_time, canonical_time
 
 
 def test_formats():

@@ -472,7 +472,7 @@ async def test_a_bug_in_the_tasks_of_a_pod_does_not_end_the_kubelet(
 ):
     monkeypatch.setattr(pod_worker, "INITIAL_BACKOFF_S", 0.0)
     report = Mock()
-    monkeypatch.setattr("kvcluster.support.process.tasks.report_bug", report)
+    monkeypatch.setattr("kvcluster.support.concurrency.tasks.report_bug", report)
     await start_kubelet()
     with monkeypatch.context() as patch:
         patch.setattr(pod_worker.PodWorker, "_run", AsyncMock(side_effect=KeyError("planted")))

@@ -20,7 +20,7 @@ from apiserver.real_nodes.runtimes.cri.archives import write_archive, write_bare
 from apiserver.real_nodes.runtimes.node_network import NamespacesRejectedError, NodeNamespace
 from apiserver.real_nodes.runtimes.requirements import find_busybox, missing_packages
 from apiserver.sandbox import kernel
-from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.concurrency.loop_thread import LoopThread
 
 ACCOUNT = "kvcluster-test"
 IMAGE = "app:1"

@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from apiserver import AccessConfig
-from apiserver.cli.serve_flags import parse_flags
+from apiserver.cli.serve.flags import parse_flags
 from apiserver.cluster.runtimes import access_control_for
 from apiserver.server.assembly.access_control import AccessControl
 from apiserver.server.auth import ADMIN_USER, User

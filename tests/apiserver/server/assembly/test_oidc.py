@@ -17,7 +17,7 @@ from aiohttp.test_utils import RawTestServer
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from apiserver import AccessConfig, ApiServerConfig, LocalCluster
-from apiserver.cli.serve_flags import parse_flags, with_tls
+from apiserver.cli.serve.flags import parse_flags, with_tls
 from apiserver.cluster.runtimes import access_control_for
 from apiserver.server.assembly.access_control import AccessControl
 from apiserver.server.auth import InvalidTokenError

@@ -19,8 +19,8 @@ from apiserver.server.http.transport.exchanges import Exchange
 from apiserver.server.registry import Registry
 from apiserver.server.storage.store_watch import StoreWatch
 from kvcluster import AsyncCluster
-from kvcluster.support.process import tasks
-from kvcluster.support.process.failed_checks import TaskFailedError
+from kvcluster.support.concurrency import tasks
+from kvcluster.support.concurrency.failed_checks import TaskFailedError
 from tests.apiserver.server.http.conftest import until
 from tests.apiserver.servers import running
 

@@ -36,7 +36,7 @@ from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from yarl import URL
 
-from apiserver.cli.serve_flags import parse_flags
+from apiserver.cli.serve.flags import parse_flags
 from apiserver.server import ApiServer
 from apiserver.server.configuration import authorization_webhook, oidc_issuers, webhook_calls
 from kvcluster import AsyncCluster

@@ -18,8 +18,8 @@ from apiserver.server.auth.authentication_config import load_authentication_conf
 from apiserver.server.configuration import oidc_issuers, webhook_credentials
 from apiserver.server.configuration.webhook_calls import WebhookClient
 from apiserver.server.upstreams.egress import Egress, choose_proxy
+from kvcluster.support.concurrency.tasks import Tasks, race
 from kvcluster.support.kubeconfig import load_kubeconfig
-from kvcluster.support.process.tasks import Tasks, race
 from kvcluster.support.security.pki import issue_client, issue_serving, write_pair
 from kvcluster.support.security.trust import load_certificate
 from kvcluster.support.timing.timers import LoopClock

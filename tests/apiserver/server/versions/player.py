@@ -26,7 +26,7 @@ from urllib.parse import parse_qsl
 import yaml
 
 from apiserver.client import HttpTransport, Object, Transport, load_kubeconfig
-from apiserver.objects.meta.field_set import paths
+from apiserver.objects.meta.apply.field_set import paths
 from tests.apiserver.server.parity.api import CRDS
 from tests.apiserver.server.versions.webhook import Webhook, running_webhook
 from tests.helpers.waiting import WAIT_S

@@ -11,7 +11,6 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_net
 from math import ceil
 from typing import Any
 
-from apiserver.objects.meta.addresses import parse_address
 from apiserver.objects.meta.cel.functions.declaring import (
     declare,
     double_traversal,
@@ -22,6 +21,7 @@ from apiserver.objects.meta.cel.functions.declaring import (
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import CHARACTER, equal_within_type, no_overload
 from apiserver.objects.meta.codec import go_quote
+from apiserver.objects.meta.values.addresses import parse_address
 
 _PREFIX_LENGTH = re.compile("0|[1-9][0-9]{0,17}")
 _IPV4_LINK_MULTICAST = IPv4Network("224.0.0.0/24")

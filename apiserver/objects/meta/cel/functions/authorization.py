@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from apiserver.objects.meta.cel.functions.declaring import declare, traversal
 from apiserver.objects.meta.cel.types import CelType
-from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
+from apiserver.objects.meta.values.names import check_dns1123_label, check_dns1123_subdomain
 
 CHECK_COST = 350_000
 """The cost of one authorization check, as upstream. Two checks fit within the cost limit of an expression."""

@@ -15,16 +15,16 @@ from apiserver.objects.meta.cel.functions.declaring import declare, parse_predic
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, equal_within_type, no_overload
 from apiserver.objects.meta.codec import go_quote
-from apiserver.objects.meta.names import (
+from apiserver.objects.meta.structural.formats import FORMATS
+from apiserver.objects.meta.values.names import (
     check_dns1035_label,
     check_dns1123_label,
     check_dns1123_subdomain,
     check_label_value,
     check_qualified_name,
 )
-from apiserver.objects.meta.quantity import parse_amount
-from apiserver.objects.meta.structural.formats import FORMATS
-from apiserver.objects.meta.urls import parse_request_uri
+from apiserver.objects.meta.values.quantity import parse_amount
+from apiserver.objects.meta.values.urls import parse_request_uri
 
 _INT64 = range(-(2**63), 2**63)
 _DIGITS = re.compile("[0-9]*")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.objects.meta.cel.functions.declaring import declare, parse_predicate, parsing, traversal
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import equal_within_type
-from apiserver.objects.meta.urls import Url, parse_query, parse_request_uri, parse_url, split_host
+from apiserver.objects.meta.values.urls import Url, parse_query, parse_request_uri, parse_url, split_host
 
 
 class CelUrl(Url):

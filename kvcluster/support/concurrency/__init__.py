@@ -1,0 +1,12 @@
+"""Tasks, threads and event loops: who owns them, how they stop, and how a call gets from one to another.
+
+tasks            the owners of tasks, which get their errors
+lifecycle        the start and the stop of a cluster or a server, which no cancellation ends halfway
+event_loop       chooses the event loop of the processes that we own
+loop_thread      an event loop in a thread
+callers          how a call reaches the event loop of a cluster: directly, from another loop, or blocking
+unstarted_calls  the calls that a test has forgotten to enter or to await
+thread_pool      thread pools without idle threads
+user_code        finds the user's callbacks in the stacks of tasks and threads
+failed_checks    makes a failed `assert` in such a callback fail the user's test
+"""

@@ -1,0 +1,55 @@
+"""Marks a file that a running cluster hands out, such as its kubeconfig, so that no other cluster replaces it.
+
+The lock is on a hidden file beside it. .NET takes a shared `flock` on each file that it reads, and fails if that file is locked.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from kvcluster.support.files.file_locks import HAS_FLOCK, flock
+from kvcluster.support.files.own_dir import open_without_link
+from kvcluster.support.files.private_dir import is_locked
+
+
+def _find_marker(path: Path) -> Path:
+    path = Path(os.path.realpath(path))
+    # The suffix is not .lock: kubectl creates NAME.lock, and in a state directory such files stand for processes.
+    return path.parent / f".{path.name}.in-use"
+
+
+@contextmanager
+def reserving_file(path: Path) -> Iterator[None]:
+    """Reserves a path inside the block, or until this process is killed. It does nothing on Windows.
+
+    Raises:
+        BlockingIOError: The path is reserved already.
+        OSError: No file can be created in its directory.
+    """
+    if not HAS_FLOCK:
+        yield
+        return
+    marker = _find_marker(path)
+    while True:
+        with open(marker, "ab", opener=open_without_link) as file:
+            flock(file.fileno())
+            if os.fstat(file.fileno()).st_nlink == 0:
+                continue  # its previous holder has just removed it
+            try:
+                yield
+            finally:
+                # If the user has removed the marker, its name may have a new holder.
+                if os.fstat(file.fileno()).st_nlink:
+                    marker.unlink(missing_ok=True)
+            return
+
+
+def is_reserved(path: Path) -> bool:
+    """Returns whether a running process has reserved a path, following symlinks."""
+    try:
+        return is_locked(_find_marker(path))
+    except FileNotFoundError:  # its holder has just removed it
+        return False

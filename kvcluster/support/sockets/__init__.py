@@ -1,0 +1,11 @@
+"""Sockets: outgoing connections, listeners, and how they differ between operating systems.
+
+dialing       outgoing TCP connections, and TCP keepalive
+proxies       `no_proxy` for the clients of a local cluster
+listening     listening sockets, and the open file limit
+local_socket  Unix sockets, or their substitute on systems without them
+host_sockets  how systems differ in their ports and socket paths
+forks         takes the sockets of servers away from forked children
+paced_tls     backpressure for TLS connections
+socket_probe  how many bytes another process has read from a local connection
+"""

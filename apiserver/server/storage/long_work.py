@@ -9,6 +9,9 @@ So between two steps, the list sits out turns until the waiting requests have fi
 Under a flood, requests are always waiting. So each step earns them a credit, which they use up as they finish. Without
 credit they get only single turns, and the list keeps about half of the server. The rule only counts; it reads no clock.
 
+Sending a chunk is a step too. Large chunks are cheaper, but a request waits for the whole chunk. So chunks are small only
+beside a few requests: a list that is alone delays nobody, and under a flood, requests mostly wait for each other.
+
 Upstream: none; Go's scheduler preempts a long request.
 """
 
@@ -39,6 +42,12 @@ REQUEST_STEPS, OBJECT_BYTES_PER_STEP, MAX_REQUEST_STEPS = 0.6, 4096, 2.0
 
 A step takes about 2 ms on the host of the benchmarks, a patch of a Lease 1.5 ms, and a write of a pod of 5 KB 3.6 ms.
 """
+STEP_CHUNK_BYTES = 96 * 1024
+"""The size of a small chunk. The host of the benchmarks joins, encrypts and sends that much JSON in about one step."""
+SMALL_CHUNKS = 256
+"""The number of small chunks that follow a request, because its client will probably send another. They take half a second."""
+FLOOD_REQUESTS = 12
+"""The number of waiting requests from which chunks are large again. Serving that many takes longer than a large chunk."""
 
 
 class LongWork:
@@ -49,18 +58,35 @@ class LongWork:
         paused_tasks: The number of tasks that are in `give_way`.
     """
 
-    __slots__ = ("waiting_requests", "_credit", "_steps_in_turn", "paused_tasks")
+    __slots__ = ("waiting_requests", "_credit", "_steps_in_turn", "_small_chunks_left", "paused_tasks")
 
     def __init__(self) -> None:
         self.waiting_requests = 0
         self.paused_tasks = 0
         self._credit = 0.0  # in steps; negative if requests have had more than their share
         self._steps_in_turn = 0
+        self._small_chunks_left = 0
 
     def count_response(self, size_bytes: int) -> None:
         """Charges a request to the credit. Call it if the request has finished while there were `paused_tasks`."""
         cost = min(REQUEST_STEPS + size_bytes / OBJECT_BYTES_PER_STEP, MAX_REQUEST_STEPS)
         self._credit = max(self._credit - cost, -MAX_DEBT)
+        self._small_chunks_left = SMALL_CHUNKS
+
+    def choose_chunk_bytes(self, usual_bytes: int) -> int:
+        """Returns the size of the next chunk of a response, which is at most `usual_bytes`. Call it once for each chunk."""
+        if self.waiting_requests >= FLOOD_REQUESTS:
+            return usual_bytes
+        if self.waiting_requests:
+            self._small_chunks_left = SMALL_CHUNKS
+        if not self._small_chunks_left:
+            return usual_bytes
+        self._small_chunks_left -= 1
+        return min(usual_bytes, STEP_CHUNK_BYTES)
+
+    def count_chunk(self, size_bytes: int) -> None:
+        """Records a chunk by its size, so that a large chunk earns the waiting requests more credit than a small one."""
+        self.count_step(size_bytes / STEP_CHUNK_BYTES)
 
     def count_step(self, share: float = 1.0) -> None:
         """Records a step, or a share of one. It is for code that produces chunks, whose sender calls `give_way`."""

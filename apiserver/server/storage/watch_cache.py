@@ -83,8 +83,11 @@ LIST_KEYS = 10_000
 One response with 100,000 objects would block the event loop. The value is upstream's storageWatchListPageSize.
 """
 
-DECODING_WEIGHT = 32
-"""A byte that a scan decodes counts this many times more toward its step, so a step decodes 128 KiB, in about 2 ms."""
+DECODING_WEIGHT = 64
+"""A byte that a scan decodes counts this many times more toward its step, so a step decodes 64 KiB.
+
+For pods, that takes about 2 ms on the host of the benchmarks, which is the length of a step in long_work.py.
+"""
 
 
 class PageRequest(NamedTuple):

@@ -83,7 +83,8 @@ class ChunkedList:
         while start < len(items):
             chunk_and_end = None if shared is None else shared.find((self._key, start))
             if chunk_and_end is None:
-                end = end_of_chunk(items, start, encoding.chunk_bytes, encoding.is_slow)
+                chunk_bytes = self._long_work.choose_chunk_bytes(encoding.chunk_bytes)
+                end = end_of_chunk(items, start, chunk_bytes, encoding.is_slow)
                 chunk = await encoding.encode(items[start:end])
                 chunk_and_end = (encoding.separator + chunk if start else chunk), end
                 if shared is not None:

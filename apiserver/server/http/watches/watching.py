@@ -143,16 +143,17 @@ class WatchBodyStream:
             chunk_and_end = None if shared is None else shared.find((render.key, start))
             if chunk_and_end is not None:
                 data, start = chunk_and_end
-                long_work.count_step(len(data) / CHUNK_BYTES)
+                long_work.count_chunk(len(data))
                 yield EncodedLines(page.revision, data, 1)
                 continue
-            end = min(end_of_chunk(items, start, CHUNK_BYTES), start + CHUNK_EVENTS)
+            chunk_bytes = long_work.choose_chunk_bytes(CHUNK_BYTES)
+            end = min(end_of_chunk(items, start, chunk_bytes), start + CHUNK_EVENTS)
             events = await self._render_initial(items, range(start, end))
             lines = join_lines(page.revision, events)
             if shared is not None and not lines.shared:
                 shared.put((render.key, start), lines.data, end)
             start = end
-            long_work.count_step(len(lines.data) / CHUNK_BYTES)
+            long_work.count_chunk(len(lines.data))
             yield lines
 
     async def _render_initial(self, items: Sequence[Stored], positions: range) -> list[bytes | SharedEvent]:

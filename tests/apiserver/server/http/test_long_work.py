@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import threading
 from itertools import count
+from unittest.mock import patch
 
 import pytest
 
 from apiserver.objects.kinds.apiextensions import crd_spec
+from apiserver.server.http.transport.exchanges import ServerState
 from apiserver.server.storage import LongWork
-from apiserver.server.storage.long_work import MAX_TURNS, QUIET_TURNS
+from apiserver.server.storage import stored as stored_module
+from apiserver.server.storage.long_work import FLOOD_REQUESTS, MAX_TURNS, QUIET_TURNS, SMALL_CHUNKS, STEP_CHUNK_BYTES
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE, Http
 from tests.helpers.repetitions import integration_after, integration_after_rows
 
@@ -55,6 +58,49 @@ async def test_writes_finish_between_the_steps_of_a_list(http: Http, query: str,
         assert status == 200
     await reading
     assert writes >= OBJECTS // 4, "with one turn for each step, a write would take about 15 steps"
+
+
+async def test_writes_finish_between_the_steps_of_a_scan_that_decodes(
+    http: Http, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(stored_module, "MAX_DECODED", 1)
+    monkeypatch.setattr(stored_module, "MAX_RECENT", 1)
+    for number in range(OBJECTS):
+        await http.call("POST", SECRETS, {"metadata": {"name": f"a{number}"}, "data": {"text": "x" * OBJECT_BYTES}})
+    await http.create("small")
+
+    scan = asyncio.create_task(http.call("GET", SECRETS + "?fieldSelector=type!=Opaque"))
+    writes = 0
+    while not scan.done():
+        writes += 1
+        status, _, _ = await http.merge(f"{CONFIGMAPS}/small", {"metadata": {"labels": {"write": str(writes)}}})
+        assert status == 200
+    assert (await scan)[1]["items"] == []
+    assert writes >= OBJECTS // 4, "the objects together are smaller than the step of a scan that does not decode"
+
+
+@pytest.mark.parametrize("query", ["", WATCH_LIST], ids=["list", "watch-list"])
+@pytest.mark.parametrize(("waiting", "is_small"), [(0, False), (1, True), (FLOOD_REQUESTS, False)])
+async def test_chunks_are_small_only_beside_a_few_requests(
+    http: Http, query: str, waiting: int, is_small: bool
+) -> None:
+    for number in range(OBJECTS):
+        await http.create(f"a{number}", text="x" * OBJECT_BYTES)
+    long_work = http.server.registry.long_work
+    long_work.waiting_requests = waiting
+
+    sizes = []
+    with patch.object(ServerState, "count_large_write", lambda _, size_bytes: sizes.append(size_bytes)):
+        async with http.session.get(http.url + CONFIGMAPS + query, headers={"Accept-Encoding": "identity"}) as response:
+            await response.content.readexactly(OBJECTS * OBJECT_BYTES)
+    assert (max(sizes) <= STEP_CHUNK_BYTES) == is_small
+
+
+def test_chunks_are_large_again_some_time_after_the_last_request() -> None:
+    long_work, usual_bytes = LongWork(), 10 * STEP_CHUNK_BYTES
+    long_work.count_response(500)
+    sizes = [long_work.choose_chunk_bytes(usual_bytes) for _ in range(SMALL_CHUNKS + 1)]
+    assert sizes == [STEP_CHUNK_BYTES] * SMALL_CHUNKS + [usual_bytes]
 
 
 async def count_writes_beside(steps: int, writers: int, response_bytes: int, *, gives_way: bool) -> int:

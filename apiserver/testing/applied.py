@@ -7,7 +7,6 @@ their age.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -19,10 +18,11 @@ from apiserver.server.registry import Registry
 from apiserver.server.storage import encode_value
 from apiserver.testing.webhooks import CRD
 from kvcluster.client import Client as KvClient
+from kvcluster.support.caches import make_room
 from kvcluster.support.concurrency.tasks import finish_all
 
 MAX_SHARED = 8
-"""The values of `apply` that are kept, such as those of a few markers. Beyond it, the oldest is loaded again."""
+"""The values of `apply` that are kept, such as those of a few markers. Beyond it, some are loaded again."""
 _UID, _NOW = "\0uid", "\0now"
 """The placeholders in a StoredCrd. No valid name or timestamp has a NUL."""
 
@@ -53,18 +53,20 @@ class AppliedObjects:
         self.stored_crds: dict[ApiServerConfig, Sequence[StoredCrd]] = {}
 
 
-_shared: deque[tuple[list[bytes], AppliedObjects]] = deque(maxlen=MAX_SHARED)
+_shared: dict[AppliedObjects, list[bytes]] = {}
+"""The objects that the clusters of this process share, each with the contents of their files."""
 
 
 def load_applied(manifests: Manifests) -> AppliedObjects:
     """Returns the objects of manifests, which are parsed unless their contents are known. Raises ManifestError."""
     sources = read_sources(manifests)
-    for known, applied in tuple(_shared):  # comparing is faster than hashing
+    for applied, known in list(_shared.items()):  # comparing is faster than hashing
         if known == sources:
             return applied
     applied = AppliedObjects(load_manifests(manifests, allow_empty=False))
     if sources:
-        _shared.appendleft((sources, applied))
+        make_room(_shared, MAX_SHARED)
+        _shared[applied] = sources
     return applied
 
 

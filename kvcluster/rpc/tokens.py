@@ -19,6 +19,7 @@ from kvcluster.auth import AuthInfo, AuthStore
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member
+from kvcluster.support.caches import make_room
 from kvcluster.support.files.user_files import read_file
 from kvcluster.support.timing.clock import Clock
 
@@ -35,7 +36,7 @@ ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES25
 MAX_CACHED: Final = 10_000
 """Limit on verified JWTs: one for each of 10,000 clients.
 
-Beyond it the cache is cleared, and signatures are checked again.
+Beyond it, some are dropped, and their signatures are checked again.
 """
 
 
@@ -136,8 +137,7 @@ class JwtTokens:
             cached = self._verify(token)
             if cached is None:
                 return None
-            if len(self._cache) >= MAX_CACHED:
-                self._cache.clear()
+            make_room(self._cache, MAX_CACHED)
             self._cache[token] = cached
         identity, expires_s = cached
         if self._clock.now_s() >= expires_s:

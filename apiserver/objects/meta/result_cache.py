@@ -9,6 +9,7 @@ import orjson
 
 from apiserver.features import current_features
 from apiserver.objects.meta.codec import shrink_to_fit
+from kvcluster.support.caches import choose_evicted, make_room
 
 T = TypeVar("T")
 
@@ -21,11 +22,6 @@ MAX_BYTES = 8192
 """The size of the largest cached value, as JSON. Larger values rarely recur."""
 MAX_CACHE_BYTES, ENTRY_BYTES = 8 * 2**20, 160
 """The memory limit of a SizedCache, and the overhead per entry. A full cache drops some."""
-DROP_ONE_IN = 4
-"""A full cache drops every fourth result.
-
-If it dropped the oldest or all, a cyclic load just above its size would lose each result before its next use.
-"""
 
 
 class ResultCache(Generic[T]):
@@ -52,9 +48,7 @@ class ResultCache(Generic[T]):
 
     def put(self, key: tuple[Hashable, bytes] | None, result: T) -> T:
         if key is not None:
-            if len(self._results) >= MAX_ENTRIES:
-                for dropped in list(self._results)[::DROP_ONE_IN]:
-                    self._results.pop(dropped, None)
+            make_room(self._results, MAX_ENTRIES)
             scope, encoded = key
             self._results[scope, shrink_to_fit(encoded)] = result
         return result
@@ -78,7 +72,7 @@ class SizedCache(Generic[T]):
         size_bytes += ENTRY_BYTES
         # The servers of a process share some caches between their threads, so an entry may vanish at any time.
         while self._sizes and self._size_bytes + size_bytes > MAX_CACHE_BYTES:
-            for dropped in list(self._sizes)[::DROP_ONE_IN]:
+            for dropped in choose_evicted(self._sizes):
                 self._sizes.pop(dropped, None)
                 self._results.pop(dropped, None)
             self._size_bytes = sum(list(self._sizes.values()))

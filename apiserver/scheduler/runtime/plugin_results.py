@@ -27,11 +27,12 @@ from apiserver.scheduler.cache.node_sets import FEW_NODES, NodeSet, add_nodes, r
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SUCCESS, CycleState, Status, Tracker
 from apiserver.scheduler.runtime.plugin_calls import call_for_status, call_plugin, check_score, rejection_of
+from kvcluster.support.caches import choose_evicted, make_room
 
 T = TypeVar("T")
 
 MAX_SIGNATURES = 128
-"""The number of signatures whose results are kept for each plugin. The least recently used one is dropped.
+"""The number of signatures whose results are kept for each plugin. Beyond it, some are dropped (support/caches.py).
 
 With 5,000 nodes and 100 distinct scores, an entry has about 70 KB. A pod with a dropped signature needs one pass of that
 plugin over the nodes.
@@ -55,10 +56,9 @@ class Shortcuts(NamedTuple):
 
 
 def remember(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
-    """Adds an entry to an LRU cache, and drops the oldest one beyond MAX_SIGNATURES."""
+    """Adds an entry to a cache of at most MAX_SIGNATURES entries."""
+    make_room(known, MAX_SIGNATURES)
     known[key] = value
-    if len(known) > MAX_SIGNATURES:
-        known.popitem(last=False)
 
 
 class Reads(Enum):
@@ -368,14 +368,16 @@ class ResultCache:
         return results
 
     def _make_current(self, results: PluginResults) -> None:
-        """Counts the previous results in place of these, and drops the least recently used ones beyond the limits."""
+        """Counts the previous results in place of these, and drops some others beyond the limits."""
         if self._current is not None:
             entries = self._entries[self._current] = self._current.entries
             self._total_entries += entries
         self._current = results
         self._total_entries -= self._entries.pop(results, 0)
         while len(self._known) > MAX_SIGNATURES or self._total_entries > MAX_PARTITION_ENTRIES:
-            self._drop(next(iter(self._known)))
+            others = list(self._known)[:-1]  # the current results are the last ones
+            for signature in choose_evicted(others):
+                self._drop(signature)
 
     def _drop(self, signature: Hashable) -> None:
         results = self._known.pop(signature)

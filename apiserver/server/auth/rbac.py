@@ -20,6 +20,7 @@ from apiserver.errors import aggregate
 from apiserver.objects.meta import Object
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision, ResolvedRules, is_superuser
 from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User
+from kvcluster.support.caches import make_room
 
 PolicyRule = dict[str, list[str]]
 """A rule of a role, in its JSON form."""
@@ -29,7 +30,7 @@ ROLES, CLUSTER_ROLES = "roles", "clusterroles"
 ROLE_BINDINGS, CLUSTER_ROLE_BINDINGS = "rolebindings", "clusterrolebindings"
 
 MAX_CACHED = 4096
-"""Maximum number of (user, namespace) pairs that are cached with their roles; after that, the cache is cleared.
+"""Maximum number of (user, namespace) pairs that are cached with their roles; after that, some are dropped.
 
 It allows a controller in each of some thousand namespaces; a miss searches the bindings again.
 """
@@ -214,8 +215,7 @@ class RoleIndex:
         key = (user.name, user.groups, namespace)
         applied = self._applied.get(key)
         if applied is None:
-            if len(self._applied) >= MAX_CACHED:
-                self._applied.clear()
+            make_room(self._applied, MAX_CACHED)
             applied = self._applied[key] = self._find_roles(user, namespace)
         return applied
 

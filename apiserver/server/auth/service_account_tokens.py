@@ -22,6 +22,7 @@ from apiserver.objects.meta import Object, format_time, parse_time
 from apiserver.server.auth.credentials import CREDENTIAL_ID
 from apiserver.server.auth.signing_keys import SigningKeys
 from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User, service_account_user
+from kvcluster.support.caches import make_room
 
 Claims = dict[str, Any]
 
@@ -48,7 +49,7 @@ MAX_TOKEN_BYTES = 16 * 1024
 MAX_CACHED = 4096
 """The tokens whose signature is known to be valid: one for each of some thousand pods.
 
-Beyond it, the cache is cleared.
+Beyond it, some are dropped, and their signatures are checked again.
 """
 
 MIN_SECONDS, MAX_SECONDS = 600, 1 << 32
@@ -209,8 +210,7 @@ class ServiceAccountTokens:
         claims = self._signed.get(token)
         if claims is None:
             claims = self._check_signature(token)
-            if len(self._signed) >= MAX_CACHED:
-                self._signed.clear()
+            make_room(self._signed, MAX_CACHED)
             self._signed[token] = claims
         return claims
 

@@ -13,7 +13,6 @@ Upstream: none.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import lru_cache
 from typing import NamedTuple
 
 import orjson
@@ -24,6 +23,7 @@ from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, SizedCache, deep_copy, shrink_to_fit
 from apiserver.server.storage import Stored
+from kvcluster.support.caches import make_room
 
 MAX_SPECS = 4
 """The specs that are kept for one CRD name, such as those before and after an upgrade. Each is compared at a start."""
@@ -96,7 +96,14 @@ def _decode_with(stored: Stored, compiled: CompiledCrd) -> Object | None:
     return {**crd, "spec": compiled.spec} if crd.get("spec") == 0 else None  # the match may have been a nested field
 
 
-@lru_cache(MAX_CATALOGS)
+_catalogs: dict[tuple[Catalog, tuple[Resource, ...]], Catalog] = {}
+
+
 def share_catalog(builtin: Catalog, custom: tuple[Resource, ...]) -> Catalog:
     """Returns the catalog that has these resources."""
-    return builtin.with_custom_resources(custom)
+    catalog = _catalogs.get((builtin, custom))
+    if catalog is None:
+        catalog = builtin.with_custom_resources(custom)
+        make_room(_catalogs, MAX_CATALOGS)
+        _catalogs[builtin, custom] = catalog
+    return catalog

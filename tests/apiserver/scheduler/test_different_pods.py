@@ -20,6 +20,7 @@ from apiserver.scheduler import (
     unschedulable,
 )
 from apiserver.scheduler.plugins import ImageLocality
+from apiserver.scheduler.runtime.plugin_results import MAX_SIGNATURES
 from tests.apiserver.scheduler.configurations import HEADER
 from tests.apiserver.scheduler.conftest import add_node, pod_with_cpu, unscheduled_because
 from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE
@@ -106,6 +107,25 @@ def test_pods_share_the_results_of_a_plugin_that_does_not_read_their_differences
     first, second, _ = simulate(nodes, map(spread_pod, range(3)), SchedulerConfig(plugins=[plugin]))
     # The plugin gets each node that other plugins accept once, and again after a pod was placed there.
     assert plugin.filtered == plugin.scored == ["n0", "n1", "n2", "n3", first.node, second.node]
+
+
+def test_slightly_more_signatures_than_are_cached_still_share_most_results():
+    signatures = MAX_SIGNATURES * 11 // 10
+
+    class ByApplication(Recording):
+        def sign(self, pod):
+            return pod.labels["app"]
+
+        def filter(self, state, pod, node):
+            self.filtered.append(node.name)
+            return unschedulable("closed")  # so the node never changes, and its results stay valid
+
+    plugin = ByApplication()
+    pods = [make_pod(f"p{number}") for number in range(4 * signatures)]
+    for number, pod in enumerate(pods):
+        pod["metadata"]["labels"] = {"app": f"a{number % signatures}"}
+    simulate(make_nodes(1), pods, SchedulerConfig(plugins=[plugin]))
+    assert signatures <= len(plugin.filtered) < 0.7 * len(pods)
 
 
 def test_an_error_of_a_plugin_is_not_cached():

@@ -13,6 +13,7 @@ from apiserver.objects.placement.devices import device_selector
 from apiserver.objects.placement.nodes import tolerates
 from apiserver.scheduler.dra.devices.capacity import CapacityError, consumed_capacity
 from apiserver.scheduler.dra.devices.pools import Pool, PoolDevice
+from kvcluster.support.caches import make_room
 
 Alternative = api.ExactDeviceRequest | api.DeviceSubRequest
 """One way to satisfy a request: its `exactly`, or an entry of its `firstAvailable`."""
@@ -22,7 +23,7 @@ MISSING_KEY_ADVICE = (
     "or guarding the check with has() for optional fields"
 )
 MAX_CACHED_MATCHES = 64
-"""The number of criteria for which a device or pool caches its result. The cache is cleared when it is full.
+"""The number of criteria for which a device or pool caches its result. A full cache drops some.
 
 It equals the number of cached classes of pods (cycle.py).
 """
@@ -64,8 +65,7 @@ class Criteria:
         """Matches one device. The result is cached in the device, because a selector takes several microseconds."""
         match: DeviceMatch | None = device.matches.get(self)
         if match is None:
-            if len(device.matches) >= MAX_CACHED_MATCHES:
-                device.matches.clear()
+            make_room(device.matches, MAX_CACHED_MATCHES)
             match = device.matches[self] = self._match(device)
         return match
 
@@ -80,8 +80,7 @@ class Criteria:
                 has_errors |= error is not None
                 if error is not None or (consumed is not None and self.tolerates(device)):
                     devices.append(device)
-            if len(pool.matching) >= MAX_CACHED_MATCHES:
-                pool.matching.clear()
+            make_room(pool.matching, MAX_CACHED_MATCHES)
             matching = pool.matching[self] = MatchingDevices(devices, has_errors)
         return matching
 

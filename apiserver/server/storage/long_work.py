@@ -46,8 +46,11 @@ STEP_CHUNK_BYTES = 96 * 1024
 """The size of a small chunk. The host of the benchmarks joins, encrypts and sends that much JSON in about one step."""
 SMALL_CHUNKS = 256
 """The number of small chunks that follow a request, because its client will probably send another. They take half a second."""
-FLOOD_REQUESTS = 12
-"""The number of waiting requests from which chunks are large again. Serving that many takes longer than a large chunk."""
+FLOOD_REQUESTS = 6
+"""The number of waiting requests from which chunks are large again. Serving that many takes as long as a large chunk.
+
+With 12, eight busy writers made a watch-list 2.5 times as long. With 4, a write every 5 ms counted as a flood too often.
+"""
 
 
 class LongWork:

@@ -44,7 +44,7 @@ def encode_state(state: State) -> bytes:
 
 
 def check_snapshot_format(start: bytes) -> None:
-    """Raises CorruptSnapshotError if the first bytes of a snapshot show that it needs a migration."""
+    """Raises CorruptSnapshotError if the first bytes of a snapshot show that it has a retired format."""
     reject_retired_format(start[len(MAGIC) + _LENGTH.size :])
 
 

@@ -63,7 +63,7 @@ FIRST_CHANGE: Final = 2
 _MAGIC: Final = b"kvms"
 _VERSION: Final = 1
 _VERSION_WITH_SLABS: Final = 2
-"""Development versions wrote this format for stores of more than 50,000 keys. A new format must not reuse the number."""
+"""A retired format, which is rejected. A new format must not reuse the number."""
 _HEADER: Final = Struct("<4sHHIQ")
 _COUNTS: Final = Struct("<qqQQ")
 _BATCH: Final = Struct("<I")
@@ -436,14 +436,9 @@ class SnapshotDecoder:
 
 
 def reject_retired_format(start: bytes) -> None:
-    """Raises CorruptSnapshotError, with the steps of a migration, if a snapshot that begins with `start` has slabs."""
+    """Raises CorruptSnapshotError if a snapshot that begins with `start` has slabs."""
     if len(start) >= _HEADER.size and _HEADER.unpack_from(start)[:2] == (_MAGIC, _VERSION_WITH_SLABS):
-        raise CorruptSnapshotError(
-            "the snapshot was written by a development version that kept keys in slabs, which this version cannot read. "
-            "To migrate, run the cluster with that version, save it with `kvcluster snapshot save FILE`, and stop it. Then use "
-            "this version's `kvcluster up --from-snapshot FILE --data-dir NEW_DIR`, or `kvcluster snapshot restore` "
-            "for each member"
-        )
+        raise CorruptSnapshotError("the snapshot has a retired format with slabs, which this version cannot read")
 
 
 def _check_header(source: ChunkReader) -> int:

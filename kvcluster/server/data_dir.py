@@ -37,7 +37,7 @@ def find_peer_url(directory: Path) -> str:
 
 
 def check_data_format(directory: Path) -> None:
-    """Raises ConfigError if the data of the member in the directory needs a migration. It changes no file."""
+    """Raises ConfigError if the data of the member in the directory has a retired format. It changes no file."""
     for path in directory.glob("*-*.snapshot"):
         try:
             check_snapshot_format(peek_snapshot(path))
@@ -53,7 +53,7 @@ class DataDir:
 
         Raises:
             ConfigError: Another process uses the directory, or it contains the data of etcd or of a whole cluster,
-                or data that needs a migration.
+                or data in a retired format.
             CorruptLogError: member.json is corrupt.
             OSError: The directory cannot be accessed.
         """
@@ -88,11 +88,8 @@ class DataDir:
     def read_identity(self, member: MemberConfig) -> Identity:
         """Returns the stored identity of the member that `find_config` has returned. Raises ConfigError, CorruptLogError."""
         if "identity" not in self._member:
-            # An upgrade could not tell which members share a history, or which of them has lost its log meanwhile.
-            raise ConfigError(
-                f"--data-dir: {self._config.data_dir} was written by a development version without history IDs. Start "
-                "that version, run `etcdctl snapshot save`, and restore each member with `kvcluster snapshot restore`"
-            )
+            # A new identity could not tell which members share a history, or which of them has lost its log meanwhile.
+            raise ConfigError(f"--data-dir: {self._config.data_dir} has no history ID, so this version cannot use it")
         try:
             return identity_from_json(member.cluster_id, member.id, self._member["identity"])
         except (ValueError, TypeError, LookupError) as error:

@@ -135,7 +135,7 @@ def test_no_member_starts_if_one_has_data_that_needs_a_migration(kvcluster: Comm
 
     error = kvcluster("up --data-dir data --base-port 0", code=1)
 
-    assert "data/m2" in error and "To migrate" in error
+    assert "data/m2" in error and "retired format" in error
     assert read_files(Path("data")) == before
 
 

@@ -104,9 +104,9 @@ async def test_data_directory_with_slabs_is_rejected_and_unchanged(start: StartS
     snapshot = mark_as_having_slabs(tmp_path)
     before = read_files(tmp_path)
 
-    with pytest.raises(ConfigError, match="slabs.*kvcluster snapshot save"):
+    with pytest.raises(ConfigError, match="retired format with slabs, which this version cannot read$"):
         await start(data_dir=str(tmp_path))
-    with pytest.raises(CorruptSnapshotError, match="slabs.*kvcluster snapshot save"):
+    with pytest.raises(CorruptSnapshotError, match="retired format with slabs, which this version cannot read$"):
         extract_database(snapshot.read_bytes())
 
     assert read_files(tmp_path) == before

@@ -10,13 +10,15 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Hashable, Iterable
-from typing import Any
+from typing import Any, TypeVar
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.meta import (
     INVALID_CIDR,
     INVALID_IP,
+    AnyObject,
     Object,
     check_dns1035_label,
     check_dns1123_label,
@@ -53,6 +55,8 @@ PERCENT = (
 
 MAX_INT32 = 2**31 - 1
 
+_Item = TypeVar("_Item")
+
 _PERCENT = re.compile("[0-9]+%")
 _URL_PATH = re.compile(r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+")
 _REASON = re.compile("[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
@@ -82,12 +86,12 @@ def optional(value: Any, path: str, check: Callable[[str], list[str]]) -> list[C
     return check_all(value, path, check) if value else []
 
 
-def check_each(items: Iterable[Any] | None, path: str, check: Callable[[Any, str], Causes]) -> list[Cause]:
+def check_each(items: Iterable[_Item] | None, path: str, check: Callable[[_Item, str], Causes]) -> list[Cause]:
     """Validates each item of a list. check(item, path of the item) returns the item's errors."""
     return [cause for index, item in enumerate(items or ()) for cause in check(item, f"{path}[{index}]")]
 
 
-def as_go_struct(obj: Object, **fields: Any) -> Object:
+def as_go_struct(obj: AnyObject, **fields: Any) -> Object:
     """Returns the object as error messages show a Go struct: with all fields, and capitalized field names.
 
     `fields` holds the field names in Go's order, with their zero values.
@@ -149,7 +153,7 @@ def not_negative(value: int | None, path: str) -> list[Cause]:
     return [invalid(path, value, NOT_NEGATIVE)] if value is not None and value < 0 else []
 
 
-def fields_not_negative(obj: Object, path: str, *fields: str) -> list[Cause]:
+def fields_not_negative(obj: AnyObject, path: str, *fields: str) -> list[Cause]:
     """Validates that these optional fields of the object at `path` are not negative."""
     return [cause for field in fields for cause in not_negative(obj.get(field), f"{path}.{field}")]
 
@@ -302,10 +306,10 @@ def unchanged(new: Any, path: str, old: Any) -> list[Cause]:
     return [] if equal_json(new, old) else [invalid(path, new, "field is immutable")]
 
 
-def immutable_fields(*paths: str) -> Callable[[Object, Object], list[Cause]]:
+def immutable_fields(*paths: str) -> Callable[[AnyObject, AnyObject], list[Cause]]:
     """Returns a validate_update hook that rejects changes of these fields."""
 
-    def validate(obj: Object, old: Object) -> list[Cause]:
+    def validate(obj: AnyObject, old: AnyObject) -> list[Cause]:
         return [cause for path in paths for cause in unchanged(find_field(obj, path), path, find_field(old, path))]
 
     return validate
@@ -316,7 +320,7 @@ def forbid_change(new: Any, path: str, old: Any, why: str) -> list[Cause]:
     return [] if new == old else [forbidden(path, why)]
 
 
-def conditions(items: Iterable[Object] | None, path: str) -> list[Cause]:
+def conditions(items: Iterable[api.Condition] | None, path: str) -> list[Cause]:
     """Validates the conditions of a status, of type meta.v1.Condition."""
     causes: list[Cause] = []
     seen: set[str] = set()
@@ -332,7 +336,7 @@ def conditions(items: Iterable[Object] | None, path: str) -> list[Cause]:
             causes.append(missing(f"{where}.reason", "must be set"))
         elif not _REASON.fullmatch(reason):
             causes.append(invalid(f"{where}.reason", reason, _REASON_MESSAGE))
-        for field, limit in (("reason", 1024), ("message", 32 * 1024)):
-            if len(condition.get(field, "")) > limit:
+        for field, text, limit in (("reason", reason, 1024), ("message", condition.get("message", ""), 32 * 1024)):
+            if len(text) > limit:
                 causes.append(too_long(f"{where}.{field}", limit))
     return causes

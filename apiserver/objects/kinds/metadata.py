@@ -6,8 +6,10 @@ Upstream: apimachinery/pkg/api/validation/objectmeta.go.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from apiserver.errors import MAX_CAUSES, Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import as_prefix, check_each
 from apiserver.objects.meta import (
     MAX_ANNOTATIONS_BYTES,
@@ -30,7 +32,7 @@ CheckName = Callable[[str], list[str]]
 _STANDARD_FINALIZERS = ("kubernetes", "orphan", "foregroundDeletion")
 
 
-def is_new(obj: Object) -> bool:
+def is_new(obj: api.PartialObjectMetadata | Object) -> bool:
     """Returns whether the object is being created, for rules that do not apply to updates."""
     return "resourceVersion" not in obj["metadata"]
 
@@ -46,7 +48,7 @@ class Validator:
 
     def __init__(
         self,
-        rules: Callable[[Object], Causes],
+        rules: Callable[[Any], Causes],
         check_name: CheckName,
         namespaced: bool,
         any_finalizer: bool = False,
@@ -64,20 +66,20 @@ class Validator:
         self._namespaced = namespaced
         self._any_finalizer = any_finalizer
 
-    def __call__(self, obj: Object) -> list[Cause]:
+    def __call__(self, obj: api.PartialObjectMetadata | Object) -> list[Cause]:
         if self._rules_first:
             return [*self.rules(obj)] or self._metadata(obj, self._check_name)
         return [*self._metadata(obj, self._check_name), *self.rules(obj)]
 
-    def metadata(self, obj: Object) -> list[Cause]:
+    def metadata(self, obj: api.PartialObjectMetadata | Object) -> list[Cause]:
         return self._metadata(obj, check_path_segment)
 
-    def name_prefix(self, obj: Object) -> list[Cause]:
+    def name_prefix(self, obj: api.PartialObjectMetadata | Object) -> list[Cause]:
         """Validates a generateName that an update has changed."""
         return _validate_prefix(obj["metadata"], self._check_name, "metadata") if self._rechecks_prefix else []
 
-    def _metadata(self, obj: Object, check_name: CheckName) -> list[Cause]:
-        metadata = obj.get("metadata") or {}
+    def _metadata(self, obj: api.PartialObjectMetadata | Object, check_name: CheckName) -> list[Cause]:
+        metadata: api.ObjectMeta = obj.get("metadata") or {}
         causes = validate_metadata(metadata, check_name, self._namespaced)
         if metadata.get("finalizers") and not self._any_finalizer:
             causes += check_each(metadata["finalizers"], "metadata.finalizers", _validate_finalizer_domain)
@@ -85,13 +87,15 @@ class Validator:
 
 
 def update_validator(
-    rules: Callable[[Object, Object], Causes] = lambda obj, old: [],
+    rules: Callable[[Any, Any], Causes] = lambda obj, old: [],
 ) -> Callable[[Object, Object], list[Cause]]:
     """Returns a `validate_update` hook that checks metadata, then the rules of the kind."""
     return lambda obj, old: [*validate_metadata_update(obj["metadata"], old["metadata"]), *rules(obj, old)]
 
 
-def validate_metadata(metadata: Object, check_name: CheckName, namespaced: bool, path: str = "metadata") -> list[Cause]:
+def validate_metadata(
+    metadata: api.ObjectMeta, check_name: CheckName, namespaced: bool, path: str = "metadata"
+) -> list[Cause]:
     causes = _validate_name(metadata, check_name, path)
     namespace = metadata.get("namespace", "")
     if namespaced:
@@ -118,7 +122,7 @@ def validate_metadata(metadata: Object, check_name: CheckName, namespaced: bool,
     return causes
 
 
-def _validate_prefix(metadata: Object, check_name: CheckName, path: str) -> list[Cause]:
+def _validate_prefix(metadata: api.ObjectMeta, check_name: CheckName, path: str) -> list[Cause]:
     base = metadata.get("generateName")
     if not base:
         return []
@@ -126,7 +130,7 @@ def _validate_prefix(metadata: Object, check_name: CheckName, path: str) -> list
     return [invalid(child(path, "generateName"), base, why) for why in check_name(checked)]
 
 
-def _validate_name(metadata: Object, check_name: CheckName, path: str) -> list[Cause]:
+def _validate_name(metadata: api.ObjectMeta, check_name: CheckName, path: str) -> list[Cause]:
     causes = _validate_prefix(metadata, check_name, path) if "generateName" in metadata else []
     name = metadata.get("name", "")
     if not name:
@@ -136,7 +140,7 @@ def _validate_name(metadata: Object, check_name: CheckName, path: str) -> list[C
     return causes
 
 
-def validate_labels(labels: Object, path: str) -> list[Cause]:
+def validate_labels(labels: dict[str, str], path: str) -> list[Cause]:
     """Validates labels, and other maps from label keys to label values."""
     causes = []
     for key, value in labels.items():
@@ -151,7 +155,7 @@ def validate_labels(labels: Object, path: str) -> list[Cause]:
     return causes
 
 
-def validate_annotations(annotations: Object, path: str) -> list[Cause]:
+def validate_annotations(annotations: dict[str, str], path: str) -> list[Cause]:
     causes = []
     size_bytes = 0
     for key, value in annotations.items():
@@ -168,7 +172,7 @@ _NOT_IN_TEMPLATES = (
 )  # fmt: skip
 
 
-def validate_template_metadata(metadata: Object, path: str) -> list[Cause]:
+def validate_template_metadata(metadata: api.ObjectMeta, path: str) -> list[Cause]:
     """Validates the metadata of a PVC or ResourceClaim template, which may have only labels and annotations."""
     causes = validate_annotations(metadata.get("annotations") or {}, child(path, "annotations"))
     causes += validate_labels(metadata.get("labels") or {}, child(path, "labels"))
@@ -179,7 +183,7 @@ def validate_template_metadata(metadata: Object, path: str) -> list[Cause]:
     ]
 
 
-def _validate_owners(owners: list[Object], path: str) -> list[Cause]:
+def _validate_owners(owners: list[api.OwnerReference], path: str) -> list[Cause]:
     causes = []
     controllers = []
     for owner in owners:  # the error paths have no index
@@ -216,7 +220,9 @@ def validate_finalizer(finalizer: str, path: str) -> list[Cause]:
     return causes + _validate_finalizer_domain(finalizer, path)
 
 
-def warnings_for_finalizers(obj: Object, old: Object | None) -> list[str]:
+def warnings_for_finalizers(
+    obj: api.PartialObjectMetadata | Object, old: api.PartialObjectMetadata | Object | None
+) -> list[str]:
     """Warns about added finalizers without a domain. This is the `warn` hook of kinds that allow such finalizers."""
     existing = () if old is None else old["metadata"].get("finalizers") or ()
     added = sorted({*(obj["metadata"].get("finalizers") or ())}.difference(existing))
@@ -228,7 +234,7 @@ def warnings_for_finalizers(obj: Object, old: Object | None) -> list[str]:
     ]
 
 
-def validate_metadata_update(metadata: Object, old: Object) -> list[Cause]:
+def validate_metadata_update(metadata: api.ObjectMeta, old: api.ObjectMeta) -> list[Cause]:
     """Rejects changes of immutable metadata."""
     causes = []
     for field in ("name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"):

@@ -1,7 +1,8 @@
 """`Resource`: the names, flags and hooks of one served kind, like the REST strategies of kube-apiserver.
 
 strategy.py has the default hooks. registry/registry.py calls the hooks and documents their order. A hook does no I/O,
-reads no clock and has no access to the request.
+reads no clock and has no access to the request. The registry passes an `Object`. The hooks of a built-in kind take the
+kind's type instead, such as `api.Pod`: see declare.py.
 
 The following hooks mutate `obj`, which is a private copy. No hook mutates `old`, the stored object. If the resource has
 `shares_fields`, `obj` shares its unchanged fields with `old`: a hook may replace them but not mutate them, and
@@ -51,7 +52,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import DEFAULT_VERSION
@@ -60,6 +61,7 @@ from apiserver.objects.kinds import strategy
 from apiserver.objects.kinds.schemas import types_of
 from apiserver.objects.kinds.tables import ONLY_NAME, Table
 from apiserver.objects.meta import (
+    AnyObject,
     Column,
     FieldNode,
     FieldSelector,
@@ -74,6 +76,8 @@ from apiserver.objects.meta import (
 )
 
 ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
+
+_Kind = TypeVar("_Kind")
 
 
 class Subresource(NamedTuple):
@@ -99,7 +103,7 @@ class ScalePaths(NamedTuple):
     selector_is_map: bool = False
 
 
-class SubresourceStrategy(NamedTuple):
+class SubresourceStrategy(NamedTuple, Generic[_Kind]):
     """The hooks of a subresource that updates some fields of the object, such as pods/resize.
 
     They replace prepare_update and validate_update. `reset_fields` holds the fields that a write to the subresource
@@ -107,10 +111,10 @@ class SubresourceStrategy(NamedTuple):
     all; that error is then the only one.
     """
 
-    prepare: Callable[[Object, Object], None]
-    validate_update: Callable[[Object, Object], list[Cause]]
+    prepare: Callable[[_Kind, _Kind], None]
+    validate_update: Callable[[_Kind, _Kind], list[Cause]]
     reset_fields: FieldNode | None = None
-    check_supported: Callable[[Object, Object], list[Cause]] = strategy.no_update_causes
+    check_supported: Callable[[_Kind, _Kind], list[Cause]] = strategy.no_update_causes
 
 
 class RawField(NamedTuple):
@@ -128,17 +132,18 @@ class RawField(NamedTuple):
 class HubConversion(NamedTuple):
     """The resource that stores the objects of a view, and the functions that convert them.
 
+    For a built-in kind, the functions take and return the types of the two versions.
     `needs_no_conversion` returns true only for a stored object that `from_hub` would not change.
     """
 
     resource: Resource
-    to_hub: Callable[[Object], Object]
-    from_hub: Callable[[Object], Object]
+    to_hub: Callable[[Any], Any]
+    from_hub: Callable[[Any], Any]
     has_own_strategy: bool = False
     needs_no_conversion: Callable[[Object], bool] | None = None
 
 
-def field_reader(*path: str, default: str = "") -> Callable[[Object], str]:
+def field_reader(*path: str, default: str = "") -> Callable[[AnyObject], str]:
     """Returns a function that reads a field as a string, for field selectors."""
 
     def read(obj: Any) -> str:
@@ -237,7 +242,7 @@ class Resource:
     warn_status: Callable[[Object], list[str]] | None = None
     prepare_delete: Callable[[Object, str], None] | None = None
     grace_s: Callable[[Object, int | None], int] | None = None
-    subresource_strategies: Mapping[str, SubresourceStrategy] = field(
+    subresource_strategies: Mapping[str, SubresourceStrategy[Object]] = field(
         default_factory=dict
     )  # subresources other than status, by name
     custom_list_kind: str = ""  # the list kind, if it is not the kind with the suffix "List"

@@ -6,12 +6,12 @@ Upstream: apimachinery/pkg/apis/meta/v1/validation, pkg/apis/core/validation.
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes, StatusError
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import check_each, dns_subdomain, label_name, label_value
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.meta import (
     NOTHING,
     LabelSelector,
-    Object,
     check_label_value,
     forbidden,
     invalid,
@@ -24,7 +24,7 @@ _NO_VALUES = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'
 _NOT_AN_OPERATOR = "not a valid selector operator"
 
 
-def label_selector(selector: Object | None, path: str) -> list[Cause]:
+def label_selector(selector: api.LabelSelector | None, path: str) -> list[Cause]:
     """Validates a meta/v1 LabelSelector; None is valid."""
     if not selector:
         return []
@@ -34,7 +34,7 @@ def label_selector(selector: Object | None, path: str) -> list[Cause]:
     return causes
 
 
-def parse_selector(selector: Object) -> tuple[LabelSelector, list[Cause]]:
+def parse_selector(selector: api.LabelSelector) -> tuple[LabelSelector, list[Cause]]:
     """Parses spec.selector, and returns it with its errors. An invalid selector matches nothing."""
     causes = label_selector(selector, "spec.selector")
     try:
@@ -43,7 +43,7 @@ def parse_selector(selector: Object) -> tuple[LabelSelector, list[Cause]]:
         return NOTHING, [invalid("spec.selector", selector, error.message)]
 
 
-def node_selector(selector: Object, path: str) -> list[Cause]:
+def node_selector(selector: api.NodeSelector, path: str) -> list[Cause]:
     """Validates the nodeSelectorTerms, of which one must match."""
     where = f"{path}.nodeSelectorTerms"
     terms = selector.get("nodeSelectorTerms") or ()
@@ -52,7 +52,7 @@ def node_selector(selector: Object, path: str) -> list[Cause]:
     return check_each(terms, where, node_term)
 
 
-def node_term(term: Object, path: str, *, any_value: bool = False) -> Causes:
+def node_term(term: api.NodeSelectorTerm, path: str, *, any_value: bool = False) -> Causes:
     """Validates a NodeSelectorTerm. With `any_value`, values need not be valid label values."""
     for index, expression in enumerate(term.get("matchExpressions") or ()):
         yield from validate_expression(
@@ -62,7 +62,11 @@ def node_term(term: Object, path: str, *, any_value: bool = False) -> Causes:
 
 
 def validate_expression(
-    expression: Object, path: str, comparisons: tuple[str, ...], *, any_value: bool = False
+    expression: api.LabelSelectorRequirement | api.NodeSelectorRequirement,
+    path: str,
+    comparisons: tuple[str, ...],
+    *,
+    any_value: bool = False,
 ) -> Causes:
     """Validates a selector requirement. `comparisons` are the allowed operators that compare with one number."""
     yield from validate_operator(expression, path, comparisons)
@@ -71,7 +75,9 @@ def validate_expression(
         yield from label_value(value, f"{path}.values[{position}]")
 
 
-def validate_operator(expression: Object, path: str, comparisons: tuple[str, ...]) -> Causes:
+def validate_operator(
+    expression: api.LabelSelectorRequirement | api.NodeSelectorRequirement, path: str, comparisons: tuple[str, ...]
+) -> Causes:
     """Validates the operator of a requirement, and the number of its values."""
     operator, values = expression.get("operator", ""), expression.get("values") or ()
     if operator in ("In", "NotIn"):
@@ -87,7 +93,7 @@ def validate_operator(expression: Object, path: str, comparisons: tuple[str, ...
         yield invalid(f"{path}.operator", operator, _NOT_AN_OPERATOR)
 
 
-def _validate_node_field(field: Object, path: str) -> Causes:
+def _validate_node_field(field: api.NodeSelectorRequirement, path: str) -> Causes:
     operator, values = field.get("operator", ""), field.get("values") or ()
     if operator not in ("In", "NotIn"):
         yield invalid(f"{path}.operator", operator, _NOT_AN_OPERATOR)
@@ -122,7 +128,7 @@ def deprecated_label_warning(label: str) -> str:
     return _LABEL_WARNINGS.get(label, "")
 
 
-def warnings_for_node_term(term: Object, path: str) -> list[str]:
+def warnings_for_node_term(term: api.NodeSelectorTerm, path: str) -> list[str]:
     """Warns about deprecated labels, and about invalid label values, which only a preferred term can have."""
     warnings = []
     for index, expression in enumerate(term.get("matchExpressions") or ()):

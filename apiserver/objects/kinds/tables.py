@@ -5,16 +5,19 @@
 The columns and their descriptions are those of Kubernetes. The server always sends all columns; kubectl shows those
 with a `priority` only for `-o wide`.
 
+A function that computes a cell takes the type of its kind, such as `api.Lease`.
+
 Upstream: pkg/printers/internalversion.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError
+from apiserver.objects import api
 from apiserver.objects.meta import AnyObject, Column, Object, age, find_field, parse_path, serialize_label_selector
 
 _NAME_DESCRIPTION = (
@@ -42,14 +45,14 @@ class Table(NamedTuple):
     """The table of a kind. row(object, now) returns a cell for each column."""
 
     columns: tuple[Column, ...]
-    row: Callable[[Object, float], list[Any]]
+    row: Callable[[Any, float], list[Any]]
 
 
 class Cell(NamedTuple):
     """A column, and the function `value(object, now)` that computes its cell. `now` is in seconds since the epoch."""
 
     column: Column
-    value: Callable[[Object, float], Any]
+    value: Callable[[Any, float], Any]
 
 
 def table_of(*cells: Cell) -> Table:
@@ -60,7 +63,7 @@ def table_of(*cells: Cell) -> Table:
 
 def column(
     name: str,
-    value: str | Callable[[Object], Any],
+    value: str | Callable[[Any], Any],
     default: Any = "",
     type: str = "string",
     *,
@@ -87,7 +90,7 @@ wide = partial(column, priority=1)
 """A column that is shown only for `-o wide`."""
 
 
-def name_of(obj: Object) -> str:
+def name_of(obj: AnyObject) -> str:
     return str(obj["metadata"].get("name", ""))
 
 
@@ -109,11 +112,11 @@ def nested(obj: AnyObject, field: str) -> Object:
     return obj.get(field) or {}
 
 
-def format_labels(labels: Object | None) -> str:
+def format_labels(labels: Mapping[str, str] | None) -> str:
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items())) or NONE
 
 
-def format_selector(selector: Object | None) -> str:
+def format_selector(selector: api.LabelSelector | None) -> str:
     try:
         return serialize_label_selector(selector) or NONE
     except StatusError:
@@ -125,12 +128,12 @@ def truncated_list(items: list[str], empty: str = NONE, shown: int = SHOWN, sepa
     return f"{head} + {len(items) - shown} more..." if len(items) > shown else head
 
 
-def joined(field: str) -> Callable[[Iterable[Object]], str]:
+def joined(field: str) -> Callable[[Iterable[AnyObject]], str]:
     """Returns a `show` function that joins one field of each object in a list with commas."""
     return lambda objects: ",".join(obj.get(field, "") for obj in objects)
 
 
-def join_with_slashes(*fields: str, missing: str = "") -> Callable[[Object | None], str]:
+def join_with_slashes(*fields: str, missing: str = "") -> Callable[[AnyObject | None], str]:
     """Returns a `show` function that joins fields of an object with slashes, or gives `missing` for None."""
     return lambda obj: missing if obj is None else "/".join(obj.get(field, "") for field in fields)
 
@@ -150,7 +153,7 @@ def workload_columns(spec: str = "spec") -> tuple[Cell, ...]:
     return *container_columns(f"{spec}.template"), wide("Selector", f"{spec}.selector", None, show=format_selector)
 
 
-def _ready_replicas(workload: Object) -> str:
+def _ready_replicas(workload: AnyObject) -> str:
     return f"{find_field(workload, 'status.readyReplicas', 0)}/{find_field(workload, 'spec.replicas', 0)}"
 
 

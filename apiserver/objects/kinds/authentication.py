@@ -5,9 +5,10 @@ Upstream: pkg/registry/authentication.
 
 from __future__ import annotations
 
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 
 RESOURCES = (
-    declare("authentication.k8s.io/v1 selfsubjectreviews"),
-    declare("authentication.k8s.io/v1 tokenreviews"),
+    declare("authentication.k8s.io/v1 selfsubjectreviews", api.SelfSubjectReview),
+    declare("authentication.k8s.io/v1 tokenreviews", api.TokenReview),
 )

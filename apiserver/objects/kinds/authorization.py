@@ -8,20 +8,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from apiserver.errors import Causes, StatusError
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.selectors import validate_expression, validate_operator
-from apiserver.objects.meta import Object, invalid, missing, parse_field_selector, parse_label_selector
+from apiserver.objects.meta import invalid, missing, parse_field_selector, parse_label_selector
 
 _PARSERS = {"fieldSelector": parse_field_selector, "labelSelector": parse_label_selector}
 _OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist")
 
 
-def _selectors(spec: Object) -> list[tuple[str, Object]]:
+def _selectors(spec: api.SelfSubjectAccessReviewSpec) -> list[tuple[str, api.LabelSelectorAttributes]]:
+    """Returns the selectors that are set. The two types have the same fields."""
     attributes = spec.get("resourceAttributes") or {}
-    return [(name, attributes[name]) for name in _PARSERS if attributes.get(name) is not None]
+    selectors = (("fieldSelector", attributes.get("fieldSelector")), ("labelSelector", attributes.get("labelSelector")))
+    return [(name, selector) for name, selector in selectors if selector is not None]
 
 
-def validate_selectors(spec: Object) -> Causes:
+def validate_selectors(spec: api.SelfSubjectAccessReviewSpec) -> Causes:
     """Validates the selectors in the spec of an access review. An unknown operator is allowed, for newer clients."""
     for name, selector in _selectors(spec):
         path, raw, requirements = (
@@ -41,7 +44,7 @@ def validate_selectors(spec: Object) -> Causes:
             yield from (cause for cause in validate(requirement, where, ()) if cause.field != f"{where}.operator")
 
 
-def selector_errors(spec: Object) -> Iterator[str]:
+def selector_errors(spec: api.SelfSubjectAccessReviewSpec) -> Iterator[str]:
     """Yields a message for each valid selector that an authorizer cannot use in full."""
     for name, selector in _selectors(spec):
         usable = [
@@ -57,8 +60,8 @@ def selector_errors(spec: Object) -> Iterator[str]:
 
 
 RESOURCES = (
-    declare("authorization.k8s.io/v1 localsubjectaccessreviews"),
-    declare("authorization.k8s.io/v1 selfsubjectaccessreviews"),
-    declare("authorization.k8s.io/v1 selfsubjectrulesreviews"),
-    declare("authorization.k8s.io/v1 subjectaccessreviews"),
+    declare("authorization.k8s.io/v1 localsubjectaccessreviews", api.LocalSubjectAccessReview),
+    declare("authorization.k8s.io/v1 selfsubjectaccessreviews", api.SelfSubjectAccessReview),
+    declare("authorization.k8s.io/v1 selfsubjectrulesreviews", api.SelfSubjectRulesReview),
+    declare("authorization.k8s.io/v1 subjectaccessreviews", api.SubjectAccessReview),
 )

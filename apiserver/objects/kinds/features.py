@@ -65,7 +65,7 @@ def has_gated_fields(kind: str) -> bool:
     return kind in _ROOTS
 
 
-def drop_on_create(prepare: Callable[[Object], None], kind: str) -> Callable[[Object], None]:
+def drop_on_create(prepare: Callable[[Any], None], kind: str) -> Callable[[Any], None]:
     """Returns a prepare_create hook that also drops the disabled fields."""
 
     def hook(obj: Object) -> None:
@@ -76,7 +76,7 @@ def drop_on_create(prepare: Callable[[Object], None], kind: str) -> Callable[[Ob
     return hook
 
 
-def drop_on_update(prepare: Callable[[Object, Object], None], kind: str) -> Callable[[Object, Object], None]:
+def drop_on_update(prepare: Callable[[Any, Any], None], kind: str) -> Callable[[Any, Any], None]:
     """Returns a prepare_update hook that also drops the disabled fields, unless the old object uses their gate."""
 
     def hook(obj: Object, old: Object) -> None:

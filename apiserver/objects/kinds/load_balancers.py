@@ -15,7 +15,7 @@ from apiserver.objects.kinds.fields import dns_subdomain, ip, no_ip, warnings_fo
 def load_balancer_entries(
     obj: api.Service | api.Ingress,
 ) -> Sequence[api.LoadBalancerIngress | api.IngressLoadBalancerIngress]:
-    return obj.get("status", {}).get("loadBalancer", {}).get("ingress") or []
+    return ((obj.get("status") or {}).get("loadBalancer") or {}).get("ingress") or []
 
 
 def load_balancer_addresses(obj: api.Service | api.Ingress) -> list[str]:

@@ -88,7 +88,7 @@ class Validator:
 
 def update_validator(
     rules: Callable[[Any, Any], Causes] = lambda obj, old: [],
-) -> Callable[[Object, Object], list[Cause]]:
+) -> Callable[[Any, Any], list[Cause]]:
     """Returns a `validate_update` hook that checks metadata, then the rules of the kind."""
     return lambda obj, old: [*validate_metadata_update(obj["metadata"], old["metadata"]), *rules(obj, old)]
 

@@ -77,7 +77,7 @@ from apiserver.objects.meta import (
 
 ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
 
-_Kind = TypeVar("_Kind")
+_Kind = TypeVar("_Kind", bound=AnyObject)
 
 
 class Subresource(NamedTuple):

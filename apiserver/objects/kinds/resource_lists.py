@@ -11,7 +11,6 @@ from decimal import ROUND_UP, Decimal
 from apiserver.errors import Cause
 from apiserver.objects.kinds.fields import quantity
 from apiserver.objects.meta import (
-    Object,
     check_qualified_name,
     format_quantity,
     invalid,
@@ -87,7 +86,9 @@ def resource_quantity(name: str, value: str, path: str) -> list[Cause]:
     return causes
 
 
-def resource_list(quantities: Object | None, path: str, check_name: Callable[[str, str], list[Cause]]) -> list[Cause]:
+def resource_list(
+    quantities: dict[str, str] | None, path: str, check_name: Callable[[str, str], list[Cause]]
+) -> list[Cause]:
     """Validates the names and quantities of a ResourceList."""
     causes: list[Cause] = []
     for name, value in (quantities or {}).items():
@@ -96,7 +97,7 @@ def resource_list(quantities: Object | None, path: str, check_name: Callable[[st
     return causes
 
 
-def round_quantities(quantities: Object | None) -> None:
+def round_quantities(quantities: dict[str, str] | None) -> None:
     """Rounds quantities up to thousandths, in place. Only the suffixes n and u, and negative exponents, need it."""
     for name, value in (quantities or {}).items():
         if (value[-1:] in "nu" or "e-" in value) and quantities is not None:
@@ -104,7 +105,7 @@ def round_quantities(quantities: Object | None) -> None:
             quantities[name] = format_quantity(thousandths * _MILLI, quantity_format(value))
 
 
-def warnings_for_fractions(quantities: Object | None, path: str, *names: str) -> list[str]:
+def warnings_for_fractions(quantities: dict[str, str] | None, path: str, *names: str) -> list[str]:
     """Returns warnings for fractional byte quantities."""
     warnings = []
     for name in names:

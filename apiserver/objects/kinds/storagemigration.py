@@ -8,15 +8,15 @@ Upstream: pkg/apis/storagemigration/validation.
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import conditions, immutable_fields, unchanged
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import nested
-from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing
+from apiserver.objects.meta import check_dns1035_label, check_dns1123_subdomain, invalid, missing
 
 
-def _validate(migration: Object) -> list[Cause]:
-    resource = nested(nested(migration, "spec"), "resource")
+def _validate(migration: api.StorageVersionMigration) -> list[Cause]:
+    resource = (migration.get("spec") or {}).get("resource") or {}
     plural, group = resource.get("resource", ""), resource.get("group", "")
     causes = [] if plural else [missing("spec.resource.resource", "resource is required to be set")]
     for field, value, check in (("resource", plural, check_dns1035_label), ("group", group, check_dns1123_subdomain)):
@@ -25,15 +25,15 @@ def _validate(migration: Object) -> list[Cause]:
     return causes
 
 
-def _is_true(migration: Object, condition_type: str) -> bool:
-    reported = nested(migration, "status").get("conditions") or ()
+def _is_true(migration: api.StorageVersionMigration, condition_type: str) -> bool:
+    reported = (migration.get("status") or {}).get("conditions") or ()
     return any((condition.get("type"), condition.get("status")) == (condition_type, "True") for condition in reported)
 
 
-def _validate_status(migration: Object, old: Object) -> Causes:
+def _validate_status(migration: api.StorageVersionMigration, old: api.StorageVersionMigration) -> Causes:
     """Validates the status. A migration finishes once, as Succeeded or as Failed."""
-    status, path = nested(migration, "status"), "status.conditions"
-    version, before = status.get("resourceVersion", ""), nested(old, "status").get("resourceVersion", "")
+    status, path = migration.get("status") or {}, "status.conditions"
+    version, before = status.get("resourceVersion", ""), (old.get("status") or {}).get("resourceVersion", "")
     if version and not (version.isascii() and version.isdigit()):
         yield invalid("status.resourceVersion", version, f"resource version is not well formed: {version}")
     yield from conditions(status.get("conditions"), path)
@@ -48,6 +48,7 @@ def _validate_status(migration: Object, old: Object) -> Causes:
 
 RESOURCE = declare(
     "storagemigration.k8s.io/v1 storageversionmigrations",
+    api.StorageVersionMigration,
     unconditional_update=False,
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,

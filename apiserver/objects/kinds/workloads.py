@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes, bad_request
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import fields_not_negative
 from apiserver.objects.kinds.pod_template.template import (
     is_spec_new_or_changed,
@@ -20,7 +21,7 @@ from apiserver.objects.kinds.pod_template.template import (
     warnings_for_pod_template,
 )
 from apiserver.objects.kinds.selectors import parse_selector
-from apiserver.objects.meta import NOTHING, LabelSelector, Object, find_field, invalid, missing
+from apiserver.objects.meta import NOTHING, AnyObject, LabelSelector, Object, find_field, invalid, missing
 
 RECREATE, ROLLING_UPDATE, ON_DELETE = "Recreate", "RollingUpdate", "OnDelete"
 
@@ -28,7 +29,7 @@ _INTEGER = re.compile("[-+]?[0-9]{1,19}")
 _NO_MATCH = "`selector` does not match template `labels`"
 
 
-def read_number_annotation(obj: Object, key: str) -> int | None:
+def read_number_annotation(obj: api.PartialObjectMetadata, key: str) -> int | None:
     """Returns the number in an annotation that replaces a field of old API versions, or None if it is absent.
 
     Raises BadRequest if it is no int64, because Kubernetes then cannot decode the object.
@@ -42,18 +43,23 @@ def read_number_annotation(obj: Object, key: str) -> int | None:
     raise bad_request(f'{kind} in version "v1" cannot be handled as a {kind}: {why}')
 
 
-def template_labels(template: Object) -> Object:
+def template_labels(template: api.PodTemplateSpec) -> dict[str, str]:
     return (template.get("metadata") or {}).get("labels") or {}
 
 
-def validate_labels_match(selector: LabelSelector, template: Object) -> list[Cause]:
+def validate_labels_match(selector: LabelSelector, template: api.PodTemplateSpec) -> list[Cause]:
     """Rejects a template whose pods the selector does not match."""
     labels = template_labels(template)
     shown = dict(sorted(labels.items())) or None
     return [] if selector.matches(labels) else [invalid("spec.template.metadata.labels", shown, _NO_MATCH)]
 
 
-def validate_selector_and_template(spec: Object, kind: str, empty_message: str, invalid_message: str) -> list[Cause]:
+def validate_selector_and_template(
+    spec: api.DeploymentSpec | api.ReplicaSetSpec | api.StatefulSetSpec,
+    kind: str,
+    empty_message: str,
+    invalid_message: str,
+) -> list[Cause]:
     """Validates spec.selector and spec.template.
 
     `empty_message` is the error for an empty selector. `invalid_message` is the error for one that cannot be parsed, in
@@ -66,11 +72,11 @@ def validate_selector_and_template(spec: Object, kind: str, empty_message: str, 
     else:
         selector, causes = parse_selector(given)
         if causes:
-            fields = {name: given[name] for name in ("matchLabels", "matchExpressions") if given.get(name)}
-            expressions = [
-                {"key": "", "operator": "", **expression} for expression in fields.get("matchExpressions") or ()
-            ]
-            shown = fields | ({"matchExpressions": expressions} if expressions else {})
+            shown: Object = {}
+            if labels := given.get("matchLabels"):
+                shown["matchLabels"] = labels
+            if expressions := given.get("matchExpressions"):
+                shown["matchExpressions"] = [{"key": "", "operator": "", **expression} for expression in expressions]
             cause = invalid("spec.selector", shown, invalid_message)
             return [*causes, cause._replace(message=cause.message.removesuffix(": "))]
         if selector.is_everything:
@@ -83,10 +89,10 @@ def validate_selector_and_template(spec: Object, kind: str, empty_message: str, 
 _REPLICA_SUBSETS = ("fullyLabeledReplicas", "updatedReplicas", "readyReplicas", "availableReplicas", "currentReplicas")
 
 
-def status_counts_validator(*fields: str) -> Callable[[Object, Object], Causes]:
+def status_counts_validator(*fields: str) -> Callable[[AnyObject, AnyObject], Causes]:
     """Returns a validate_status hook that rejects negative `fields`, and replica counts above status.replicas."""
 
-    def validate(obj: Object, old: Object) -> Causes:
+    def validate(obj: AnyObject, old: AnyObject) -> Causes:
         status, before = obj.get("status") or {}, old.get("status") or {}
         yield from fields_not_negative(status, "status", *fields)
         if "replicas" in fields:
@@ -109,10 +115,10 @@ def status_counts_validator(*fields: str) -> Callable[[Object, Object], Causes]:
 
 def warnings_for_template(
     path: str = "spec.template", *, names_pods: bool = False
-) -> Callable[[Object, Object | None], list[str]]:
+) -> Callable[[api.PartialObjectMetadata, api.PartialObjectMetadata | None], list[str]]:
     """Returns a warn hook for the pod template at `path`. Set `names_pods` if pod names begin with the object's name."""
 
-    def warn(obj: Object, old: Object | None) -> list[str]:
+    def warn(obj: api.PartialObjectMetadata, old: api.PartialObjectMetadata | None) -> list[str]:
         if not is_spec_new_or_changed(obj, old):
             return []
         template = find_field(obj, path)

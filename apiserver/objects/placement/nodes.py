@@ -126,10 +126,11 @@ def tolerates(
     return any(toleration_matches(toleration, taint) for toleration in tolerations)
 
 
-def pod_affinity_terms(affinity: AnyObject) -> Iterator[Object]:
+def pod_affinity_terms(affinity: AnyObject) -> Iterator[api.PodAffinityTerm]:
     """Yields the required and preferred terms of podAffinity and podAntiAffinity."""
     for kind in ("podAffinity", "podAntiAffinity"):
         rules = affinity.get(kind) or {}
         yield from rules.get(REQUIRED) or ()
         for weighted in rules.get(PREFERRED) or ():
-            yield weighted.get("podAffinityTerm") or {}
+            term: api.PodAffinityTerm = weighted.get("podAffinityTerm") or {}
+            yield term

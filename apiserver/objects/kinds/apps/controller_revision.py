@@ -6,15 +6,16 @@ Upstream: pkg/registry/apps/controllerrevision.
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import immutable_fields, not_negative
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.resource import RawField
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
-from apiserver.objects.meta import Object, missing
+from apiserver.objects.meta import missing
 
 
-def _validate(revision: Object) -> list[Cause]:
+def _validate(revision: api.ControllerRevision) -> list[Cause]:
     causes, data = not_negative(revision.get("revision"), "revision"), revision.get("data")
     if not is_new(revision):
         return causes
@@ -25,7 +26,7 @@ def _validate(revision: Object) -> list[Cause]:
     return causes
 
 
-def _controller(revision: Object) -> str:
+def _controller(revision: api.ControllerRevision) -> str:
     owners = revision["metadata"].get("ownerReferences") or ()
     owner = next((owner for owner in owners if owner.get("controller")), None)
     if owner is None:
@@ -36,6 +37,7 @@ def _controller(revision: Object) -> str:
 
 RESOURCE = declare(
     "apps/v1 controllerrevisions",
+    api.ControllerRevision,
     table=table_of(
         NAME,
         column("Controller", _controller, description="Controller of the object"),

@@ -6,6 +6,7 @@ Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/a
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import (
     at_most_100_percent,
@@ -29,13 +30,13 @@ from apiserver.objects.kinds.workloads import (
     status_counts_validator,
     validate_labels_match,
 )
-from apiserver.objects.meta import EVERYTHING, NOTHING, Object, find_field, invalid, missing, not_supported
+from apiserver.objects.meta import EVERYTHING, NOTHING, find_field, invalid, missing, not_supported
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 """Annotation with the template generation. It replaces a field of old API versions."""
 
 
-def _default(daemon_set: Object) -> None:
+def _default(daemon_set: api.DaemonSet) -> None:
     spec = daemon_set.setdefault("spec", {})
     # Set here, before managedFields are computed, so that the client becomes the owner of the annotation.
     _set_template_generation(daemon_set, _template_generation(daemon_set))
@@ -50,31 +51,33 @@ def _default(daemon_set: Object) -> None:
     spec.setdefault("revisionHistoryLimit", 10)
 
 
-def _prepare_create(daemon_set: Object) -> None:
+def _prepare_create(daemon_set: api.DaemonSet) -> None:
     empty_status(daemon_set)
     _set_template_generation(daemon_set, max(_template_generation(daemon_set), 1))
 
 
-def _prepare_update(daemon_set: Object, old: Object) -> None:
+def _prepare_update(daemon_set: api.DaemonSet, old: api.DaemonSet) -> None:
     keep_status(daemon_set, old)
-    is_changed = daemon_set["spec"].get("template") != old["spec"].get("template")
-    _set_template_generation(daemon_set, _template_generation(old) + is_changed)
+    generation = _template_generation(old)
+    if daemon_set["spec"].get("template") != old["spec"].get("template"):
+        generation += 1
+    _set_template_generation(daemon_set, generation)
 
 
-def _prepare_status_update(daemon_set: Object, old: Object) -> None:
+def _prepare_status_update(daemon_set: api.DaemonSet, old: api.DaemonSet) -> None:
     replace_status(daemon_set, old)
     _set_template_generation(daemon_set, _template_generation(old))
 
 
-def _template_generation(daemon_set: Object) -> int:
+def _template_generation(daemon_set: api.DaemonSet) -> int:
     return read_number_annotation(daemon_set, TEMPLATE_GENERATION) or 0
 
 
-def _set_template_generation(daemon_set: Object, generation: int) -> None:
+def _set_template_generation(daemon_set: api.DaemonSet, generation: int) -> None:
     daemon_set["metadata"].setdefault("annotations", {})[TEMPLATE_GENERATION] = str(generation)
 
 
-def _validate(daemon_set: Object) -> list[Cause]:
+def _validate(daemon_set: api.DaemonSet) -> list[Cause]:
     spec = daemon_set.get("spec") or {}
     template, given = spec.get("template") or {}, spec.get("selector")
     selector, causes = parse_selector(given) if given is not None else (NOTHING, [])
@@ -88,7 +91,7 @@ def _validate(daemon_set: Object) -> list[Cause]:
     return causes + not_negative(spec.get("revisionHistoryLimit"), "spec.revisionHistoryLimit")
 
 
-def _validate_strategy(strategy: Object) -> list[Cause]:
+def _validate_strategy(strategy: api.DaemonSetUpdateStrategy) -> list[Cause]:
     strategy_type, rolling, path = (
         strategy.get("type", ""),
         strategy.get("rollingUpdate"),
@@ -115,7 +118,7 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
     return causes
 
 
-def _warn(daemon_set: Object, old: Object | None) -> list[str]:
+def _warn(daemon_set: api.DaemonSet, old: api.DaemonSet | None) -> list[str]:
     if old is not None and _template_generation(daemon_set) == _template_generation(old):
         return []
     return warnings_for_pod_template(find_field(daemon_set, "spec.template", {}), "spec.template")
@@ -123,6 +126,7 @@ def _warn(daemon_set: Object, old: Object | None) -> list[str]:
 
 RESOURCE = declare(
     "apps/v1 daemonsets",
+    api.DaemonSet,
     table=table_of(NAME,
         column("Desired", "status.desiredNumberScheduled", 0, "integer"),
         column("Current", "status.currentNumberScheduled", 0, "integer"),

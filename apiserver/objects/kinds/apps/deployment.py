@@ -6,6 +6,7 @@ Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/a
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes, StatusError
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import (
     at_most_100_percent,
@@ -27,12 +28,12 @@ from apiserver.objects.kinds.workloads import (
     validate_selector_and_template,
     warnings_for_template,
 )
-from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported, serialize_label_selector
+from apiserver.objects.meta import forbidden, invalid, missing, not_supported, serialize_label_selector
 
 _ROLLBACK_TO = "deprecated.deployment.rollback.to"
 
 
-def _default(deployment: Object) -> None:
+def _default(deployment: api.Deployment) -> None:
     spec = deployment.setdefault("spec", {})
     # `setdefault` is for fields that are pointers in Go, where 0 is a value. `set_missing` also replaces a zero value.
     spec.setdefault("replicas", 1)
@@ -48,20 +49,20 @@ def _default(deployment: Object) -> None:
     spec.setdefault("progressDeadlineSeconds", 600)
 
 
-def _prepare_status_update(deployment: Object, old: Object) -> None:
+def _prepare_status_update(deployment: api.Deployment, old: api.Deployment) -> None:
     """Prepares a status update. A write to /status can change annotations, but not labels."""
     replace_status(deployment, old)
     restore(deployment["metadata"], old["metadata"], "labels")
 
 
-def _generation_changed(deployment: Object, old: Object) -> bool:
+def _generation_changed(deployment: api.Deployment, old: api.Deployment) -> bool:
     """Returns whether the spec or the annotations changed. One annotation holds the change cause of a rollout."""
     return spec_changed(deployment, old) or deployment["metadata"].get("annotations") != old["metadata"].get(
         "annotations"
     )
 
 
-def _validate(deployment: Object) -> Causes:
+def _validate(deployment: api.Deployment) -> Causes:
     spec = deployment.get("spec") or {}
     # The checks are in upstream's order, because clients see the errors in that order.
     yield from fields_not_negative(spec, "spec", "replicas")
@@ -77,7 +78,7 @@ def _validate(deployment: Object) -> Causes:
         yield invalid("spec.progressDeadlineSeconds", deadline, "must be greater than minReadySeconds")
 
 
-def _validate_strategy(strategy: Object) -> list[Cause]:
+def _validate_strategy(strategy: api.DeploymentStrategy) -> list[Cause]:
     strategy_type, rolling, path = (
         strategy.get("type", ""),
         strategy.get("rollingUpdate"),
@@ -103,7 +104,7 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
     return causes + at_most_100_percent(unavailable, f"{path}.maxUnavailable")
 
 
-def _format_selector(selector: Object | None) -> str:
+def _format_selector(selector: api.LabelSelector | None) -> str:
     """Formats the selector for the table. An empty selector is shown as "", not as "<none>"."""
     try:
         return serialize_label_selector(selector)
@@ -113,6 +114,7 @@ def _format_selector(selector: Object | None) -> str:
 
 RESOURCE = declare(
     "apps/v1 deployments",
+    api.Deployment,
     table=table_of(NAME,
         READY,
         column("Up-to-date", "status.updatedReplicas", 0),

@@ -6,6 +6,7 @@ Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/a
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import fields_not_negative, immutable_fields
 from apiserver.objects.kinds.pod_template.template import default_pod_template
@@ -17,16 +18,15 @@ from apiserver.objects.kinds.workloads import (
     validate_selector_and_template,
     warnings_for_template,
 )
-from apiserver.objects.meta import Object
 
 
-def _default(replica_set: Object) -> None:
+def _default(replica_set: api.ReplicaSet) -> None:
     spec = replica_set.setdefault("spec", {})
     spec.setdefault("replicas", 1)
     default_pod_template(spec.setdefault("template", {}))
 
 
-def _validate(replica_set: Object) -> list[Cause]:
+def _validate(replica_set: api.ReplicaSet) -> list[Cause]:
     spec = replica_set.get("spec") or {}
     causes = fields_not_negative(spec, "spec", "replicas", "minReadySeconds")
     return causes + validate_selector_and_template(
@@ -53,6 +53,7 @@ COLUMNS = (
 
 RESOURCE = declare(
     "apps/v1 replicasets",
+    api.ReplicaSet,
     table=table_of(*COLUMNS, *workload_columns()),
     tracks_generation=True,
     empty_fields={"spec": {"replicas": 0}},

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.core.persistent_volume_claim import (
     default_claim,
     validate_claim_spec,
@@ -27,7 +28,7 @@ from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.objects.kinds.resource import ScalePaths
 from apiserver.objects.kinds.strategy import empty_status, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, READY, container_columns, nested, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, READY, container_columns, table_of
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
     ROLLING_UPDATE,
@@ -38,7 +39,7 @@ from apiserver.objects.kinds.workloads import (
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
 
 
-def _default(stateful_set: Object) -> None:
+def _default(stateful_set: api.StatefulSet) -> None:
     spec = stateful_set.setdefault("spec", {})
     spec.setdefault("replicas", 1)
     default_pod_template(spec.setdefault("template", {}))
@@ -61,7 +62,7 @@ def _default(stateful_set: Object) -> None:
         default_claim(claim)
 
 
-def _validate(stateful_set: Object) -> Causes:
+def _validate(stateful_set: api.StatefulSet) -> Causes:
     spec = stateful_set.get("spec") or {}
     policy = spec.get("podManagementPolicy", "")
     if not policy:
@@ -84,20 +85,23 @@ def _validate(stateful_set: Object) -> Causes:
     yield from validate_selector_and_template(spec, "StatefulSet", "empty selector is invalid for statefulset", "")
 
 
-def _pod_template(spec: Object) -> Object:
+def _pod_template(spec: api.StatefulSetSpec) -> api.PodTemplateSpec:
     """Returns the template to validate: with the volumes of volumeClaimTemplates, and without hostname and subdomain."""
     template = spec.get("template") or {}
-    names = dict.fromkeys(nested(claim, "metadata").get("name", "") for claim in spec.get("volumeClaimTemplates") or ())
-    pod = {field: value for field, value in nested(template, "spec").items() if field not in ("hostname", "subdomain")}
+    names = dict.fromkeys(
+        (claim.get("metadata") or {}).get("name", "") for claim in spec.get("volumeClaimTemplates") or ()
+    )
+    pod = (template.get("spec") or {}).copy()
+    pod.pop("hostname", None)
+    pod.pop("subdomain", None)
     if names:
-        volumes = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in names]
-        pod["volumes"] = volumes + [
-            volume for volume in pod.get("volumes") or () if volume.get("name", "") not in names
-        ]
+        volumes: list[api.Volume] = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in names]
+        volumes += [volume for volume in pod.get("volumes") or () if volume.get("name", "") not in names]
+        pod["volumes"] = volumes
     return {**template, "spec": pod}
 
 
-def _validate_strategy(strategy: Object) -> list[Cause]:
+def _validate_strategy(strategy: api.StatefulSetUpdateStrategy) -> list[Cause]:
     strategy_type, rolling, path = strategy.get("type", ""), strategy.get("rollingUpdate"), "spec.updateStrategy"
     if not strategy_type:
         return [missing(path)]
@@ -131,8 +135,8 @@ _IMMUTABLE_MESSAGE = (
 )
 
 
-def _validate_update(stateful_set: Object, old: Object) -> list[Cause]:
-    def immutable_fields(spec: Object) -> Object:
+def _validate_update(stateful_set: api.StatefulSet, old: api.StatefulSet) -> list[Cause]:
+    def immutable_fields(spec: api.StatefulSetSpec) -> Object:
         return {key: value for key, value in spec.items() if key not in _MUTABLE_FIELDS}
 
     return (
@@ -145,7 +149,7 @@ def _validate_update(stateful_set: Object, old: Object) -> list[Cause]:
 _warnings_for_template = warnings_for_template()
 
 
-def _warn(stateful_set: Object, old: Object | None) -> list[str]:
+def _warn(stateful_set: api.StatefulSet, old: api.StatefulSet | None) -> list[str]:
     """Only the warnings about the pod template depend on a change of the spec."""
     warnings, spec = _warnings_for_template(stateful_set, old), stateful_set.get("spec") or {}
     suffix = "" if old is None else ".Spec"  # kube-apiserver 1.34.3 names another path in an update
@@ -159,6 +163,7 @@ def _warn(stateful_set: Object, old: Object | None) -> list[str]:
 
 RESOURCE = declare(
     "apps/v1 statefulsets",
+    api.StatefulSet,
     check_name=check_dns1123_label,
     table=table_of(NAME, READY, AGE, *container_columns()),
     tracks_generation=True,

@@ -8,14 +8,15 @@ from __future__ import annotations
 import re
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.batch.job_spec import default_job_spec, validate_job_spec, warnings_for_job_spec
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, fields_not_negative, not_negative
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import empty_status, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, nested, table_of, workload_columns
-from apiserver.objects.meta import Column, Object, age, invalid, missing
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, table_of, workload_columns
+from apiserver.objects.meta import Column, age, invalid, missing
 from apiserver.objects.meta.values.cron import CronError, parse_schedule
 from apiserver.objects.meta.values.time_zones import find_zone
 
@@ -23,7 +24,7 @@ _MAX_NAME = 52  # the names of its Jobs are 11 characters longer
 _ZONE_SEGMENT = re.compile(r"[A-Za-z.\-_0-9+]{1,14}")
 
 
-def _default(cron_job: Object) -> None:
+def _default(cron_job: api.CronJob) -> None:
     spec = cron_job.setdefault("spec", {})
     set_missing(spec, "concurrencyPolicy", "Allow")
     spec.setdefault("suspend", False)
@@ -34,7 +35,7 @@ def _default(cron_job: Object) -> None:
     spec.setdefault("failedJobsHistoryLimit", 1)
 
 
-def _validate(cron_job: Object) -> Causes:
+def _validate(cron_job: api.CronJob) -> Causes:
     spec, name = cron_job.get("spec") or {}, cron_job["metadata"].get("name", "")
     yield from _validate_schedule(spec)
     yield from not_negative(spec.get("startingDeadlineSeconds"), "spec.startingDeadlineSeconds")
@@ -53,7 +54,7 @@ def _validate(cron_job: Object) -> Causes:
         yield invalid("metadata.name", name, f"must be no more than {_MAX_NAME} characters")
 
 
-def _validate_schedule(spec: Object) -> Causes:
+def _validate_schedule(spec: api.CronJobSpec) -> Causes:
     schedule, path = spec.get("schedule", ""), "spec.schedule"
     if not schedule:
         yield missing(path)
@@ -83,13 +84,14 @@ def _validate_time_zone(zone: str, path: str) -> list[Cause]:
     return []
 
 
-def _last_schedule(cron_job: Object, now: float) -> str:
-    last = nested(cron_job, "status").get("lastScheduleTime")
+def _last_schedule(cron_job: api.CronJob, now: float) -> str:
+    last = (cron_job.get("status") or {}).get("lastScheduleTime")
     return age(last, now) if last else NONE
 
 
 RESOURCE = declare(
     "batch/v1 cronjobs",
+    api.CronJob,
     table=table_of(
         NAME,
         column("Schedule", "spec.schedule"),

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.batch.job_spec import INDEXED, default_job_spec, validate_job_spec, warnings_for_job_spec
 from apiserver.objects.kinds.batch.job_status import validate_job_status
 from apiserver.objects.kinds.declare import declare
@@ -17,7 +18,7 @@ from apiserver.objects.kinds.fields import unchanged
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import parse_selector
-from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of, workload_columns
+from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, table_of, workload_columns
 from apiserver.objects.kinds.workloads import template_labels, validate_labels_match
 from apiserver.objects.meta import (
     NOTHING,
@@ -36,7 +37,7 @@ _UID_LABEL, _NAME_LABEL = "batch.kubernetes.io/controller-uid", "batch.kubernete
 _LEGACY_UID_LABEL, _LEGACY_NAME_LABEL = "controller-uid", "job-name"
 
 
-def _default(job: Object) -> None:
+def _default(job: api.Job) -> None:
     spec = job.setdefault("spec", {})
     if "parallelism" not in spec:
         spec.setdefault("completions", 1)
@@ -52,14 +53,14 @@ def _default(job: Object) -> None:
         job["metadata"]["labels"] = labels  # the same dict, as in kube-apiserver: both get the generated labels
 
 
-def _copy_labels(job: Object) -> None:
+def _copy_labels(job: api.Job) -> None:
     """Copies the template's labels to a Job that has none, as Kubernetes does when it reads the Job."""
     labels, metadata = job["spec"]["template"]["metadata"].get("labels"), job["metadata"]
     if labels and (not metadata.get("labels") or metadata["labels"] is labels):
         metadata["labels"] = dict(labels)
 
 
-def _prepare_create(job: Object) -> None:
+def _prepare_create(job: api.Job) -> None:
     job["status"] = {}
     spec, metadata = job["spec"], job["metadata"]
     if not spec.get("manualSelector"):
@@ -75,7 +76,7 @@ def _prepare_create(job: Object) -> None:
         spec.setdefault("selector", {}).setdefault("matchLabels", {}).setdefault(_UID_LABEL, uid)
 
 
-def _validate(job: Object) -> list[Cause]:
+def _validate(job: api.Job) -> list[Cause]:
     spec, name = job.get("spec") or {}, job["metadata"].get("name", "")
     causes = _validate_generated_selector(job, spec, needs_prefixed=True) if is_new(job) else []
     causes += validate_job_spec(spec, "spec")
@@ -93,7 +94,7 @@ def _validate(job: Object) -> list[Cause]:
     return causes
 
 
-def _validate_generated_selector(job: Object, spec: Object, *, needs_prefixed: bool) -> list[Cause]:
+def _validate_generated_selector(job: api.Job, spec: api.JobSpec, *, needs_prefixed: bool) -> list[Cause]:
     """Checks that the template has the generated labels and that the selector matches them, unless manualSelector is set."""
     uid, name, given = job["metadata"].get("uid", ""), job["metadata"].get("name", ""), spec.get("selector")
     if spec.get("manualSelector") or given is None or not uid:
@@ -116,20 +117,20 @@ def _validate_generated_selector(job: Object, spec: Object, *, needs_prefixed: b
 _SCHEDULING_DIRECTIVES = ("nodeSelector", "tolerations", "schedulingGates")
 
 
-def _validate_update(job: Object, old: Object) -> Causes:
+def _validate_update(job: api.Job, old: api.Job) -> Causes:
     """Validates an update. The pod template of a Job is immutable. Parallelism and suspension can change."""
     spec, before = job["spec"], old["spec"]
     if spec != before or job["metadata"].get("uid") != old["metadata"].get("uid"):
-        had_prefixed = template_labels(nested(before, "template")).keys() >= {_UID_LABEL, _NAME_LABEL}
+        had_prefixed = template_labels(before.get("template") or {}).keys() >= {_UID_LABEL, _NAME_LABEL}
         yield from _validate_generated_selector(job, spec, needs_prefixed=had_prefixed)
     yield from _validate_completions(spec, before)
     yield from unchanged(spec.get("selector"), "spec.selector", before.get("selector"))
-    yield from _validate_template_update(nested(spec, "template"), old)
+    yield from _validate_template_update(spec.get("template") or {}, old)
     for field in ("completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"):
         yield from unchanged(spec.get(field), f"spec.{field}", before.get(field))
 
 
-def _validate_completions(spec: Object, before: Object) -> list[Cause]:
+def _validate_completions(spec: api.JobSpec, before: api.JobSpec) -> list[Cause]:
     """Validates a change of `completions`. Only an Indexed Job may change it, in tandem with `parallelism`."""
     now, was = spec.get("completions"), before.get("completions")
     if now == was:
@@ -141,9 +142,9 @@ def _validate_completions(spec: Object, before: Object) -> list[Cause]:
     return []
 
 
-def _validate_template_update(template: Object, old: Object) -> list[Cause]:
+def _validate_template_update(template: api.PodTemplateSpec, old: api.Job) -> list[Cause]:
     """Validates a change of the pod template. Queueing systems change parts of it while a Job is suspended."""
-    before, status = nested(old["spec"], "template"), old.get("status") or {}
+    before, status = old["spec"].get("template") or {}, old.get("status") or {}
     if template == before:
         return []
     is_suspended, is_unstarted = bool(old["spec"].get("suspend")), status.get("startTime") is None
@@ -161,24 +162,24 @@ def _validate_template_update(template: Object, old: Object) -> list[Cause]:
     return [invalid("spec.template", template, "field is immutable")]
 
 
-def _immutable_fields(template: Object, may_change_scheduling: bool, may_resize: bool) -> Object:
+def _immutable_fields(template: api.PodTemplateSpec, may_change_scheduling: bool, may_resize: bool) -> Object:
     """Returns the template without its mutable fields: scheduling directives and metadata, or container resources."""
-    spec = dict(nested(template, "spec"))
+    spec: Object = dict(template.get("spec") or {})
     if may_resize:
         for field in ("containers", "initContainers"):
             spec[field] = [{**container, "resources": None} for container in spec.get(field) or ()]
     if not may_change_scheduling:
         return {**template, "spec": spec}
-    spec["affinity"] = {name: value for name, value in nested(spec, "affinity").items() if name != "nodeAffinity"}
+    spec["affinity"] = {name: value for name, value in (spec.get("affinity") or {}).items() if name != "nodeAffinity"}
     return {"spec": {name: value for name, value in spec.items() if name not in _SCHEDULING_DIRECTIVES}}
 
 
-def _duration(job: Object, now: float) -> str:
+def _duration(job: api.Job, now: float) -> str:
     started, completed = find_field(job, "status.startTime"), find_field(job, "status.completionTime")
     return human_duration((parse_time(completed) if completed else now) - parse_time(started)) if started else ""
 
 
-def _format_status(job: Object) -> str:
+def _format_status(job: api.Job) -> str:
     for condition in ("Complete", "Failed"):
         if is_condition_true(job, condition):
             return condition
@@ -194,9 +195,9 @@ def _format_status(job: Object) -> str:
     )
 
 
-def _completions(job: Object) -> str:
+def _completions(job: api.Job) -> str:
     """Formats the Completions column. Without `completions`, a Job needs only one of its parallel pods to succeed."""
-    spec, succeeded = nested(job, "spec"), nested(job, "status").get("succeeded", 0)
+    spec, succeeded = job.get("spec") or {}, (job.get("status") or {}).get("succeeded", 0)
     parallelism = spec.get("parallelism", 0)
     if "completions" in spec:
         return f"{succeeded}/{spec['completions']}"
@@ -205,6 +206,7 @@ def _completions(job: Object) -> str:
 
 RESOURCE = declare(
     "batch/v1 jobs",
+    api.Job,
     table=table_of(
         NAME,
         column("Status", _format_status, description="Status of the job."),

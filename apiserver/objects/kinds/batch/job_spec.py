@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     as_go_struct,
@@ -20,11 +21,11 @@ from apiserver.objects.kinds.fields import (
     too_many,
     unique,
 )
+from apiserver.objects.kinds.pod_template.container_lists import REGULAR_AND_INIT
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_pod_template
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.workloads import is_spec_new_or_changed, warnings_for_template
 from apiserver.objects.meta import (
-    Object,
     find_field,
     invalid,
     invalid_without_value,
@@ -44,14 +45,14 @@ _MAX_MANAGER_BYTES = 63
 _ACTIONS = enum("v1.PodFailurePolicyAction")
 
 
-def default_job_spec(spec: Object) -> None:
+def default_job_spec(spec: api.JobSpec) -> None:
     default_pod_template(spec.setdefault("template", {}))
     for rule in (spec.get("podFailurePolicy") or {}).get("rules") or ():
         for pattern in rule.get("onPodConditions") or ():
             set_missing(pattern, "status", "True")
 
 
-def validate_job_spec(spec: Object, path: str) -> Causes:
+def validate_job_spec(spec: api.JobSpec, path: str) -> Causes:
     yield from fields_not_negative(spec, path, *_COUNTS)
     yield from _validate_indexes(spec, path)
     if spec.get("podFailurePolicy") is not None:
@@ -76,7 +77,7 @@ def validate_job_spec(spec: Object, path: str) -> Causes:
         yield invalid(where, policy, 'only "Never" is supported when podFailurePolicy is specified')
 
 
-def _validate_indexes(spec: Object, path: str) -> Causes:
+def _validate_indexes(spec: api.JobSpec, path: str) -> Causes:
     mode, per_index, failed = spec.get("completionMode"), spec.get("backoffLimitPerIndex"), spec.get("maxFailedIndexes")
     yield from fields_not_negative(spec, path, "backoffLimitPerIndex", "maxFailedIndexes")
     if failed is not None and per_index is None:
@@ -102,7 +103,7 @@ def _validate_indexes(spec: Object, path: str) -> Causes:
             yield invalid(f"{path}.{field}", value, "requires indexed completion mode")
 
 
-def _validate_many_indexes(spec: Object, path: str) -> Causes:
+def _validate_many_indexes(spec: api.JobSpec, path: str) -> Causes:
     """Applies the tighter limits for a Job with very many indexes. They exist because the status lists failed indexes."""
     why = (
         f"must be less than or equal to {_HIGH_COMPLETIONS_LIMIT} when completions are above {_INDEXED_LIMIT} "
@@ -111,18 +112,18 @@ def _validate_many_indexes(spec: Object, path: str) -> Causes:
     yield from (
         invalid(f"{path}.{field}", spec[field], why)
         for field in ("parallelism", "maxFailedIndexes")
-        if spec.get(field, 0) > _HIGH_COMPLETIONS_LIMIT
+        if field in spec and spec[field] > _HIGH_COMPLETIONS_LIMIT
     )
     if spec.get("maxFailedIndexes") is None:
         yield missing(f"{path}.maxFailedIndexes", f"must be specified when completions is above {_INDEXED_LIMIT}")
 
 
-def _validate_failure_policy(spec: Object, path: str) -> Causes:
+def _validate_failure_policy(spec: api.JobSpec, path: str) -> Causes:
     rules = spec["podFailurePolicy"].get("rules") or []
     if len(rules) > 20:
         yield too_many(f"{path}.rules", len(rules), 20)
     template = (spec.get("template") or {}).get("spec") or {}
-    names = {c.get("name"): None for field in ("containers", "initContainers") for c in template.get(field) or ()}
+    names = {container.get("name") for field in REGULAR_AND_INIT for container in template.get(field) or ()}
     for index, rule in enumerate(rules):
         where, action = f"{path}.rules[{index}]", rule.get("action", "")
         if not action:
@@ -146,7 +147,9 @@ def _validate_failure_policy(spec: Object, path: str) -> Causes:
             yield invalid_without_value(where, "specifying one of OnExitCodes and OnPodConditions is required")
 
 
-def _validate_exit_codes(codes: Object, path: str, names: Collection[str]) -> Causes:
+def _validate_exit_codes(
+    codes: api.PodFailurePolicyOnExitCodesRequirement, path: str, names: Collection[str | None]
+) -> Causes:
     operator, values, name = codes.get("operator", ""), codes.get("values") or [], codes.get("containerName")
     yield from choice(operator, f"{path}.operator", ("In", "NotIn"), 'valid values: ["In" "NotIn"]')
     if name is not None and name not in names:
@@ -165,11 +168,11 @@ def _validate_exit_codes(codes: Object, path: str, names: Collection[str]) -> Ca
         yield invalid(f"{path}.values", values, "must be ordered")
 
 
-def _validate_success_policy(spec: Object, path: str) -> list[Cause]:
+def _validate_success_policy(spec: api.JobSpec, path: str) -> list[Cause]:
     if spec.get("completionMode") != INDEXED:
         given = spec["successPolicy"].get("rules")
-        rules = given and [as_go_struct(rule, succeededIndexes=None, succeededCount=None) for rule in given]
-        return [invalid(path, {"Rules": rules}, "requires indexed completion mode")]
+        structs = [as_go_struct(rule, succeededIndexes=None, succeededCount=None) for rule in given or ()]
+        return [invalid(path, {"Rules": structs or given}, "requires indexed completion mode")]
     rules, total = spec["successPolicy"].get("rules") or [], spec.get("completions", 0)
     if not rules:
         return [missing(f"{path}.rules", "at least one rules must be specified when the successPolicy is specified")]
@@ -218,11 +221,13 @@ def parse_indexes(path: str, indexes: str, completions: int) -> tuple[list[range
     return ranges, []
 
 
-def warnings_for_job_spec(path: str) -> Callable[[Object, Object | None], list[str]]:
+def warnings_for_job_spec(
+    path: str,
+) -> Callable[[api.PartialObjectMetadata, api.PartialObjectMetadata | None], list[str]]:
     """Returns a warn hook for the JobSpec at `path`."""
     warnings_for_pods = warnings_for_template(f"{path}.template", names_pods=True)
 
-    def warn(obj: Object, old: Object | None) -> list[str]:
+    def warn(obj: api.PartialObjectMetadata, old: api.PartialObjectMetadata | None) -> list[str]:
         spec, warnings = find_field(obj, path, {}), warnings_for_pods(obj, old)
         is_large = spec.get("completions", 0) > 100_000 and spec.get("parallelism", 0) > 10_000
         if is_large and spec.get("completionMode") == INDEXED and is_spec_new_or_changed(obj, old):

@@ -9,14 +9,15 @@ Upstream: pkg/apis/batch/validation (validateJobStatus, ValidateJobStatusUpdate)
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Literal
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.batch.job_spec import INDEXED, parse_indexes
 from apiserver.objects.kinds.fields import as_go_struct, fields_not_negative
 from apiserver.objects.meta import (
     ZERO_TIMES,
-    Object,
     duplicate,
     find_condition,
     invalid,
@@ -48,7 +49,7 @@ class _StatusUpdate:
         is_resumed: Whether the condition Suspended changes from true to false.
     """
 
-    def __init__(self, job: Object, old: Object) -> None:
+    def __init__(self, job: api.Job, old: api.Job) -> None:
         self.spec = job["spec"]
         self.status, self.before = _status(job), _status(old)
         self.conditions, self.old_conditions = _conditions(job), _conditions(old)
@@ -64,22 +65,25 @@ class _StatusUpdate:
         return not self._changed.isdisjoint(names)
 
 
-def _status(job: Object) -> Object:
+def _status(job: api.Job) -> api.JobStatus:
     """Returns the status. A time that is null is set: it is Go's zero time, which precedes all others."""
     status = job.get("status") or {}
     for field in ("startTime", "completionTime"):
         if field in status and status[field] is None:
-            status = {**status, field: ZERO_TIMES[0]}
+            status = status.copy()
+            status[field] = ZERO_TIMES[0]
     return status
 
 
-def _conditions(job: Object) -> set[str]:
+def _conditions(job: api.Job) -> set[str]:
     conditions = (job.get("status") or {}).get("conditions") or ()  # a type may occur several times
-    true_types = {condition.get("type") for condition in conditions if condition.get("status") == "True"} & {*_TYPES}
+    true_types = {condition.get("type", "") for condition in conditions if condition.get("status") == "True"} & {
+        *_TYPES
+    }
     return true_types | {"finished"} if true_types & {"Complete", "Failed"} else true_types
 
 
-def validate_job_status(job: Object, old: Object) -> list[Cause]:
+def validate_job_status(job: api.Job, old: api.Job) -> list[Cause]:
     update = _StatusUpdate(job, old)
     return [cause for rule in _RULES for cause in rule(update)]
 
@@ -87,8 +91,9 @@ def validate_job_status(job: Object, old: Object) -> list[Cause]:
 def _validate_values(update: _StatusUpdate) -> Iterator[Cause]:
     yield from fields_not_negative(update.status, "status", "active", "succeeded", "failed", "ready", "terminating")
     seen = set()
-    for field in ("succeeded", "failed"):
-        for index, uid in enumerate((update.status.get("uncountedTerminatedPods") or {}).get(field) or ()):
+    uncounted = update.status.get("uncountedTerminatedPods") or {}
+    for field, uids in (("succeeded", uncounted.get("succeeded")), ("failed", uncounted.get("failed"))):
+        for index, uid in enumerate(uids or ()):
             path = f"status.uncountedTerminatedPods.{field}[{index}]"
             if not uid:
                 yield invalid(path, uid, "must not be empty")
@@ -208,6 +213,7 @@ def _validate_changes(update: _StatusUpdate) -> Iterator[Cause]:
         if name in removed:
             yield invalid_without_value(_CONDITIONS, f"cannot disable the terminal {name}=True condition")
     is_scalable = spec.get("completionMode") == INDEXED and spec.get("completions") == spec.get("parallelism")
+    field: Literal["failed", "succeeded"]
     for field in ("failed", "succeeded"):
         now = status.get(field, 0)
         if now < before.get(field, 0) and not (field == "succeeded" and is_scalable):

@@ -5,6 +5,7 @@ Upstream: pkg/registry/core/pod/storage (BindingREST).
 
 from __future__ import annotations
 
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 
-RESOURCE = declare("v1 bindings")
+RESOURCE = declare("v1 bindings", api.Binding)

@@ -10,26 +10,27 @@ from __future__ import annotations
 from base64 import b64decode
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.strategy import without_empty
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, check_config_key, forbidden, invalid, too_long
+from apiserver.objects.meta import AnyObject, check_config_key, forbidden, invalid, too_long
 
 MAX_DATA_BYTES = 1024 * 1024
 
 _IMMUTABLE = "field is immutable when `immutable` is set"
 
 
-def validate_keys(obj: Object, field: str) -> list[Cause]:
+def validate_keys(obj: AnyObject, field: str) -> list[Cause]:
     return [invalid(f"{field}[{key}]", key, why) for key in obj.get(field) or {} for why in check_config_key(key)]
 
 
-def decoded_bytes(data: Object) -> int:
+def decoded_bytes(data: dict[str, str]) -> int:
     """Returns the total size of the base64 values after decoding."""
     return sum(len(b64decode(value)) for value in data.values() if value)
 
 
-def validate_immutable(obj: Object, old: Object, *fields: str) -> list[Cause]:
+def validate_immutable(obj: api.ConfigMap | api.Secret, old: api.ConfigMap | api.Secret, *fields: str) -> list[Cause]:
     """Rejects an update of an immutable object that unsets `immutable` or changes one of `fields`."""
     if not old.get("immutable"):
         return []
@@ -37,7 +38,7 @@ def validate_immutable(obj: Object, old: Object, *fields: str) -> list[Cause]:
     return causes + [forbidden(name, _IMMUTABLE) for name in fields if obj.get(name) != old.get(name)]
 
 
-def _validate(config_map: Object) -> list[Cause]:
+def _validate(config_map: api.ConfigMap) -> list[Cause]:
     data, binary = config_map.get("data") or {}, config_map.get("binaryData") or {}
     causes = validate_keys(config_map, "data")
     causes += [invalid(f"data[{key}]", key, "duplicate of key present in binaryData") for key in data if key in binary]
@@ -53,12 +54,13 @@ _DATA_DESCRIPTION = (
 )
 
 
-def _count(config_map: Object) -> int:
+def _count(config_map: api.ConfigMap) -> int:
     return len(config_map.get("data") or ()) + len(config_map.get("binaryData") or ())
 
 
 RESOURCE = declare(
     "v1 configmaps",
+    api.ConfigMap,
     table=table_of(NAME, column("Data", _count, description=_DATA_DESCRIPTION), AGE),
     validate=_validate,
     as_encoded=without_empty("binaryData"),

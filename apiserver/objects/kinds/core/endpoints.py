@@ -5,7 +5,10 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 
 from __future__ import annotations
 
+from typing import Literal
+
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.discovery.endpoint_slice import is_api_server_endpoints
 from apiserver.objects.kinds.enums import PROTOCOLS
@@ -21,22 +24,24 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, truncated_list
-from apiserver.objects.meta import INVALID_IP, Object, check_dns1123_label, invalid, missing
+from apiserver.objects.meta import INVALID_IP, check_dns1123_label, invalid, missing
+
+_ADDRESS_LISTS: tuple[Literal["addresses", "notReadyAddresses"], ...] = ("addresses", "notReadyAddresses")
 
 
-def _default(endpoints: Object) -> None:
+def _default(endpoints: api.Endpoints) -> None:
     for subset in endpoints.get("subsets") or ():
         for port in subset.get("ports") or ():
             set_missing(port, "protocol", "TCP")
 
 
-def _validate(endpoints: Object) -> Causes:
+def _validate(endpoints: api.Endpoints) -> Causes:
     is_api_server = is_api_server_endpoints(endpoints)
     for index, subset in enumerate(endpoints.get("subsets") or ()):
         where = f"subsets[{index}]"
         if not subset.get("addresses") and not subset.get("notReadyAddresses"):
             yield missing(where, "must specify `addresses` or `notReadyAddresses`")
-        for field in ("addresses", "notReadyAddresses"):
+        for field in _ADDRESS_LISTS:
             for position, address in enumerate(subset.get(field) or ()):
                 path = f"{where}.{field}[{position}]"
                 errors = ip(address.get("ip", ""), f"{path}.ip")
@@ -61,19 +66,19 @@ def _validate(endpoints: Object) -> Causes:
                 yield from label_name(entry["appProtocol"], f"{path}.appProtocol")
 
 
-def _warn(endpoints: Object, old: Object | None) -> list[str]:
+def _warn(endpoints: api.Endpoints, old: api.Endpoints | None) -> list[str]:
     if (endpoints["metadata"].get("labels") or {}).get("endpoints.kubernetes.io/managed-by") == "endpoint-controller":
         return []  # the controller writes only canonical addresses
     return [
         warning
         for index, subset in enumerate(endpoints.get("subsets") or ())
-        for field in ("addresses", "notReadyAddresses")
+        for field in _ADDRESS_LISTS
         for position, address in enumerate(subset.get(field) or ())
         for warning in warnings_for_ip(address.get("ip", ""), f"subsets[{index}].{field}[{position}].ip")
     ]
 
 
-def _addresses(endpoints: Object) -> str:
+def _addresses(endpoints: api.Endpoints) -> str:
     formatted: list[str] = []
     for subset in endpoints.get("subsets") or ():
         addresses = [address.get("ip", "") for address in subset.get("addresses") or ()]
@@ -87,6 +92,7 @@ def _addresses(endpoints: Object) -> str:
 
 RESOURCE = declare(
     "v1 endpoints",
+    api.Endpoints,
     table=table_of(NAME, column("Endpoints", _addresses), AGE),
     deprecation="v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
     create_on_update=True,

@@ -10,14 +10,16 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import label_name
 from apiserver.objects.kinds.resource import field_reader
+from apiserver.objects.kinds.strategy import MutableObject
 from apiserver.objects.kinds.tables import NAME, Table, name_of
-from apiserver.objects.meta import ZERO_TIMES, Column, Object, age, check_path_segment, invalid, missing
+from apiserver.objects.meta import ZERO_TIMES, Column, age, check_path_segment, invalid, missing
 
 
-def validate_common_event_fields(event: Object, controller: str) -> Causes:
+def validate_common_event_fields(event: api.Event, controller: str) -> Causes:
     """Validates an event of either API group. `controller` is the group's name for the field reportingComponent.
 
     An event is in the namespace of its object; events of cluster-scoped objects are in "default". A new-style
@@ -35,10 +37,9 @@ def validate_common_event_fields(event: Object, controller: str) -> Causes:
         yield missing(controller)
     yield from label_name(component, controller)
     for field in ("reportingInstance", "action", "reason"):
-        value = event.get(field) or ""
-        if not value:
+        if not event.get(field):
             yield missing(field)
-        elif len(value.encode()) > 128:
+        elif len(event[field].encode()) > 128:
             yield invalid(field, "", "can have at most 128 characters")
     if len((event.get("message") or "").encode()) > 1024:
         yield invalid("message", "", "can have at most 1024 characters")
@@ -49,7 +50,7 @@ _TIMES = (
 )  # fmt: skip
 
 
-def without_zero_times(event: Object) -> Object:
+def without_zero_times(event: MutableObject) -> MutableObject:
     """Returns an event of either API group, or its series, with null in place of Go's zero time.
 
     Validation takes a zero time that a client has spelled out for a set one, because Go gives it a time zone.
@@ -76,7 +77,7 @@ _COLUMNS = (
 )
 
 
-def _row(event: Object, now: float) -> list[Any]:
+def _row(event: api.Event, now: float) -> list[Any]:
     involved, source, series = event.get("involvedObject") or {}, event.get("source") or {}, event.get("series")
     first = event.get("firstTimestamp") or event.get("eventTime")
     last = event.get("lastTimestamp") or first
@@ -102,6 +103,7 @@ def _row(event: Object, now: float) -> list[Any]:
 
 RESOURCE = declare(
     "v1 events",
+    api.Event,
     table=Table(_COLUMNS, _row),
     create_on_update=True,
     is_garbage_collected=False,

@@ -5,9 +5,11 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 
 from __future__ import annotations
 
+from typing import Literal, get_args
 from uuid import NAMESPACE_OID, uuid5
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import label_name, unique
 from apiserver.objects.kinds.resource_lists import (
@@ -17,10 +19,11 @@ from apiserver.objects.kinds.resource_lists import (
     round_quantities,
 )
 from apiserver.objects.kinds.strategy import set_missing
-from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_quantity
+from apiserver.objects.meta import forbidden, invalid, missing, parse_quantity
 
 _TYPES = ("Container", "PersistentVolumeClaim", "Pod")
-_QUANTITY_FIELDS = ("max", "min", "default", "defaultRequest", "maxLimitRequestRatio")
+_QuantityField = Literal["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"]
+_QUANTITY_FIELDS: tuple[_QuantityField, ...] = get_args(_QuantityField)
 # Each entry is (field of the smaller quantity, field of the larger one, field of the error, error message).
 _ORDER = (
     ("min", "max", "min", "min value {0} is greater than max value {1}"),
@@ -32,7 +35,7 @@ _ORDER = (
 )  # fmt: skip
 
 
-def _default(limit_range: Object) -> None:
+def _default(limit_range: api.LimitRange) -> None:
     """Sets defaults. A container's default limit is the maximum; its default request is that limit, or the minimum."""
     spec = limit_range.setdefault("spec", {})
     for item in spec.get("limits") or ():
@@ -42,18 +45,19 @@ def _default(limit_range: Object) -> None:
             continue
         default = {**(item.get("max") or {}), **(item.get("default") or {})}
         request = {**(item.get("min") or {}), **default, **(item.get("defaultRequest") or {})}
-        for field, quantities in (("default", default), ("defaultRequest", request)):
-            if quantities:
-                item[field] = quantities
+        if default:
+            item["default"] = default
+        if request:
+            item["defaultRequest"] = request
 
 
-def _prepare_create(limit_range: Object) -> None:
+def _prepare_create(limit_range: api.LimitRange) -> None:
     """Gives a LimitRange that has no name a UUID as its name. No other kind may be created without one."""
     metadata = limit_range["metadata"]
     set_missing(metadata, "name", str(uuid5(NAMESPACE_OID, metadata.get("uid", ""))))
 
 
-def _validate(limit_range: Object) -> Causes:
+def _validate(limit_range: api.LimitRange) -> Causes:
     limit_types: set[str] = set()
     for index, limit in enumerate((limit_range.get("spec") or {}).get("limits") or ()):
         where, limit_type = f"spec.limits[{index}]", limit.get("type", "")
@@ -65,8 +69,8 @@ def _validate(limit_range: Object) -> Causes:
         yield from _validate_limit(limit, where, limit_type)
 
 
-def _validate_limit(limit: Object, path: str, limit_type: str) -> Causes:
-    quantities: dict[str, Object] = {field: limit.get(field) or {} for field in _QUANTITY_FIELDS}
+def _validate_limit(limit: api.LimitRangeItem, path: str, limit_type: str) -> Causes:
+    quantities: dict[str, dict[str, str]] = {field: limit.get(field) or {} for field in _QUANTITY_FIELDS}
     for field, given in quantities.items():
         if limit_type != "Pod" or field not in ("default", "defaultRequest"):
             check = container_resource_name if limit_type in ("Container", "Pod") else resource_name
@@ -99,5 +103,10 @@ def _validate_limit(limit: Object, path: str, limit_type: str) -> Causes:
 
 
 RESOURCE = declare(
-    "v1 limitranges", create_on_update=True, defaults=_default, prepare_create=_prepare_create, validate=_validate
+    "v1 limitranges",
+    api.LimitRange,
+    create_on_update=True,
+    defaults=_default,
+    prepare_create=_prepare_create,
+    validate=_validate,
 )

@@ -9,19 +9,20 @@ Upstream: pkg/registry/core/namespace.
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_each
 from apiserver.objects.kinds.metadata import is_new, update_validator, validate_finalizer
 from apiserver.objects.kinds.resource import SubresourceStrategy, field_reader
 from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, check_dns1123_label, invalid
+from apiserver.objects.meta import check_dns1123_label, invalid
 
 _NAME_LABEL = "kubernetes.io/metadata.name"
 _FINALIZER = "kubernetes"
 
 
-def _default(namespace: Object) -> None:
+def _default(namespace: api.Namespace) -> None:
     """Sets the label kubernetes.io/metadata.name. With generateName, the name is still missing at the first call."""
     name = namespace["metadata"].get("name")
     if name:
@@ -29,7 +30,7 @@ def _default(namespace: Object) -> None:
     set_missing(namespace.setdefault("status", {}), "phase", "Active")
 
 
-def _prepare_create(namespace: Object) -> None:
+def _prepare_create(namespace: api.Namespace) -> None:
     _default(namespace)
     finalizers = namespace.setdefault("spec", {}).setdefault("finalizers", [])
     if _FINALIZER not in finalizers:
@@ -37,23 +38,23 @@ def _prepare_create(namespace: Object) -> None:
     namespace["status"] = {"phase": "Active"}
 
 
-def _prepare_update(namespace: Object, old: Object) -> None:
+def _prepare_update(namespace: api.Namespace, old: api.Namespace) -> None:
     keep_status(namespace, old)
     restore(namespace.setdefault("spec", {}), old.get("spec") or {}, "finalizers")
 
 
-def _prepare_delete(namespace: Object, now: str) -> None:
+def _prepare_delete(namespace: api.Namespace, now: str) -> None:
     namespace.setdefault("status", {})["phase"] = "Terminating"
 
 
-def _validate(namespace: Object) -> list[Cause]:
+def _validate(namespace: api.Namespace) -> list[Cause]:
     finalizers = (namespace.get("spec") or {}).get("finalizers") or ()
     if not is_new(namespace):
         return check_each(finalizers, "spec.finalizers", validate_finalizer)
     return [cause for name in finalizers for cause in validate_finalizer(name, "spec.finalizers")]
 
 
-def _validate_status(namespace: Object, old: Object) -> list[Cause]:
+def _validate_status(namespace: api.Namespace, old: api.Namespace) -> list[Cause]:
     phase = namespace["status"]["phase"]
     wanted, state = (
         ("Terminating", "not empty") if "deletionTimestamp" in namespace["metadata"] else ("Active", "empty")
@@ -64,6 +65,7 @@ def _validate_status(namespace: Object, old: Object) -> list[Cause]:
 
 RESOURCE = declare(
     "v1 namespaces",
+    api.Namespace,
     is_deleted_by_uid=True,
     table=table_of(NAME, column("Status", "status.phase", description="The status of the namespace"), AGE),
     field_labels={"status.phase": field_reader("status", "phase")},

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 import orjson
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import (
     POSITIVE,
@@ -28,10 +29,9 @@ from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.resource_lists import resource_quantity, round_quantities
 from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.kinds.strategy import no_defaults
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, Cell, Table, column, nested, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, Cell, Table, column, table_of, wide
 from apiserver.objects.meta import (
     DecodeError,
-    Object,
     check_label_value,
     decode_typed,
     duplicate,
@@ -48,7 +48,7 @@ _FEATURE_MESSAGE = (
 )
 
 
-def _default(node: Object) -> None:
+def _default(node: api.Node) -> None:
     _align_pod_cidrs(node.setdefault("spec", {}))
     status = node.setdefault("status", {})
     round_quantities(status.get("capacity"))
@@ -57,7 +57,7 @@ def _default(node: Object) -> None:
         status["allocatable"] = dict(status["capacity"])
 
 
-def _align_pod_cidrs(spec: Object) -> None:
+def _align_pod_cidrs(spec: api.NodeSpec) -> None:
     """Synchronizes the legacy field podCIDR with podCIDRs[0]. If they differ, podCIDR wins."""
     first, networks = spec.get("podCIDR"), spec.get("podCIDRs") or []
     if first and networks[:1] != [first]:
@@ -66,7 +66,7 @@ def _align_pod_cidrs(spec: Object) -> None:
         spec["podCIDR"] = networks[0]
 
 
-def _validate(node: Object) -> Causes:
+def _validate(node: api.Node) -> Causes:
     yield from _validate_taints((node.get("spec") or {}).get("taints") or (), "metadata.taints")
     yield from _validate_status(node, node)
     yield from _validate_pod_cidrs((node.get("spec") or {}).get("podCIDRs") or [])
@@ -75,7 +75,7 @@ def _validate(node: Object) -> Causes:
         yield invalid("metadata.nodeSwapStatus.capacity", swap_bytes, POSITIVE)
 
 
-def _validate_taints(taints: Iterable[Object], path: str) -> Causes:
+def _validate_taints(taints: Iterable[api.Taint], path: str) -> Causes:
     seen: set[tuple[str, str]] = set()
     for index, taint in enumerate(taints):
         where, key, effect = f"{path}[{index}]", taint.get("key", ""), taint.get("effect", "")
@@ -89,7 +89,7 @@ def _validate_taints(taints: Iterable[Object], path: str) -> Causes:
         seen.add((key, effect))
 
 
-def _validate_annotations(annotations: Object) -> Causes:
+def _validate_annotations(annotations: dict[str, str]) -> Causes:
     """Validates the annotations that hold JSON."""
     path = "metadata.annotations"
     if annotations.get(_TAINTS):
@@ -118,11 +118,11 @@ def _validate_pod_cidrs(networks: list[str]) -> Causes:
         yield invalid("spec.podCIDRs", networks, "may specify no more than one CIDR for each IP family")
 
 
-def _validate_status(node: Object, old: Object) -> Causes:
+def _validate_status(node: api.Node, old: api.Node) -> Causes:
     status = node.get("status") or {}
     yield from _validate_annotations(node["metadata"].get("annotations") or {})
-    for field in ("capacity", "allocatable"):
-        for name, amount in (status.get(field) or {}).items():
+    for field, quantities in (("capacity", status.get("capacity")), ("allocatable", status.get("allocatable"))):
+        for name, amount in (quantities or {}).items():
             yield from resource_quantity(name, amount, f"status.{field}.{name}")
     seen = []
     for index, address in enumerate(() if is_new(node) else status.get("addresses") or ()):
@@ -135,17 +135,17 @@ def _validate_status(node: Object, old: Object) -> Causes:
             yield invalid(f"status.declaredFeatures[{index}]", feature, why)
 
 
-def _validate_update(node: Object, old: Object) -> list[Cause]:
+def _validate_update(node: api.Node, old: api.Node) -> list[Cause]:
     spec, before = node.get("spec") or {}, old.get("spec") or {}
     causes = forbid_change(spec.get("externalID"), "spec.externalID", before.get("externalID"), "may not be updated")
     return causes + [
         forbidden(f"spec.{field}", f'node updates may not change {name} except from "" to valid')
         for field, name in (("podCIDRs", "podCIDR"), ("providerID", "providerID"))
-        if before.get(field) and spec.get(field) != before[field]
+        if before.get(field) and spec.get(field) != before.get(field)
     ]
 
 
-def _warn(node: Object, old: Object | None) -> list[str]:
+def _warn(node: api.Node, old: api.Node | None) -> list[str]:
     spec, warnings = node.get("spec") or {}, []
     if spec.get("externalID"):
         warnings.append("spec.externalID: this field is deprecated, and is unused by Kubernetes")
@@ -158,23 +158,25 @@ _ROLE_PREFIX = "node-role.kubernetes.io/"
 _ROLE_LABEL = "kubernetes.io/role"
 
 
-def node_status(node: Object) -> str:
+def node_status(node: api.Node) -> str:
     ready = [
-        condition for condition in nested(node, "status").get("conditions") or () if condition.get("type") == "Ready"
+        condition
+        for condition in (node.get("status") or {}).get("conditions") or ()
+        if condition.get("type") == "Ready"
     ]
     words = [("Ready" if condition.get("status") == "True" else "NotReady") for condition in ready] or ["Unknown"]
-    if nested(node, "spec").get("unschedulable"):
+    if (node.get("spec") or {}).get("unschedulable"):
         words.append("SchedulingDisabled")
     return ",".join(words)
 
 
-def _roles(labels: Object) -> str:
+def _roles(labels: dict[str, str]) -> str:
     roles = {key[len(_ROLE_PREFIX) :] for key in labels if key.startswith(_ROLE_PREFIX) and key != _ROLE_PREFIX}
     roles |= {labels[_ROLE_LABEL]} if labels.get(_ROLE_LABEL) else set()
     return ",".join(sorted(roles)) or NONE
 
 
-def _address(address_type: str) -> Callable[[list[Object]], str]:
+def _address(address_type: str) -> Callable[[list[api.NodeAddress]], str]:
     return lambda addresses: next(
         (str(address.get("address")) for address in addresses if address.get("type") == address_type), NONE
     )
@@ -184,7 +186,7 @@ def _or_unknown(value: str) -> str:
     return value or UNKNOWN
 
 
-def _kernel_with_architecture(info: Object) -> str:
+def _kernel_with_architecture(info: api.NodeSystemInfo) -> str:
     kernel = _or_unknown(info.get("kernelVersion", ""))
     return f"{kernel} ({info['architecture']})" if info.get("architecture") else kernel
 
@@ -206,6 +208,7 @@ def _build_table(kernel: Cell) -> Table:
 
 RESOURCE = declare(
     "v1 nodes",
+    api.Node,
     table=_build_table(wide("Kernel-Version", "status.nodeInfo", {}, show=_kernel_with_architecture)),
     earlier_table=(
         "KernelWithArchitecture",

@@ -6,8 +6,10 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/c
 from __future__ import annotations
 
 from posixpath import normpath
+from typing import Final
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.core.persistent_volume_claim import (
     VOLUME_MODES,
     access_modes,
@@ -30,6 +32,7 @@ from apiserver.objects.kinds.selectors import DEPRECATED_LABELS, node_selector, 
 from apiserver.objects.kinds.strategy import initial_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, join_with_slashes, table_of, wide
 from apiserver.objects.meta import (
+    AnyObject,
     Object,
     check_dns1123_subdomain,
     deep_copy,
@@ -48,7 +51,7 @@ _EXPAND_SECRET = "controllerExpandSecretRef"  # noqa: S105 - a field name
 """The only field of a volume source that an update may add."""
 
 
-def _default(volume: Object) -> None:
+def _default(volume: api.PersistentVolume) -> None:
     spec = volume.setdefault("spec", {})
     set_missing(spec, "persistentVolumeReclaimPolicy", "Retain")
     spec.setdefault("volumeMode", "Filesystem")
@@ -57,10 +60,10 @@ def _default(volume: Object) -> None:
     set_missing(volume.setdefault("status", {}), "phase", "Pending")
 
 
-def _set_timestamps(volume: Object, old: Object | None, now: str) -> None:
+def _set_timestamps(volume: api.PersistentVolume, old: api.PersistentVolume | None, now: str) -> None:
     """Sets lastPhaseTransitionTime when the phase changes, unless the client has set it."""
     status, before = volume.setdefault("status", {}), (old or {}).get("status") or {}
-    field = "lastPhaseTransitionTime"
+    field: Final = "lastPhaseTransitionTime"
     is_changed = old is None or status.get("phase") != before.get("phase")
     if is_changed and (field not in status or status[field] == before.get(field, now)):
         status[field] = now
@@ -68,7 +71,7 @@ def _set_timestamps(volume: Object, old: Object | None, now: str) -> None:
         status[field] = before[field]
 
 
-def _validate(volume: Object) -> Causes:
+def _validate(volume: api.PersistentVolume) -> Causes:
     spec = volume.get("spec") or {}
     modes, capacity = spec.get("accessModes") or [], spec.get("capacity") or {}
     if not modes:
@@ -108,16 +111,16 @@ def _validate(volume: Object) -> Causes:
         yield missing("spec.csi", "has to be specified when using volumeAttributesClassName")
 
 
-def _first_source(spec: Object) -> str:
+def _first_source(spec: api.PersistentVolumeSpec) -> str:
     return next((kind for kind in PERSISTENT_SOURCES if spec.get(kind) is not None), "")
 
 
-def _validate_local_affinity(spec: Object, path: str) -> Causes:
+def _validate_local_affinity(spec: api.PersistentVolumeSpec, path: str) -> Causes:
     if _first_source(spec) == "local" and spec.get("nodeAffinity") is None:
         yield missing(f"{path}.nodeAffinity", "Local volume requires node affinity")
 
 
-def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
+def validate_inline_volume(spec: api.PersistentVolumeSpec, path: str) -> list[Cause]:
     """Validates an inline volume spec, which has no PersistentVolume. Its source must be CSI."""
     not_inline = "may not be specified in the context of inline volumes"
     causes = [forbidden(f"{path}.{field}", not_inline) for field in ("claimRef", "capacity") if spec.get(field)]
@@ -140,7 +143,7 @@ def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_update(volume: Object, old: Object) -> Causes:
+def _validate_update(volume: api.PersistentVolume, old: api.PersistentVolume) -> Causes:
     spec, before = volume.get("spec") or {}, old.get("spec") or {}
     source, was = _source(spec), _source(before)
     if "csi" in source and "csi" in was and _EXPAND_SECRET not in was.get("csi", {}):
@@ -156,12 +159,12 @@ def _validate_update(volume: Object, old: Object) -> Causes:
         yield forbidden("spec.volumeAttributesClassName", "update from non-nil value to nil is forbidden")
 
 
-def _is_same_affinity(affinity: Object | None, old: Object) -> bool:
+def _is_same_affinity(affinity: api.VolumeNodeAffinity | None, old: api.VolumeNodeAffinity) -> bool:
     """Returns whether the node affinity is unchanged, except for deprecated labels replaced by their successors.
 
     Upstream: validatePvNodeAffinity.
     """
-    expected: Object = deep_copy(old)
+    expected = deep_copy(old)
     terms = find_field(affinity or {}, "required.nodeSelectorTerms", ())
     for term, old_term in zip(terms, find_field(expected, "required.nodeSelectorTerms", ()), strict=False):
         for new, was in zip(term.get("matchExpressions", ()), old_term.get("matchExpressions", ()), strict=False):
@@ -171,11 +174,11 @@ def _is_same_affinity(affinity: Object | None, old: Object) -> bool:
     return affinity == expected
 
 
-def _source(spec: Object) -> Object:
+def _source(spec: AnyObject) -> Object:
     return {kind: spec[kind] for kind in PERSISTENT_SOURCES if kind in spec}
 
 
-def _warn(volume: Object, old: Object | None) -> list[str]:
+def _warn(volume: api.PersistentVolume, old: api.PersistentVolume | None) -> list[str]:
     warnings, spec = warnings_for_class_annotation(volume), volume.get("spec") or {}
     if _MOUNT_OPTIONS in (volume["metadata"].get("annotations") or {}):
         warnings.append(
@@ -192,6 +195,7 @@ def _warn(volume: Object, old: Object | None) -> list[str]:
 
 RESOURCE = declare(
     "v1 persistentvolumes",
+    api.PersistentVolume,
     table=table_of(
         NAME,
         column("Capacity", "spec.capacity.storage", "0"),

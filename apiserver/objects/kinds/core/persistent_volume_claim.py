@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -22,9 +23,8 @@ from apiserver.objects.kinds.fields import (
 from apiserver.objects.kinds.resource_lists import round_quantities, warnings_for_fractions
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, nested, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, table_of, wide
 from apiserver.objects.meta import (
-    Object,
     check_dns1123_label,
     deep_copy,
     find_field,
@@ -45,14 +45,14 @@ _ACCESS_MODES = {
 VOLUME_MODES = enum("v1.PersistentVolumeMode")
 
 
-def default_claim_spec(spec: Object) -> None:
+def default_claim_spec(spec: api.PersistentVolumeClaimSpec) -> None:
     spec.setdefault("volumeMode", "Filesystem")
     resources = spec.setdefault("resources", {})
     round_quantities(resources.get("requests"))
     round_quantities(resources.get("limits"))
 
 
-def default_claim(claim: Object) -> None:
+def default_claim(claim: api.PersistentVolumeClaim) -> None:
     default_claim_spec(claim.setdefault("spec", {}))
     status = claim.setdefault("status", {})
     set_missing(status, "phase", "Pending")
@@ -60,17 +60,17 @@ def default_claim(claim: Object) -> None:
     round_quantities(status.get("allocatedResources"))
 
 
-def _prepare_create(claim: Object) -> None:
+def _prepare_create(claim: api.PersistentVolumeClaim) -> None:
     claim["status"] = {"phase": "Pending"}
     _align_sources(claim["spec"], {})
 
 
-def _prepare_update(claim: Object, old: Object) -> None:
+def _prepare_update(claim: api.PersistentVolumeClaim, old: api.PersistentVolumeClaim) -> None:
     keep_status(claim, old)
     _align_sources(claim["spec"], old["spec"])
 
 
-def _align_sources(spec: Object, before: Object) -> None:
+def _align_sources(spec: api.PersistentVolumeClaimSpec, before: api.PersistentVolumeClaimSpec) -> None:
     """Copies dataSource to its successor dataSourceRef, or the reverse, if only one of them is set.
 
     Unless the stored spec `before` has a source, a dataSource that is neither a PVC nor a VolumeSnapshot is removed.
@@ -82,11 +82,13 @@ def _align_sources(spec: Object, before: Object) -> None:
     if source is not None and source_ref is None:
         known = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))
         if "dataSource" in before or (source.get("apiGroup") or "", source.get("kind")) in known:
-            spec["dataSourceRef"] = dict(source)
+            spec["dataSourceRef"] = {**source}
         else:
             del spec["dataSource"]
     elif source_ref is not None and source is None and not source_ref.get("namespace"):
-        spec["dataSource"] = {field: value for field, value in source_ref.items() if field != "namespace"}
+        local_source = source_ref.copy()
+        local_source.pop("namespace", None)
+        spec["dataSource"] = local_source
 
 
 # Validation -----------------------------------------------------------------------------------------------------------
@@ -102,7 +104,7 @@ def basic_quantity(amount: str, path: str) -> list[Cause]:
     return [invalid(path, int_value(amount), "must be a valid resource quantity")] if int_value(amount) < 0 else []
 
 
-def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
+def validate_claim_spec(spec: api.PersistentVolumeClaimSpec, path: str) -> list[Cause]:
     """Validates the spec of a PVC or a PVC template."""
     modes = spec.get("accessModes") or []
     causes = [] if modes else [missing(f"{path}.accessModes", "at least 1 access mode is required")]
@@ -117,10 +119,12 @@ def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
         if spec.get(field):
             causes += dns_subdomain(spec[field], f"{path}.{field}")
     causes += choice(spec.get("volumeMode"), f"{path}.volumeMode", VOLUME_MODES, nullable=True)
-    for field in ("dataSource", "dataSourceRef"):
-        if spec.get(field) is not None:
-            causes += _validate_data_source(spec[field], f"{path}.{field}")
     source, source_ref = spec.get("dataSource"), spec.get("dataSourceRef")
+    if source is not None:
+        causes += _validate_data_source(source, f"{path}.dataSource")
+    if source_ref is not None:
+        causes += _validate_data_source(source_ref, f"{path}.dataSourceRef")
+        causes += optional(source_ref.get("namespace"), f"{path}.dataSourceRef.namespace", check_dns1123_label)
     if source is not None and source_ref is not None:  # Kubernetes shows an empty value
         if source_ref.get("namespace"):
             why = "may not be specified when dataSourceRef.namespace is specified"
@@ -130,17 +134,17 @@ def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_data_source(source: Object, path: str) -> list[Cause]:
+def _validate_data_source(source: api.TypedLocalObjectReference, path: str) -> list[Cause]:
     causes = [missing(f"{path}.{field}") for field in ("name", "kind") if not source.get(field)]
     group, kind = source.get("apiGroup") or "", source.get("kind", "")
     if not group and kind != "PersistentVolumeClaim":
         why = "must be 'PersistentVolumeClaim' when referencing the default apiGroup"
         causes.append(invalid(path, kind, why))
     causes += dns_subdomain(group, f"{path}.apiGroup") if group else []
-    return causes + optional(source.get("namespace"), f"{path}.namespace", check_dns1123_label)
+    return causes
 
 
-def _storage(spec: Object) -> str | None:
+def _storage(spec: api.PersistentVolumeClaimSpec) -> str | None:
     size: str | None = find_field(spec, "resources.requests.storage")
     return size
 
@@ -150,10 +154,10 @@ _IMMUTABLE_MESSAGE = (
 )
 
 
-def _validate_update(claim: Object, old: Object) -> Causes:
+def _validate_update(claim: api.PersistentVolumeClaim, old: api.PersistentVolumeClaim) -> Causes:
     """Validates an update. A PVC cannot be rebound; a bound PVC can only grow and change its VolumeAttributesClass."""
-    spec: Object = deep_copy(claim.get("spec") or {})
-    before: Object = deep_copy(old.get("spec") or {})
+    spec = deep_copy(claim.get("spec") or {})
+    before = deep_copy(old.get("spec") or {})
     if not before.get("volumeName"):
         restore(before, spec, "volumeName")
     annotated, was_annotated = ((pvc["metadata"].get("annotations") or {}).get(BETA_CLASS) for pvc in (claim, old))
@@ -183,7 +187,7 @@ def _validate_update(claim: Object, old: Object) -> Causes:
     yield from _validate_attributes_class(claim, old)
 
 
-def _validate_attributes_class(claim: Object, old: Object) -> Causes:
+def _validate_attributes_class(claim: api.PersistentVolumeClaim, old: api.PersistentVolumeClaim) -> Causes:
     """Validates that a PVC keeps a VolumeAttributesClass once one has been applied to its volume."""
     path, current = "spec.volumeAttributesClassName", "status.currentVolumeAttributesClassName"
     name = find_field(claim, path)
@@ -199,18 +203,19 @@ _RESIZE_STATES = (
 )  # fmt: skip
 
 
-def _validate_status(claim: Object, old: Object) -> Causes:
-    status = nested(claim, "status")
-    for field in ("capacity", "allocatedResources"):
-        for name, amount in nested(status, field).items():
+def _validate_status(claim: api.PersistentVolumeClaim, old: api.PersistentVolumeClaim) -> Causes:
+    status = claim.get("status") or {}
+    allocated, states = status.get("allocatedResources") or {}, status.get("allocatedResourceStatuses") or {}
+    for field, quantities in (("capacity", status.get("capacity") or {}), ("allocatedResources", allocated)):
+        for name, amount in quantities.items():
             yield from basic_quantity(amount, f"status.{field}[{name}]")
-    for field in ("allocatedResources", "allocatedResourceStatuses"):
-        for name in nested(status, field):
+    for field, names in (("allocatedResources", allocated), ("allocatedResourceStatuses", states)):
+        for name in names:
             problems = label_name(name, f"status.{field}")
             yield from problems
             if not problems and name != "storage" and ("/" not in name or "kubernetes.io/" in name):
                 yield not_supported(f"status.{field}", name, ("storage",))
-    for name, state in nested(status, "allocatedResourceStatuses").items():
+    for name, state in states.items():
         if state not in _RESIZE_STATES:
             yield not_supported("status.allocatedResourceStatuses", name, _RESIZE_STATES)
 
@@ -218,14 +223,14 @@ def _validate_status(claim: Object, old: Object) -> Causes:
 # Warnings -------------------------------------------------------------------------------------------------------------
 
 
-def warnings_for_class_annotation(obj: Object) -> list[str]:
+def warnings_for_class_annotation(obj: api.PersistentVolume | api.PersistentVolumeClaim) -> list[str]:
     """Returns warnings for PVCs and PVs that name their StorageClass in the deprecated annotation."""
     if BETA_CLASS not in (obj["metadata"].get("annotations") or {}):
         return []
     return [f'metadata.annotations[{BETA_CLASS}]: deprecated since v1.8; use "storageClassName" attribute instead']
 
 
-def warnings_for_claim_spec(spec: Object, path: str) -> list[str]:
+def warnings_for_claim_spec(spec: api.PersistentVolumeClaimSpec, path: str) -> list[str]:
     resources = spec.get("resources") or {}
     return [
         *warnings_for_fractions(resources.get("requests"), f"{path}.resources.requests", "storage"),
@@ -236,15 +241,15 @@ def warnings_for_claim_spec(spec: Object, path: str) -> list[str]:
 # Table ----------------------------------------------------------------------------------------------------------------
 
 
-def _capacity(claim: Object) -> str:
+def _capacity(claim: api.PersistentVolumeClaim) -> str:
     """Formats the Capacity column. Like the access modes, it is empty unless the PVC has a volume."""
-    return str(find_field(claim, "status.capacity.storage", "0")) if nested(claim, "spec").get("volumeName") else ""
+    return str(find_field(claim, "status.capacity.storage", "0")) if (claim.get("spec") or {}).get("volumeName") else ""
 
 
-def _modes(claim: Object) -> str:
+def _modes(claim: api.PersistentVolumeClaim) -> str:
     return (
-        format_access_modes(nested(claim, "status").get("accessModes"))
-        if nested(claim, "spec").get("volumeName")
+        format_access_modes((claim.get("status") or {}).get("accessModes"))
+        if (claim.get("spec") or {}).get("volumeName")
         else ""
     )
 
@@ -253,15 +258,16 @@ def format_access_modes(modes: list[str] | None) -> str:
     return ",".join(short for mode, short in _ACCESS_MODES.items() if mode in (modes or ()))
 
 
-def format_phase(obj: Object) -> str:
+def format_phase(obj: api.PersistentVolume | api.PersistentVolumeClaim) -> str:
     """Returns the Status cell of a PVC or PV."""
     if obj["metadata"].get("deletionTimestamp"):
         return "Terminating"
-    return str(nested(obj, "status").get("phase", ""))
+    return str((obj.get("status") or {}).get("phase", ""))
 
 
 RESOURCE = declare(
     "v1 persistentvolumeclaims",
+    api.PersistentVolumeClaim,
     table=table_of(
         NAME,
         column("Status", format_phase),

@@ -12,6 +12,7 @@ from typing import Any
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.core.pod_row import TABLE, row_conditions
 from apiserver.objects.kinds.core.pod_status import (
     complete_status,
@@ -26,6 +27,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import optional
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.pod_template.annotations import drop_obsolete_annotations, validate_pod_annotations
+from apiserver.objects.kinds.pod_template.container_lists import REGULAR_AND_INIT
 from apiserver.objects.kinds.pod_template.containers import validate_image_whitespace
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources, recorded_qos_class
 from apiserver.objects.kinds.pod_template.security import (
@@ -42,16 +44,16 @@ from apiserver.objects.kinds.pod_template.template import (
 from apiserver.objects.kinds.pod_template.volumes import validate_ephemeral_claims
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import keep_status, replace_status, restore
-from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, missing
+from apiserver.objects.meta import check_dns1123_subdomain, forbidden, missing
 from apiserver.objects.placement.nodes import pod_affinity_terms
 from apiserver.objects.placement.references import MIRROR
 from apiserver.objects.placement.resources import default_requests
 
 
-def _default(pod: Object) -> None:
+def _default(pod: api.Pod) -> None:
     spec = pod.setdefault("spec", {})
     spec.setdefault("enableServiceLinks", True)
-    for field in ("initContainers", "containers"):
+    for field in REGULAR_AND_INIT:
         for container in spec.get(field) or ():
             default_requests(container)
             if spec.get("hostNetwork"):
@@ -66,56 +68,62 @@ def _default(pod: Object) -> None:
         drop_obsolete_annotations(pod["metadata"])
 
 
-def _prepare_create(pod: Object) -> None:
+def _prepare_create(pod: api.Pod) -> None:
     spec, metadata = pod["spec"], pod["metadata"]
     if "resources" in spec and is_enabled("PodLevelResourcesFixDefaulting"):
         default_pod_resources(spec)
     qos = (pod.get("status") or {}).get("qosClass")
     if not qos or is_enabled("SentQosClassIgnored"):
         qos = recorded_qos_class(spec)
-    status = pod["status"] = {"phase": "Pending", "qosClass": qos}
+    pod["status"] = {"phase": "Pending", "qosClass": qos}
     if "affinity" in spec or "topologySpreadConstraints" in spec:
         _expand_match_label_keys(spec, metadata.get("labels") or {})
     if metadata.get("annotations"):
         copy_app_armor_annotations(spec, metadata["annotations"])
     if spec.get("schedulingGates"):
-        status["conditions"] = [
-            {
-                "type": "PodScheduled",
-                "status": "False",
-                "lastProbeTime": None,
-                "lastTransitionTime": metadata.get("creationTimestamp"),
-                "reason": "SchedulingGated",
-                "message": "Scheduling is blocked due to non-empty scheduling gates",
-            }
-        ]
+        gated: Any = {  # the generated types allow no null
+            "type": "PodScheduled",
+            "status": "False",
+            "lastProbeTime": None,
+            "lastTransitionTime": metadata.get("creationTimestamp"),
+            "reason": "SchedulingGated",
+            "message": "Scheduling is blocked due to non-empty scheduling gates",
+        }
+        pod["status"]["conditions"] = [gated]
 
 
-def _expand_match_label_keys(spec: Object, labels: Object) -> None:
+def _expand_match_label_keys(spec: api.PodSpec, labels: dict[str, str]) -> None:
     """Merges the pod labels named in matchLabelKeys into the label selectors, so schedulers need only the selectors."""
     for term in pod_affinity_terms(spec.get("affinity") or {}):
-        _add_expressions(term, "matchLabelKeys", "In", labels)
-        _add_expressions(term, "mismatchLabelKeys", "NotIn", labels)
+        _add_expressions(term, term.get("matchLabelKeys"), "In", labels)
+        _add_expressions(term, term.get("mismatchLabelKeys"), "NotIn", labels)
     for constraint in spec.get("topologySpreadConstraints") or ():
-        _add_expressions(constraint, "matchLabelKeys", "In", labels)
+        _add_expressions(constraint, constraint.get("matchLabelKeys"), "In", labels)
 
 
-def _add_expressions(term: Object, field: str, operator: str, labels: Object) -> None:
-    """Adds a match expression for each key in `field`. A term without a selector matches no pods and is not changed."""
-    keys, selector = [key for key in term.get(field) or () if key in labels], term.get("labelSelector")
+def _add_expressions(
+    term: api.PodAffinityTerm | api.TopologySpreadConstraint,
+    label_keys: list[str] | None,
+    operator: str,
+    labels: dict[str, str],
+) -> None:
+    """Adds a match expression for each label key. A term without a selector matches no pods and is not changed."""
+    keys, selector = [key for key in label_keys or () if key in labels], term.get("labelSelector")
     if keys and selector is not None:
-        added = [{"key": key, "operator": operator, "values": [labels[key]]} for key in keys]
+        added: list[api.LabelSelectorRequirement] = [
+            {"key": key, "operator": operator, "values": [labels[key]]} for key in keys
+        ]
         selector["matchExpressions"] = [*(selector.get("matchExpressions") or ()), *added]
 
 
-def _prepare_update(pod: Object, old: Object) -> None:
+def _prepare_update(pod: api.Pod, old: api.Pod) -> None:
     """Preserves spec.resources for old clients that omit the field."""
     keep_status(pod, old)
     if pod["spec"].get("resources") is None and is_enabled("PodLevelResourcesFixDefaulting"):
         restore(pod["spec"], old["spec"], "resources")
 
 
-def _prepare_status_update(pod: Object, old: Object) -> None:
+def _prepare_status_update(pod: api.Pod, old: api.Pod) -> None:
     """Prepares a status update.
 
     A write to /status can also change labels and annotations, but not owner references.
@@ -125,7 +133,7 @@ def _prepare_status_update(pod: Object, old: Object) -> None:
     restore(pod["metadata"], old["metadata"], "ownerReferences", "deletionTimestamp")
 
 
-def _grace_s(pod: Object, requested_s: int | None) -> int:
+def _grace_s(pod: api.Pod, requested_s: int | None) -> int:
     """Returns the deletion grace period in seconds; 0 for a pod that is unscheduled or has terminated."""
     spec, status = pod.get("spec") or {}, pod.get("status") or {}
     if not spec.get("nodeName") or status.get("phase") in ("Succeeded", "Failed"):
@@ -134,7 +142,7 @@ def _grace_s(pod: Object, requested_s: int | None) -> int:
     return 1 if grace_s < 0 else grace_s
 
 
-def _validate(pod: Object) -> list[Cause]:
+def _validate(pod: api.Pod) -> list[Cause]:
     spec = pod.get("spec") or {}
     causes: list[Cause] = []
     has_ephemeral_volume = False
@@ -147,7 +155,7 @@ def _validate(pod: Object) -> list[Cause]:
     causes = validate_pod_spec(spec, "spec", name) + causes
     if name:
         causes += validate_ephemeral_claims(spec["volumes"], name)
-    for field in ("containers", "initContainers"):
+    for field in REGULAR_AND_INIT:
         for index, container in enumerate(spec.get(field) or ()):
             image = container.get("image")
             if image and (image[0].isspace() or image[-1].isspace()):
@@ -168,11 +176,11 @@ def _validate(pod: Object) -> list[Cause]:
     return causes
 
 
-def _validate_static(spec: Object) -> list[Cause]:
+def _validate_static(spec: api.PodSpec) -> list[Cause]:
     return [forbidden("[]", "static pods do not support resource claims")] if spec.get("resourceClaims") else []
 
 
-def _validate_kept(pod: Object) -> list[Cause]:
+def _validate_kept(pod: api.Pod) -> list[Cause]:
     """Validates an unchanged spec. A Binding stores any node name, and a new annotation can make the pod static."""
     causes = optional(pod["spec"].get("nodeName"), "spec.nodeName", check_dns1123_subdomain)
     if MIRROR in (pod["metadata"].get("annotations") or ()):
@@ -180,7 +188,7 @@ def _validate_kept(pod: Object) -> list[Cause]:
     return causes
 
 
-def _validate_token_projections(spec: Object) -> list[Cause]:
+def _validate_token_projections(spec: api.PodSpec) -> list[Cause]:
     return [
         forbidden(
             f"spec.volumes[{index}].projected.sources[{position}].serviceAccountToken",
@@ -192,19 +200,20 @@ def _validate_token_projections(spec: Object) -> list[Cause]:
     ]
 
 
-def _warn(pod: Object, old: Object | None) -> list[str]:
+def _warn(pod: api.Pod, old: api.Pod | None) -> list[str]:
     if old is not None:
         return []
     return warnings_for_name(pod, old, "the Pod's hostname") + warnings_for_pod_template(pod, "")
 
 
-def _addresses(pod: Object) -> str:
-    entries: list[Any] = (pod.get("status") or {}).get("podIPs") or []
+def _addresses(pod: api.Pod) -> str:
+    entries = (pod.get("status") or {}).get("podIPs") or []
     return ",".join(entry.get("ip", "") for entry in entries)
 
 
 RESOURCE = declare(
     "v1 pods",
+    api.Pod,
     subresources_without_table=("ephemeralcontainers", "resize"),
     table=TABLE,
     row_conditions=row_conditions,

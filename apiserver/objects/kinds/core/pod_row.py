@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from apiserver.objects import api
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, Table, nested, object_age
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, Table, object_age
 from apiserver.objects.meta import Column, Object, age, find_condition, is_condition_true, parse_time
 
 _COLUMNS = (
@@ -53,8 +53,8 @@ class PodSummary(NamedTuple):
     last_restart: str
 
 
-def _row(pod: api.Pod | Object, now: float) -> list[Any]:
-    spec, status = nested(pod, "spec"), nested(pod, "status")
+def _row(pod: api.Pod, now: float) -> list[Any]:
+    spec, status = pod.get("spec") or {}, pod.get("status") or {}
     reason, ready, count, last_restart = summarize_pod(pod)
     restarts = f"{count} ({age(last_restart, now)} ago)" if count and last_restart else str(count)
     addresses = status.get("podIPs") or [{"ip": status.get("podIP", "")}]
@@ -71,21 +71,21 @@ def _row(pod: api.Pod | Object, now: float) -> list[Any]:
     ]
 
 
-def summarize_pod(pod: api.Pod | Object) -> PodSummary:
-    spec = nested(pod, "spec")
+def summarize_pod(pod: api.Pod) -> PodSummary:
+    spec = pod.get("spec") or {}
     sidecars = {c.get("name") for c in spec.get("initContainers") or () if c.get("restartPolicy") == "Always"}
     summary = _summarize(pod, sidecars)
     total = len(spec.get("containers") or ()) + len(sidecars)
-    status = _deletion_status(pod, nested(pod, "status")) or summary.reason
+    status = _deletion_status(pod, pod.get("status") or {}) or summary.reason
     return PodSummary(status, f"{summary.ready}/{total}", summary.restarts, summary.last_restart)
 
 
-def pod_status(pod: api.Pod | Object) -> str:
+def pod_status(pod: api.Pod) -> str:
     """Returns the Status cell, such as "Running", "CrashLoopBackOff" or "Terminating"."""
     return summarize_pod(pod).status
 
 
-def _deletion_status(pod: api.Pod | Object, status: Object) -> str:
+def _deletion_status(pod: api.Pod, status: api.PodStatus) -> str:
     if not pod["metadata"].get("deletionTimestamp"):
         return ""
     if status.get("reason") == "NodeLost":
@@ -93,8 +93,8 @@ def _deletion_status(pod: api.Pod | Object, status: Object) -> str:
     return "" if status.get("phase") in ("Failed", "Succeeded") else "Terminating"
 
 
-def _summarize(pod: api.Pod | Object, sidecars: set[Any]) -> _Summary:
-    status = nested(pod, "status")
+def _summarize(pod: api.Pod, sidecars: set[Any]) -> _Summary:
+    status = pod.get("status") or {}
     reason = status.get("reason") or status.get("phase", "")
     if (find_condition(pod, "PodScheduled") or {}).get("reason") == "SchedulingGated":
         reason = "SchedulingGated"
@@ -119,28 +119,29 @@ def _summarize(pod: api.Pod | Object, sidecars: set[Any]) -> _Summary:
     return _Summary(reason, ready, *_restarts([c for c in started if c.get("name") in sidecars] + containers))
 
 
-def _summarize_init_containers(pod: api.Pod | Object, sidecars: set[Any]) -> tuple[int, str, list[Object]]:
+def _summarize_init_containers(pod: api.Pod, sidecars: set[Any]) -> tuple[int, str, list[api.ContainerStatus]]:
     """Summarizes the init containers.
 
     Returns the number of ready sidecars, the "Init:…" reason of the container that the pod waits for (or ""), and the
     statuses up to that container.
     """
     ready = 0
-    statuses = nested(pod, "status").get("initContainerStatuses") or []
+    statuses = (pod.get("status") or {}).get("initContainerStatuses") or []
     for index, container in enumerate(statuses):
         state = container.get("state") or {}
         terminated = state.get("terminated")
         if terminated is not None and terminated.get("exitCode", 0) == 0:
             continue
         if container.get("name") in sidecars and container.get("started"):
-            ready += bool(container.get("ready"))
+            if container.get("ready"):
+                ready += 1
             continue
-        reason = _init_reason(state, index, len(nested(pod, "spec").get("initContainers") or ()))
+        reason = _init_reason(state, index, len((pod.get("spec") or {}).get("initContainers") or ()))
         return ready, reason, statuses[: index + 1]
     return ready, "", statuses
 
 
-def _restarts(containers: list[Object]) -> tuple[int, str]:
+def _restarts(containers: list[api.ContainerStatus]) -> tuple[int, str]:
     """Returns the number of restarts and the time of the last one, which is "" if there was none."""
     restarts = 0
     for container in containers:
@@ -153,7 +154,7 @@ def _restarts(containers: list[Object]) -> tuple[int, str]:
     return restarts, max(filter(None, finish_times), key=parse_time, default="")
 
 
-def _init_reason(state: Object, index: int, total: int) -> str:
+def _init_reason(state: api.ContainerState, index: int, total: int) -> str:
     if state.get("terminated") is not None:
         return f"Init:{_exit_reason(state['terminated'])}"
     reason = (state.get("waiting") or {}).get("reason", "")
@@ -162,24 +163,25 @@ def _init_reason(state: Object, index: int, total: int) -> str:
     return f"Init:{index}/{total}"
 
 
-def _exit_reason(terminated: Object) -> str:
+def _exit_reason(terminated: api.ContainerStateTerminated) -> str:
     if terminated.get("reason"):
         return str(terminated["reason"])
     signal = terminated.get("signal", 0)
     return f"Signal:{signal}" if signal else f"ExitCode:{terminated.get('exitCode', 0)}"
 
 
-def _format_readiness_gates(pod: api.Pod | Object) -> str:
-    gates = nested(pod, "spec").get("readinessGates")
+def _format_readiness_gates(pod: api.Pod) -> str:
+    gates = (pod.get("spec") or {}).get("readinessGates")
     if not gates:
         return NONE
-    return f"{sum(is_condition_true(pod, gate.get('conditionType', '')) for gate in gates)}/{len(gates)}"
+    passed = [gate for gate in gates if is_condition_true(pod, gate.get("conditionType", ""))]
+    return f"{len(passed)}/{len(gates)}"
 
 
 _COMPLETED = {"Succeeded": "The pod has completed successfully.", "Failed": "The pod failed."}
 
 
-def row_conditions(pod: api.Pod | Object) -> list[Object] | None:
+def row_conditions(pod: api.Pod) -> list[Object] | None:
     """Returns the condition that marks the row of a terminated pod."""
     phase = (pod.get("status") or {}).get("phase", "")
     if phase not in _COMPLETED:

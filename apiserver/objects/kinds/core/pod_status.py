@@ -5,8 +5,11 @@ Upstream: pkg/apis/core/validation (ValidatePodStatusUpdate), pkg/apis/core/v1/c
 
 from __future__ import annotations
 
+from typing import Literal, get_args
+
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import (
     MAX_INT32,
     check_each,
@@ -18,17 +21,22 @@ from apiserver.objects.kinds.fields import (
     unique,
     warnings_for_ip,
 )
+from apiserver.objects.kinds.pod_template.container_lists import REGULAR_AND_INIT, ContainerList
+from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, check_dns1123_subdomain, duplicate, forbidden, immutable, invalid, missing
 from apiserver.objects.placement.restarts import may_leave_terminated
 
 _NEGATIVE = "must be a non-negative integer"
 _KNOWN_CONDITIONS = frozenset(("PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"))
-_CONTAINERS = {
+_StatusList = Literal["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"]
+_CONTAINERS: dict[_StatusList, ContainerList] = {
     "containerStatuses": "containers",
     "initContainerStatuses": "initContainers",
     "ephemeralContainerStatuses": "ephemeralContainers",
 }
-_CLAIM_FIELDS = ("resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses")
+_ClaimField = Literal["resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"]
+_CLAIM_FIELDS: tuple[_ClaimField, ...] = get_args(_ClaimField)
+_IP_LISTS: tuple[Literal["podIPs", "hostIPs"], ...] = ("podIPs", "hostIPs")
 _MAX_UINT32 = 2**32 - 1
 _NO_CLAIM = "must match the name of an entry in `spec.resourceClaims`"
 _NO_CONTAINER = "must match the name of an entry in spec.initContainers.name or spec.containers.name"
@@ -38,35 +46,37 @@ _NO_RESOURCE = (
 )
 
 
-def complete_status(status: Object, old: Object) -> Object:
+def complete_status(status: api.PodStatus, old: api.PodStatus) -> api.PodStatus:
     """Returns a copy of the status, completed with the fields of `old` that a write cannot clear.
 
     `status` is not mutated, because the stored pod or a client may share it.
     """
-    status = dict(status)
+    status = status.copy()
     if status.get("conditions"):
         status["conditions"] = list(status["conditions"])
-    for field in ("qosClass", "observedGeneration"):
-        if field in old and not status.get(field):
-            status[field] = old[field]
+    if "qosClass" in old and not status.get("qosClass"):
+        status["qosClass"] = old["qosClass"]
+    if "observedGeneration" in old and not status.get("observedGeneration"):
+        status["observedGeneration"] = old["observedGeneration"]
     for field in _CLAIM_FIELDS:  # clients with older types omit them
         if field in old and status.get(field) is None and is_enabled("StatusKeepsClaimNames"):
-            status[field] = old[field]
+            restore(status, old, field)
     _keep_observed_generations(status.get("conditions") or [], old.get("conditions") or [])
     return status
 
 
-def without_empty_claims(pod: Object) -> Object:
+def without_empty_claims(pod: api.Pod) -> api.Pod:
     """Returns the pod without the empty lists that `complete_status` has to see."""
     status = pod.get("status") or {}
     for field in _CLAIM_FIELDS:
         if status.get(field) == []:
-            status = {name: value for name, value in status.items() if name != field}
+            status = status.copy()
+            status.pop(field)
             pod = {**pod, "status": status}
     return pod
 
 
-def _keep_observed_generations(conditions: list[Object], old: list[Object]) -> None:
+def _keep_observed_generations(conditions: list[api.PodCondition], old: list[api.PodCondition]) -> None:
     """Replaces each condition without observedGeneration with a copy that has the previous value."""
     known: dict[str | None, list[int | None]] = {}  # a type can occur several times
     for before in reversed(old):
@@ -77,7 +87,7 @@ def _keep_observed_generations(conditions: list[Object], old: list[Object]) -> N
             conditions[index] = {**condition, "observedGeneration": generation}
 
 
-def default_status(status: Object) -> Object:
+def default_status(status: api.PodStatus) -> api.PodStatus:
     """Returns a status in which podIP is the first of podIPs. If they differ, podIP wins."""
     address, addresses = status.get("podIP"), status.get("podIPs")
     first = addresses[0].get("ip") if addresses else None
@@ -86,7 +96,7 @@ def default_status(status: Object) -> Object:
     return {**status, "podIP": first} if first and not address else status
 
 
-def validate_status(pod: Object, old: Object) -> list[Cause]:
+def validate_status(pod: api.Pod, old: api.Pod) -> list[Cause]:
     status, before = pod.get("status") or {}, old.get("status") or {}
     causes = [*_validate_conditions(status.get("conditions") or [])]
     nominated = status.get("nominatedNodeName")
@@ -106,9 +116,10 @@ def validate_status(pod: Object, old: Object) -> list[Cause]:
     hosts = status.get("hostIPs")
     if hosts and hosts[0].get("ip", "") != status.get("hostIP", ""):
         causes.append(invalid("status.hostIPs[0].ip", hosts[0].get("ip", ""), "must be equal to `hostIP`"))
-    for field in ("podIPs", "hostIPs"):
-        if status.get(field) and status[field] != before.get(field):
-            causes += _validate_ips([entry.get("ip", "") for entry in status[field]], f"status.{field}")
+    for ips_field in _IP_LISTS:
+        entries = status.get(ips_field)
+        if entries and entries != before.get(ips_field):
+            causes += _validate_ips([entry.get("ip", "") for entry in entries], f"status.{ips_field}")
     if status.get("resourceClaimStatuses"):
         causes += _validate_resource_claims(
             status["resourceClaimStatuses"], pod["spec"], "status.resourceClaimStatuses"
@@ -120,16 +131,16 @@ def validate_status(pod: Object, old: Object) -> list[Cause]:
     return causes
 
 
-def warnings_for_status(pod: Object) -> list[str]:
+def warnings_for_status(pod: api.Pod) -> list[str]:
     """Returns the warnings for IP addresses that are not in their standard form."""
     warnings, status = [], pod.get("status") or {}
-    for field in ("podIPs", "hostIPs"):
+    for field in _IP_LISTS:
         for index, entry in enumerate(status.get(field) or ()):
             warnings += warnings_for_ip(entry.get("ip", ""), f"status.{field}[{index}].ip")
     return warnings
 
 
-def _validate_conditions(conditions: list[Object]) -> Causes:
+def _validate_conditions(conditions: list[api.PodCondition]) -> Causes:
     for index, condition in enumerate(conditions):
         if condition.get("observedGeneration", 0) < 0:
             yield invalid(f"status.conditions[{index}].observedGeneration", condition["observedGeneration"], _NEGATIVE)
@@ -137,7 +148,9 @@ def _validate_conditions(conditions: list[Object]) -> Causes:
             yield from label_name(condition.get("type", ""), f"status.conditions[{index}].Type")
 
 
-def _validate_restarts(statuses: list[Object], old: list[Object], spec: Object, field: str) -> Causes:
+def _validate_restarts(
+    statuses: list[api.ContainerStatus], old: list[api.ContainerStatus], spec: api.PodSpec, field: _StatusList
+) -> Causes:
     """Rejects a terminated container's transition to another state, unless the spec lets it restart."""
     for index, before in enumerate(old):
         terminated, name = (before.get("state") or {}).get("terminated"), before.get("name")
@@ -151,14 +164,14 @@ def _validate_restarts(statuses: list[Object], old: list[Object], spec: Object, 
             yield forbidden(f"status.{field}[{index}].state", "may not be transitioned to non-terminated state")
 
 
-def _may_restart(spec: Object, field: str, name: str | None, exit_code: int) -> bool:
+def _may_restart(spec: api.PodSpec, field: ContainerList, name: str | None, exit_code: int) -> bool:
     if field == "ephemeralContainers":
         return False
-    container: Object = next((candidate for candidate in spec.get(field) or () if candidate["name"] == name), {})
-    return may_leave_terminated(spec, container, exit_code)
+    container = next((candidate for candidate in spec.get(field) or () if candidate["name"] == name), None)
+    return may_leave_terminated(spec, container or {}, exit_code)
 
 
-def _validate_users(statuses: list[Object], path: str, spec: Object) -> Causes:
+def _validate_users(statuses: list[api.ContainerStatus], path: str, spec: api.PodSpec) -> Causes:
     for index, status in enumerate(statuses):
         user = (status.get("user") or {}).get("linux")
         if user is not None and (spec.get("os") or {}).get("name") == "windows":
@@ -187,12 +200,12 @@ def _validate_ips(addresses: list[str], path: str) -> list[Cause]:
     return causes
 
 
-def _validate_resource_claims(statuses: list[Object], spec: Object, path: str) -> list[Cause]:
+def _validate_resource_claims(statuses: list[api.PodResourceClaimStatus], spec: api.PodSpec, path: str) -> list[Cause]:
     """Validates the statuses of the ResourceClaims that were generated from templates."""
     known = [claim["name"] for claim in spec.get("resourceClaims") or ()]
     seen: set[str] = set()
 
-    def check(status: Object, location: str) -> list[Cause]:
+    def check(status: api.PodResourceClaimStatus, location: str) -> list[Cause]:
         where, name = f"{location}.name", status.get("name", "")
         causes = [] if name in known else [invalid(where, name, _NO_CLAIM)]
         causes += unique(name, where, seen)
@@ -204,13 +217,11 @@ def _validate_resource_claims(statuses: list[Object], spec: Object, path: str) -
     return check_each(statuses, path, check)
 
 
-def _validate_extended_resource_claim(status: Object, spec: Object, path: str) -> list[Cause]:
+def _validate_extended_resource_claim(
+    status: api.PodExtendedResourceClaimStatus, spec: api.PodSpec, path: str
+) -> list[Cause]:
     """Validates the status of the ResourceClaim for extended resources, which maps its requests to container resources."""
-    containers = {
-        container["name"]: container
-        for field in ("initContainers", "containers")
-        for container in spec.get(field) or ()
-    }
+    containers = {container["name"]: container for field in REGULAR_AND_INIT for container in spec.get(field) or ()}
     mappings, where = status.get("requestMappings") or [], f"{path}.requestMappings"
     causes = [] if mappings else [missing(where, "at least one request mapping is required")]
     seen: list[Object] = []

@@ -9,14 +9,17 @@ Upstream: pkg/apis/core/validation (ValidatePodEphemeralContainersUpdate, Valida
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from typing import Literal
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.features import drop_on_update
 from apiserver.objects.kinds.metadata import validate_metadata_update
+from apiserver.objects.kinds.pod_template.container_lists import REGULAR_AND_INIT, RegularOrInit
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources, recorded_qos_class
 from apiserver.objects.kinds.resource import SubresourceStrategy
-from apiserver.objects.kinds.strategy import restore
+from apiserver.objects.kinds.strategy import MutableObject, restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, parse_quantity
 from apiserver.objects.placement.references import MIRROR
 from apiserver.objects.placement.resources import POD_RESOURCES, resource_list_of
@@ -32,13 +35,13 @@ _REQUEST_METADATA = (
 )
 
 
-def _prepare_with(copy_fields: Callable[[Object, Object], None]) -> Callable[[Object, Object], None]:
+def _prepare_with(copy_fields: Callable[[api.PodSpec, api.PodSpec], None]) -> Callable[[api.Pod, api.Pod], None]:
     """Returns a prepare hook that restores the old pod, except for what `copy_fields(old spec, new spec)` copies."""
 
-    def prepare(pod: Object, old: Object) -> None:
+    def prepare(pod: MutableObject, old: api.Pod) -> None:
         kept = deep_copy(old)
         restore(kept["metadata"], pod["metadata"], *_REQUEST_METADATA)
-        copy_fields(kept["spec"], pod.get("spec") or {})
+        copy_fields(kept["spec"], pod.get("spec", {}))
         pod.clear()
         pod.update(kept)
 
@@ -48,16 +51,16 @@ def _prepare_with(copy_fields: Callable[[Object, Object], None]) -> Callable[[Ob
 # Ephemeral containers -------------------------------------------------------------------------------------------------
 
 
-def _copy_ephemeral_containers(spec: Object, new: Object) -> None:
+def _copy_ephemeral_containers(spec: api.PodSpec, new: api.PodSpec) -> None:
     restore(spec, new if new.get("ephemeralContainers") else {}, "ephemeralContainers")
 
 
-def _check_supports_ephemeral(pod: Object, old: Object) -> list[Cause]:
+def _check_supports_ephemeral(pod: api.Pod, old: api.Pod) -> list[Cause]:
     is_mirror = MIRROR in (old["metadata"].get("annotations") or {})
     return [forbidden("[]", "static pods do not support ephemeral containers")] if is_mirror else []
 
 
-def _validate_ephemeral_containers(pod: Object, old: Object) -> list[Cause]:
+def _validate_ephemeral_containers(pod: api.Pod, old: api.Pod) -> list[Cause]:
     causes = validate_metadata_update(pod["metadata"], old["metadata"])
     path = "spec.ephemeralContainers"
     new = {container.get("name"): container for container in pod["spec"].get("ephemeralContainers") or ()}
@@ -72,9 +75,8 @@ def _validate_ephemeral_containers(pod: Object, old: Object) -> list[Cause]:
 
 # Resizing -------------------------------------------------------------------------------------------------------------
 
-_CONTAINER_LISTS = ("containers", "initContainers")
 _RESIZED = ("resources", "resizePolicy")
-_QUANTITY_FIELDS = ("requests", "limits")
+_QUANTITY_FIELDS: tuple[Literal["requests", "limits"], ...] = ("requests", "limits")
 _ONLY_CPU_AND_MEMORY = "only cpu and memory resources"
 _POD_LEVEL_FIXED = forbidden("[]", "pods with pod-level resources cannot be resized")
 _POD_LEVEL_DISABLED = forbidden(
@@ -84,11 +86,11 @@ _POD_LEVEL_DISABLED = forbidden(
 )
 
 
-def _copy_resources(spec: Object, new: Object) -> None:
+def _copy_resources(spec: api.PodSpec, new: api.PodSpec) -> None:
     if new.get("resources") is not None and is_enabled("InPlacePodLevelResourcesVerticalScaling"):
         spec["resources"] = new["resources"]  # otherwise preserved, for old clients that omit the field
     default_pod_resources(spec)
-    for field in _CONTAINER_LISTS:
+    for field in REGULAR_AND_INIT:
         for container, wanted in zip(spec.get(field) or (), new.get(field) or (), strict=True):
             if container.get("name") != wanted.get("name"):
                 spec[field] = new[field]  # validation rejects it
@@ -96,16 +98,16 @@ def _copy_resources(spec: Object, new: Object) -> None:
             restore(container, wanted, *_RESIZED)
 
 
-def _prepare_resize(pod: Object, old: Object) -> None:
+def _prepare_resize(pod: api.Pod, old: api.Pod) -> None:
     """Prepares a resize. Does nothing if containers were added or removed, which validation rejects."""
     spec, before = pod["spec"], old["spec"]
-    if all(len(spec.get(field) or ()) == len(before.get(field) or ()) for field in _CONTAINER_LISTS):
+    if all(len(spec.get(field) or ()) == len(before.get(field) or ()) for field in REGULAR_AND_INIT):
         _prepare_with(_copy_resources)(pod, old)
 
 
-def _validate_container_order(spec: Object, before: Object) -> Iterator[Cause]:
+def _validate_container_order(spec: api.PodSpec, before: api.PodSpec) -> Iterator[Cause]:
     """Yields an error for containers that were added, removed, renamed or moved."""
-    for field in _CONTAINER_LISTS:
+    for field in REGULAR_AND_INIT:
         new, previous = spec.get(field) or [], before.get(field) or []
         if len(new) != len(previous):
             yield forbidden(f"spec.{field}", f"{field} may not be added or removed on resize")
@@ -115,11 +117,11 @@ def _validate_container_order(spec: Object, before: Object) -> Iterator[Cause]:
                 yield forbidden(f"spec.{field}[{index}].name", f"{field} may not be renamed or reordered on resize")
 
 
-def _has_pod_level_resources(*pods: Object) -> bool:
+def _has_pod_level_resources(*pods: api.Pod) -> bool:
     return any(resource_list_of(pod["spec"], field) for pod in pods for field in _QUANTITY_FIELDS)
 
 
-def _check_supports_resize(pod: Object, old: Object) -> list[Cause]:
+def _check_supports_resize(pod: api.Pod, old: api.Pod) -> list[Cause]:
     if _has_pod_level_resources(pod, old) and not is_enabled("PodLevelResizeErrorNamesGate"):
         return [_POD_LEVEL_FIXED]
     if MIRROR in (old["metadata"].get("annotations") or {}):
@@ -129,7 +131,7 @@ def _check_supports_resize(pod: Object, old: Object) -> list[Cause]:
     return []
 
 
-def _validate_resize(pod: Object, old: Object) -> list[Cause]:
+def _validate_resize(pod: api.Pod, old: api.Pod) -> list[Cause]:
     spec, before = pod["spec"], old["spec"]
     causes = validate_metadata_update(pod["metadata"], old["metadata"])
     status = old.get("status") or {}
@@ -150,11 +152,13 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
         causes += _validate_pod_level_resize(spec.get("resources"), before.get("resources"))
     misplaced = list(_validate_container_order(spec, before))
     return causes + (
-        misplaced or [cause for field in _CONTAINER_LISTS for cause in _validate_container_resize(spec, before, field)]
+        misplaced or [cause for field in REGULAR_AND_INIT for cause in _validate_container_resize(spec, before, field)]
     )
 
 
-def _validate_pod_level_resize(new: Object | None, old: Object | None) -> Iterator[Cause]:
+def _validate_pod_level_resize(
+    new: api.ResourceRequirements | None, old: api.ResourceRequirements | None
+) -> Iterator[Cause]:
     """Validates a change of pod-level resources."""
     new, old = new or {}, old or {}
     yield from _validate_none_removed(new, old, "spec.resources", "pod-level resource")
@@ -162,7 +166,7 @@ def _validate_pod_level_resize(new: Object | None, old: Object | None) -> Iterat
         yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable at pod-level")
 
 
-def _validate_container_resize(spec: Object, before: Object, field: str) -> Iterator[Cause]:
+def _validate_container_resize(spec: api.PodSpec, before: api.PodSpec, field: RegularOrInit) -> Iterator[Cause]:
     may_resize_init = is_enabled("InPlacePodVerticalScalingInitContainers")
     for index, (container, old) in enumerate(zip(spec.get(field) or (), before.get(field) or (), strict=True)):
         path = f"spec.{field}[{index}]"
@@ -185,13 +189,15 @@ def _validate_container_resize(spec: Object, before: Object, field: str) -> Iter
                 yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} for sidecar containers are mutable")
 
 
-def _validate_none_removed(new: Object, old: Object, path: str, what: str) -> Iterator[Cause]:
+def _validate_none_removed(
+    new: api.ResourceRequirements, old: api.ResourceRequirements, path: str, what: str
+) -> Iterator[Cause]:
     for field in _QUANTITY_FIELDS:
         if any(name not in (new.get(field) or {}) for name in old.get(field) or ()):
             yield forbidden(f"{path}.{field}", f"{what} {field} cannot be removed")
 
 
-def _non_resizable(resources: Object | None) -> Object:
+def _non_resizable(resources: api.ResourceRequirements | None) -> Object:
     """Returns the resource fields that a resize cannot change."""
     given = resources or {}
     rest: Object = {

@@ -5,6 +5,7 @@ Upstream: pkg/registry/core/podtemplate.
 
 from __future__ import annotations
 
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_pod_template
 from apiserver.objects.kinds.tables import NAME, column, container_columns, format_labels, table_of
@@ -12,6 +13,7 @@ from apiserver.objects.kinds.workloads import warnings_for_template
 
 RESOURCE = declare(
     "v1 podtemplates",
+    api.PodTemplate,
     table=table_of(
         NAME,
         *container_columns("template", priority=0),

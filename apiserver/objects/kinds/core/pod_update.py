@@ -9,21 +9,25 @@ Upstream: pkg/apis/core/validation (ValidatePodUpdate).
 
 from __future__ import annotations
 
+from typing import Literal
+
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import MAX_INT32
 from apiserver.objects.kinds.pod_template.annotations import validate_annotation_changes, validate_pod_annotations
+from apiserver.objects.kinds.pod_template.container_lists import REGULAR_AND_INIT
 from apiserver.objects.kinds.strategy import restore
-from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, missing, shown
+from apiserver.objects.meta import AnyObject, deep_copy, forbidden, invalid, missing, shown
+from apiserver.objects.placement.nodes import REQUIRED
 
 _MUTABLE_FIELDS = (
     "`spec.containers[*].image`,`spec.initContainers[*].image`,"
     "`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),"
     "`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)"
 )
-_CONTAINER_LISTS = ("containers", "initContainers")
 
 
-def validate_update(pod: Object, old: Object) -> list[Cause]:
+def validate_update(pod: api.Pod, old: api.Pod) -> list[Cause]:
     spec, before = pod.get("spec") or {}, old.get("spec") or {}
     annotations, previous = pod["metadata"].get("annotations") or {}, old["metadata"].get("annotations") or {}
     causes: list[Cause] = []
@@ -33,7 +37,7 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
             causes += validate_pod_annotations(annotations, spec, "metadata.annotations")
     if spec == before:
         return causes
-    for field in _CONTAINER_LISTS:
+    for field in REGULAR_AND_INIT:
         containers = spec.get(field) or []
         if len(containers) != len(before.get(field) or []):
             return [*causes, forbidden(f"spec.{field}", "pod updates may not add or remove containers")]
@@ -77,21 +81,21 @@ def _validate_deadline(new: int | None, old: int | None) -> list[Cause]:
     return [] if old is None or new <= old else [invalid(path, new, "must be less than or equal to previous value")]
 
 
-def _without_toleration_seconds(toleration: Object) -> frozenset[tuple[str, str]]:
+def _without_toleration_seconds(toleration: api.Toleration) -> frozenset[tuple[str, object]]:
     return frozenset(item for item in toleration.items() if item[0] != "tolerationSeconds")
 
 
-def _without_mutable_fields(new: Object, old: Object) -> Object:
+def _without_mutable_fields(new: api.PodSpec, old: api.PodSpec) -> api.PodSpec:
     """Returns the new spec with the old values of all mutable fields. It equals the old spec if nothing else changed."""
-    rest: Object = deep_copy(new)
-    for name in _CONTAINER_LISTS:
+    rest = deep_copy(new)
+    for name in REGULAR_AND_INIT:
         for container, before in zip(rest.get(name) or (), old.get(name) or (), strict=True):
             restore(container, before, "image")
     restore(rest, old, "activeDeadlineSeconds", "tolerations", "schedulingGates")
     return rest
 
 
-def _validate_only_narrowed(rest: Object, old: Object) -> list[Cause]:
+def _validate_only_narrowed(rest: api.PodSpec, old: api.PodSpec) -> list[Cause]:
     """Validates that an update of a pod with scheduling gates only narrows its node selector and node affinity.
 
     Resets those fields in `rest` to their old values, so that the caller does not report them as immutable.
@@ -111,11 +115,10 @@ def _validate_only_narrowed(rest: Object, old: Object) -> list[Cause]:
     return causes
 
 
-def _validate_affinity_narrowed(new: Object, old: Object) -> list[Cause]:
-    field = "requiredDuringSchedulingIgnoredDuringExecution"
-    where = f"spec.affinity.nodeAffinity.{field}"
-    terms = (new.get(field) or {}).get("nodeSelectorTerms") or []
-    before = (old.get(field) or {}).get("nodeSelectorTerms") or []
+def _validate_affinity_narrowed(new: api.NodeAffinity, old: api.NodeAffinity) -> list[Cause]:
+    where = f"spec.affinity.nodeAffinity.{REQUIRED}"
+    terms = (new.get(REQUIRED) or {}).get("nodeSelectorTerms") or []
+    before = (old.get(REQUIRED) or {}).get("nodeSelectorTerms") or []
     if not before:
         return []
     if len(terms) != len(before):
@@ -128,14 +131,14 @@ def _validate_affinity_narrowed(new: Object, old: Object) -> list[Cause]:
     ]
 
 
-def _has_only_additions(term: Object, was: Object) -> bool:
-    fields = ("matchExpressions", "matchFields")
+def _has_only_additions(term: api.NodeSelectorTerm, was: api.NodeSelectorTerm) -> bool:
+    fields: tuple[Literal["matchExpressions", "matchFields"], ...] = ("matchExpressions", "matchFields")
     if not any(was.get(field) for field in fields):
         return not any(term.get(field) for field in fields)
     return all((term.get(field) or [])[: len(was.get(field) or [])] == (was.get(field) or []) for field in fields)
 
 
-def _diff(new: Object, old: Object) -> str:
+def _diff(new: AnyObject, old: AnyObject) -> str:
     lines = []
     for field in sorted({*new, *old}):
         before, after = old.get(field), new.get(field)

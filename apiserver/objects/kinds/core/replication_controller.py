@@ -6,6 +6,7 @@ Upstream: pkg/registry/core/replicationcontroller.
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.apps import replica_set
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import not_negative
@@ -14,10 +15,10 @@ from apiserver.objects.kinds.resource import ScalePaths, field_reader
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import container_columns, format_labels, table_of, wide
 from apiserver.objects.kinds.workloads import template_labels, validate_labels_match, warnings_for_template
-from apiserver.objects.meta import NOTHING, Object, check_long_name, missing
+from apiserver.objects.meta import NOTHING, check_long_name, missing
 
 
-def _default(controller: Object) -> None:
+def _default(controller: api.ReplicationController) -> None:
     """Sets defaults. The selector and the labels default to the template's labels."""
     spec = controller.setdefault("spec", {})
     spec.setdefault("replicas", 1)
@@ -33,7 +34,7 @@ def _default(controller: Object) -> None:
             controller["metadata"]["labels"] = dict(labels)
 
 
-def _validate(controller: Object) -> list[Cause]:
+def _validate(controller: api.ReplicationController) -> list[Cause]:
     spec = controller.get("spec") or {}
     selector, template = spec.get("selector") or {}, spec.get("template")
     causes = not_negative(spec.get("minReadySeconds"), "spec.minReadySeconds")
@@ -49,13 +50,14 @@ def _validate(controller: Object) -> list[Cause]:
 _warnings_for_template = warnings_for_template(names_pods=True)
 
 
-def _warn(controller: Object, old: Object | None) -> list[str]:
+def _warn(controller: api.ReplicationController, old: api.ReplicationController | None) -> list[str]:
     """As in Kubernetes, the warnings of an update are about the old template."""
     return _warnings_for_template(controller, None) if old is None else _warnings_for_template(old, controller)
 
 
 RESOURCE = declare(
     "v1 replicationcontrollers",
+    api.ReplicationController,
     table=table_of(*replica_set.COLUMNS, *container_columns(), wide("Selector", "spec.selector", show=format_labels)),
     tracks_generation=True,
     scale=ScalePaths(selector_is_map=True),

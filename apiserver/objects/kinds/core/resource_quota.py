@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.kinds.resource_lists import (
@@ -19,7 +20,7 @@ from apiserver.objects.kinds.resource_lists import (
 )
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import invalid, missing
 
 _SCOPES = (
     "Terminating", "NotTerminating", "BestEffort", "NotBestEffort", "PriorityClass", "CrossNamespacePodAffinity",
@@ -32,13 +33,13 @@ _RESOURCES = {"BestEffort": ("pods",), "VolumeAttributesClass": ("persistentvolu
 _CONFLICTING_SCOPES = (("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating"))
 
 
-def _default(quota: Object) -> None:
+def _default(quota: api.ResourceQuota) -> None:
     status = quota.get("status") or {}
     for quantities in (quota.setdefault("spec", {}).get("hard"), status.get("hard"), status.get("used")):
         round_quantities(quantities)
 
 
-def _validate(quota: Object) -> Causes:
+def _validate(quota: api.ResourceQuota) -> Causes:
     spec = quota.get("spec") or {}
     yield from resource_list(spec.get("hard"), "spec.hard", quota_resource_name)
     scopes = spec.get("scopes") or []
@@ -76,7 +77,7 @@ def _validate(quota: Object) -> Causes:
             yield invalid("spec.scopeSelector.matchExpressions", scopes or None, "conflicting scopes")
 
 
-def _validate_resources(scope: str, spec: Object, path: str, value: Any) -> list[Cause]:
+def _validate_resources(scope: str, spec: api.ResourceQuotaSpec, path: str, value: Any) -> list[Cause]:
     """Returns an error for each standard resource in the quota that the scope cannot limit."""
     if scope not in _SCOPES:
         return []
@@ -88,18 +89,15 @@ def _validate_resources(scope: str, spec: Object, path: str, value: Any) -> list
     ]
 
 
-def _validate_update(quota: Object, old: Object) -> list[Cause]:
+def _validate_update(quota: api.ResourceQuota, old: api.ResourceQuota) -> list[Cause]:
     scopes, before = (quota.get("spec") or {}).get("scopes") or [], (old.get("spec") or {}).get("scopes") or []
     return [] if set(scopes) == set(before) else [invalid("spec.scopes", scopes or None, "field is immutable")]
 
 
-def _validate_status(quota: Object, old: Object) -> list[Cause]:
+def _validate_status(quota: api.ResourceQuota, old: api.ResourceQuota) -> list[Cause]:
     status = quota.get("status") or {}
-    return [
-        cause
-        for field in ("hard", "used")
-        for cause in resource_list(status.get(field), f"status.{field}", quota_resource_name)
-    ]
+    causes = resource_list(status.get("hard"), "status.hard", quota_resource_name)
+    return causes + resource_list(status.get("used"), "status.used", quota_resource_name)
 
 
 _REQUEST = "Request represents a minimum amount of cpu/memory that a container may consume."
@@ -108,8 +106,8 @@ _LIMIT = (
 )
 
 
-def _usage_formatter(*, for_limits: bool) -> Callable[[Object], str]:
-    def show(status: Object) -> str:
+def _usage_formatter(*, for_limits: bool) -> Callable[[api.ResourceQuotaStatus], str]:
+    def show(status: api.ResourceQuotaStatus) -> str:
         used, hard = status.get("used") or {}, sorted((status.get("hard") or {}).items())
         shown = [(name, limit) for name, limit in hard if name.startswith("limits.") == for_limits]
         return ", ".join(f"{name}: {used.get(name, '0')}/{limit}" for name, limit in shown)
@@ -119,6 +117,7 @@ def _usage_formatter(*, for_limits: bool) -> Callable[[Object], str]:
 
 RESOURCE = declare(
     "v1 resourcequotas",
+    api.ResourceQuota,
     table=table_of(
         NAME,
         column("Request", "status", {}, show=_usage_formatter(for_limits=False), description=_REQUEST),

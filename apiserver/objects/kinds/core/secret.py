@@ -12,13 +12,14 @@ from base64 import b64decode, b64encode
 import orjson
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.core.config_map import MAX_DATA_BYTES, decoded_bytes, validate_immutable, validate_keys
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import set_missing, without_empty
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, invalid, missing, too_long
+from apiserver.objects.meta import invalid, missing, too_long
 
 _TLS = "kubernetes.io/tls"
 _REQUIRED_KEYS = {
@@ -30,7 +31,7 @@ _JSON_KEYS = (".dockercfg", ".dockerconfigjson")
 _ACCOUNT = "kubernetes.io/service-account.name"
 
 
-def _default(secret: Object) -> None:
+def _default(secret: api.Secret) -> None:
     set_missing(secret, "type", "Opaque")
     string_data = secret.pop("stringData", None)
     if string_data:
@@ -39,7 +40,7 @@ def _default(secret: Object) -> None:
             data[key] = b64encode(value.encode()).decode()
 
 
-def _validate(secret: Object) -> list[Cause]:
+def _validate(secret: api.Secret) -> list[Cause]:
     causes = validate_keys(secret, "data")
     data, secret_type = secret.get("data") or {}, secret.get("type", "")
     if decoded_bytes(data) > MAX_DATA_BYTES:
@@ -71,12 +72,12 @@ def _validate_docker_config(encoded: str, path: str) -> list[Cause]:
     return [invalid(path, "<secret contents redacted>", why)]
 
 
-def _validate_update(secret: Object, old: Object) -> list[Cause]:
+def _validate_update(secret: api.Secret, old: api.Secret) -> list[Cause]:
     causes = unchanged(secret.get("type", ""), "type", old.get("type", ""))
     return causes + validate_immutable(secret, old, "data")
 
 
-def _warn(secret: Object, old: Object | None) -> list[str]:
+def _warn(secret: api.Secret, old: api.Secret | None) -> list[str]:
     """Warns if the certificate and key of a TLS Secret do not match, because a server that uses them would fail later."""
     if secret.get("type") != _TLS:
         return []
@@ -90,6 +91,7 @@ def _warn(secret: Object, old: Object | None) -> list[str]:
 
 RESOURCE = declare(
     "v1 secrets",
+    api.Secret,
     table=table_of(NAME, column("Type", "type"), column("Data", "data", show=len), AGE),
     field_labels={"type": field_reader("type")},
     defaults=_default,

@@ -8,9 +8,11 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/c
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Literal
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.core.service_update import (
     CLUSTER_IP,
     EXTERNAL_NAME,
@@ -40,16 +42,14 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.load_balancers import (
     load_balancer_addresses,
-    load_balancer_entries,
     validate_load_balancer_entry,
     warnings_for_load_balancer,
 )
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, format_labels, nested, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, format_labels, table_of, wide
 from apiserver.objects.meta import (
-    Object,
     check_dns1123_subdomain,
     duplicate,
     forbidden,
@@ -71,7 +71,7 @@ _ONLY_LOAD_BALANCERS = "may only be used when `type` is 'LoadBalancer'"
 _DEFAULT_AFFINITY_S, _MAX_AFFINITY_S = 10800, 86400
 
 
-def _default(service: Object) -> None:
+def _default(service: api.Service) -> None:
     spec = service.setdefault("spec", {})
     set_missing(spec, "sessionAffinity", "None")
     set_missing(spec, "type", CLUSTER_IP)
@@ -87,26 +87,30 @@ def _default(service: Object) -> None:
         set_missing(spec, "externalTrafficPolicy", "Cluster")
     if spec["type"] == LOAD_BALANCER:
         spec.setdefault("allocateLoadBalancerNodePorts", True)
-        for entry in load_balancer_entries(service):
-            if entry.get("ip"):
-                entry.setdefault("ipMode", "VIP")
+        for ingress in _ingress_entries(service):
+            if ingress.get("ip"):
+                ingress.setdefault("ipMode", "VIP")
     if spec["type"] in (CLUSTER_IP, NODE_PORT, LOAD_BALANCER):
         spec.setdefault("internalTrafficPolicy", "Cluster")
 
 
-def _prepare_create(service: Object) -> None:
+def _ingress_entries(service: api.Service) -> list[api.LoadBalancerIngress]:
+    return ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or []
+
+
+def _prepare_create(service: api.Service) -> None:
     service["status"] = {"loadBalancer": {}}
     _default_cluster_ips(service["spec"])
 
 
-def _canonicalize(service: Object) -> None:
+def _canonicalize(service: api.Service) -> None:
     """Gives a Service of type ExternalName the form that Kubernetes gives it on every read."""
     if service["spec"]["type"] == EXTERNAL_NAME:
         service["spec"].pop("internalTrafficPolicy", None)
         _default_cluster_ips(service["spec"])
 
 
-def _default_cluster_ips(spec: Object) -> None:
+def _default_cluster_ips(spec: api.ServiceSpec) -> None:
     if spec.get("clusterIP"):
         set_missing(spec, "clusterIPs", [spec["clusterIP"]])
 
@@ -114,7 +118,7 @@ def _default_cluster_ips(spec: Object) -> None:
 # Validation -----------------------------------------------------------------------------------------------------------
 
 
-def _validate(service: Object) -> Causes:
+def _validate(service: api.Service) -> Causes:
     spec = service.get("spec") or {}
     type_, ports = spec.get("type", ""), spec.get("ports") or []
     annotations = service["metadata"].get("annotations") or {}
@@ -140,12 +144,12 @@ def _validate(service: Object) -> Causes:
     yield from _validate_traffic_policies(spec)
 
 
-def _validate_kept(service: Object) -> list[Cause]:
+def _validate_kept(service: api.Service) -> list[Cause]:
     """Validates an unchanged spec. `_canonicalize` can have given a Service of type ExternalName forbidden clusterIPs."""
     return list(_validate_type(service["spec"], service["spec"]["type"]))
 
 
-def _validate_type(spec: Object, type_: str) -> Causes:
+def _validate_type(spec: api.ServiceSpec, type_: str) -> Causes:
     if type_ in (LOAD_BALANCER, NODE_PORT) and is_only_headless(spec):
         yield invalid("spec.clusterIPs[0]", HEADLESS, f"may not be set to 'None' for {type_} services")
     if type_ == EXTERNAL_NAME:
@@ -157,7 +161,7 @@ def _validate_type(spec: Object, type_: str) -> Causes:
         )
 
 
-def _validate_ports(ports: list[Object]) -> Causes:
+def _validate_ports(ports: list[api.ServicePort]) -> Causes:
     names: set[str] = set()
     for index, entry in enumerate(ports):
         where, name = f"spec.ports[{index}]", entry.get("name", "")
@@ -176,27 +180,28 @@ def _validate_ports(ports: list[Object]) -> Causes:
 _NO_PORT = {"Name": "", "Protocol": "", "AppProtocol": None, "Port": 0, "TargetPort": 0, "NodePort": 0}
 
 
-def _validate_unique_ports(ports: list[Object], type_: str) -> Causes:
+def _validate_unique_ports(ports: list[api.ServicePort], type_: str) -> Causes:
     if type_ == CLUSTER_IP:
         why = "may not be used when `type` is 'ClusterIP'"
         yield from (
             forbidden(f"spec.ports[{n}].nodePort", why) for n, entry in enumerate(ports) if entry.get("nodePort")
         )
     taken: set[tuple[str, str, int]] = set()
+    field: Literal["nodePort", "port"]
     for field in ("nodePort", "port"):
         for index, entry in enumerate(ports):
             number, protocol = entry.get(field, 0), entry.get("protocol", "")
             if field == "nodePort" and not number:
                 continue
             if (field, protocol, number) in taken:
-                where, value = f"spec.ports[{index}].nodePort", number
                 if field == "port":  # the message contains a Go struct with two fields set
-                    where, value = f"spec.ports[{index}]", {**_NO_PORT, "Protocol": protocol, "Port": number}
-                yield duplicate(where, value)
+                    yield duplicate(f"spec.ports[{index}]", {**_NO_PORT, "Protocol": protocol, "Port": number})
+                else:
+                    yield duplicate(f"spec.ports[{index}].nodePort", number)
             taken.add((field, protocol, number))
 
 
-def _validate_affinity(spec: Object) -> list[Cause]:
+def _validate_affinity(spec: api.ServiceSpec) -> list[Cause]:
     config, type_, where = spec.get("sessionAffinityConfig"), spec.get("sessionAffinity"), "spec.sessionAffinityConfig"
     if type_ == "None" and config is not None:
         return [forbidden(where, "must not be set when session affinity is None")]
@@ -212,7 +217,7 @@ def _validate_affinity(spec: Object) -> list[Cause]:
     return []
 
 
-def validate_addresses(spec: Object, known: Collection[str] = ()) -> list[Cause]:
+def validate_addresses(spec: api.ServiceSpec, known: Collection[str] = ()) -> list[Cause]:
     """Validates clusterIPs and ipFamilies, and that they match. The addresses in `known` count as valid."""
     first, addresses, families = spec.get("clusterIP"), spec.get("clusterIPs") or [], spec.get("ipFamilies") or []
     path = "spec.clusterIPs"
@@ -252,7 +257,7 @@ def _validate_versions(addresses: list[str], families: list[str]) -> Causes:
             yield invalid(f"spec.clusterIPs[{index}]", addresses[index], why)
 
 
-def _validate_source_ranges(spec: Object, annotation: str | None) -> Causes:
+def _validate_source_ranges(spec: api.ServiceSpec, annotation: str | None) -> Causes:
     """Validates loadBalancerSourceRanges, or else the annotation that came before it."""
     if spec.get("loadBalancerSourceRanges"):
         path = "spec.LoadBalancerSourceRanges"  # Kubernetes' spelling
@@ -268,7 +273,7 @@ def _validate_source_ranges(spec: Object, annotation: str | None) -> Causes:
         yield from cidr(source.strip(), where)
 
 
-def _validate_load_balancer(spec: Object, type_: str) -> list[Cause]:
+def _validate_load_balancer(spec: api.ServiceSpec, type_: str) -> list[Cause]:
     if type_ != LOAD_BALANCER:
         fields = ("allocateLoadBalancerNodePorts", "loadBalancerClass")
         return [forbidden(f"spec.{field}", _ONLY_LOAD_BALANCERS) for field in fields if spec.get(field) is not None]
@@ -276,7 +281,7 @@ def _validate_load_balancer(spec: Object, type_: str) -> list[Cause]:
     return [] if name is None else label_name(name, "spec.loadBalancerClass")
 
 
-def _validate_traffic_policies(spec: Object) -> Causes:
+def _validate_traffic_policies(spec: api.ServiceSpec) -> Causes:
     external, internal = spec.get("externalTrafficPolicy", ""), spec.get("internalTrafficPolicy")
     if is_externally_accessible(spec):
         yield from choice(external, "spec.externalTrafficPolicy", _TRAFFIC_POLICIES)
@@ -293,9 +298,9 @@ def _validate_traffic_policies(spec: Object) -> Causes:
     yield from choice(spec.get("trafficDistribution"), "spec.trafficDistribution", choices, nullable=True)
 
 
-def _validate_status(service: Object, old: Object) -> Causes:
-    entries, path = load_balancer_entries(service), "status.loadBalancer.ingress"
-    if entries and nested(service, "spec").get("type") != LOAD_BALANCER:
+def _validate_status(service: api.Service, old: api.Service) -> Causes:
+    entries, path = _ingress_entries(service), "status.loadBalancer.ingress"
+    if entries and (service.get("spec") or {}).get("type") != LOAD_BALANCER:
         yield forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
         return
     for index, entry in enumerate(entries):
@@ -307,7 +312,7 @@ def _validate_status(service: Object, old: Object) -> Causes:
             yield forbidden(f"{path}[{index}].ipMode", "may not be specified when `ip` is not set")
 
 
-def _warn(service: Object, old: Object | None) -> list[str]:
+def _warn(service: api.Service, old: api.Service | None) -> list[str]:
     warnings, spec = [], service.get("spec") or {}
     if _TOPOLOGY_HINTS in (service["metadata"].get("annotations") or {}):
         warnings.append(f"annotation {_TOPOLOGY_HINTS} is deprecated, please use {_TOPOLOGY_MODE} instead")
@@ -339,17 +344,17 @@ def _warn(service: Object, old: Object | None) -> list[str]:
 # Table ----------------------------------------------------------------------------------------------------------------
 
 
-def _cluster_address(spec: Object) -> str:
-    return (spec.get("clusterIPs") or [spec.get("clusterIP")])[0] or NONE
+def _cluster_address(spec: api.ServiceSpec) -> str:
+    return (spec.get("clusterIPs") or [spec.get("clusterIP", "")])[0] or NONE
 
 
-def _format_port(entry: Object) -> str:
+def _format_port(entry: api.ServicePort) -> str:
     node_port = f":{entry['nodePort']}" if entry.get("nodePort") else ""
     return f"{entry.get('port')}{node_port}/{entry.get('protocol', 'TCP')}"
 
 
-def _external_address(service: Object) -> str:
-    spec = nested(service, "spec")
+def _external_address(service: api.Service) -> str:
+    spec = service.get("spec") or {}
     given = spec.get("externalIPs") or []
     if spec.get("type") == EXTERNAL_NAME:
         return str(spec.get("externalName", ""))
@@ -360,6 +365,7 @@ def _external_address(service: Object) -> str:
 
 RESOURCE = declare(
     "v1 services",
+    api.Service,
     table=table_of(
         NAME,
         column("Type", "spec.type"),

@@ -9,8 +9,9 @@ Upstream: pkg/registry/core/service (strategy.go, storage/storage.go), pkg/apis/
 from __future__ import annotations
 
 from apiserver.errors import Causes
-from apiserver.objects.kinds.strategy import keep_status, restore
-from apiserver.objects.meta import Object, forbidden, invalid
+from apiserver.objects import api
+from apiserver.objects.kinds.strategy import MutableObject, keep_status, restore
+from apiserver.objects.meta import AnyObject, forbidden, invalid
 from apiserver.objects.placement.services import HEADLESS
 
 CLUSTER_IP, NODE_PORT, LOAD_BALANCER, EXTERNAL_NAME = "ClusterIP", "NodePort", "LoadBalancer", "ExternalName"
@@ -18,36 +19,36 @@ CLUSTER_IP, NODE_PORT, LOAD_BALANCER, EXTERNAL_NAME = "ClusterIP", "NodePort", "
 _SET_ONCE = "may not change once set"
 
 
-def is_only_headless(spec: Object) -> bool:
+def is_only_headless(spec: api.ServiceSpec) -> bool:
     """Returns whether validation takes a Service for headless. It does not if an address follows "None" in clusterIPs."""
     return spec.get("clusterIPs") == [HEADLESS]
 
 
-def has_node_ports(spec: Object) -> bool:
+def has_node_ports(spec: api.ServiceSpec) -> bool:
     return spec.get("type") in (NODE_PORT, LOAD_BALANCER)
 
 
-def allocates_node_ports(spec: Object) -> bool:
+def allocates_node_ports(spec: api.ServiceSpec) -> bool:
     """Returns whether ports get a node port without asking for one."""
     return has_node_ports(spec) and (
         spec["type"] == NODE_PORT or spec.get("allocateLoadBalancerNodePorts") is not False
     )
 
 
-def is_externally_accessible(spec: Object) -> bool:
+def is_externally_accessible(spec: api.ServiceSpec) -> bool:
     return has_node_ports(spec) or (spec.get("type") == CLUSTER_IP and bool(spec.get("externalIPs")))
 
 
-def needs_health_check_node_port(spec: Object) -> bool:
+def needs_health_check_node_port(spec: api.ServiceSpec) -> bool:
     return spec.get("type") == LOAD_BALANCER and spec.get("externalTrafficPolicy") == "Local"
 
 
-def node_ports_of(spec: Object) -> list[int]:
+def node_ports_of(spec: api.ServiceSpec) -> list[int]:
     """Returns the node ports in spec.ports. The health check node port is not among them."""
     return [port["nodePort"] for port in spec.get("ports") or () if port.get("nodePort")]
 
 
-def prepare_update(service: Object, old: Object) -> None:
+def prepare_update(service: api.Service, old: api.Service) -> None:
     keep_status(service, old)
     spec, before = service["spec"], old.get("spec") or {}
     _keep_allocated_values(spec, before)
@@ -57,7 +58,7 @@ def prepare_update(service: Object, old: Object) -> None:
         service["status"] = {**(service.get("status") or {}), "loadBalancer": {}}
 
 
-def _keep_allocated_values(spec: Object, before: Object) -> None:
+def _keep_allocated_values(spec: api.ServiceSpec, before: api.ServiceSpec) -> None:
     """Restores each omitted value that both the old and the new type have."""
     fields = []
     if EXTERNAL_NAME not in (spec["type"], before.get("type")):
@@ -69,7 +70,7 @@ def _keep_allocated_values(spec: Object, before: Object) -> None:
         _keep_node_ports(spec, before)
 
 
-def _keep_node_ports(spec: Object, before: Object) -> None:
+def _keep_node_ports(spec: api.ServiceSpec, before: api.ServiceSpec) -> None:
     """Gives each port the node port of the old port with its name, unless the client has assigned that one."""
     allocated = {port.get("name", ""): port.get("nodePort") for port in before.get("ports") or ()}
     assigned = frozenset(node_ports_of(spec))
@@ -79,7 +80,7 @@ def _keep_node_ports(spec: Object, before: Object) -> None:
             port["nodePort"] = number
 
 
-def _follow_cluster_ip(spec: Object, before: Object) -> None:
+def _follow_cluster_ip(spec: api.ServiceSpec, before: api.ServiceSpec) -> None:
     """Adjusts clusterIPs for a client that knows only clusterIP."""
     if spec.get("clusterIP", "") == before.get("clusterIP", ""):
         if not spec.get("clusterIPs"):
@@ -90,7 +91,7 @@ def _follow_cluster_ip(spec: Object, before: Object) -> None:
             spec["clusterIPs"] = [spec["clusterIP"]]
 
 
-def _drop_type_dependent_fields(spec: Object, before: Object) -> None:
+def _drop_type_dependent_fields(spec: api.ServiceSpec, before: api.ServiceSpec) -> None:
     now, was = spec["type"], before.get("type")
     if now == EXTERNAL_NAME and was != EXTERNAL_NAME:
         _drop_unchanged(spec, before, "clusterIP", "clusterIPs")
@@ -108,18 +109,18 @@ def _drop_type_dependent_fields(spec: Object, before: Object) -> None:
         _drop_unchanged(spec, before, "externalTrafficPolicy")
 
 
-def _is_unchanged(spec: Object, before: Object, field: str) -> bool:
+def _is_unchanged(spec: AnyObject, before: AnyObject, field: str) -> bool:
     return (spec.get(field) or []) == (before.get(field) or [])
 
 
-def _drop_unchanged(spec: Object, before: Object, *fields: str) -> None:
+def _drop_unchanged(spec: MutableObject, before: AnyObject, *fields: str) -> None:
     """Removes the fields if none of them has changed."""
     if all(spec.get(field) == before.get(field) for field in fields):
         for field in fields:
             spec.pop(field, None)
 
 
-def validate_update(service: Object, old: Object) -> Causes:
+def validate_update(service: api.Service, old: api.Service) -> Causes:
     """Validates an update. The primary cluster IP and IP family are immutable; a secondary one can be added or removed."""
     spec, before = service["spec"], old.get("spec") or {}
     if EXTERNAL_NAME not in (spec.get("type"), before.get("type")):
@@ -142,7 +143,7 @@ def _validate_cluster_ips(addresses: list[str], before: list[str]) -> Causes:
             yield invalid(f"spec.clusterIPs[{index}]", addresses, _SET_ONCE)
 
 
-def _validate_families(spec: Object, before: list[str]) -> Causes:
+def _validate_families(spec: api.ServiceSpec, before: list[str]) -> Causes:
     families = spec.get("ipFamilies") or []
     # If the number of families changes, Kubernetes' message shows the cluster IPs.
     shown = families if len(families) == len(before) else spec.get("clusterIPs")

@@ -10,11 +10,12 @@ import re
 import orjson
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import MAX_INT32
 from apiserver.objects.kinds.pod_template.placement import validate_tolerations
 from apiserver.objects.kinds.pod_template.security import APP_ARMOR, validate_profile_annotations
 from apiserver.objects.kinds.schemas import find_type
-from apiserver.objects.meta import DecodeError, Object, decode_typed, forbidden, invalid
+from apiserver.objects.meta import DecodeError, decode_typed, forbidden, invalid
 from apiserver.objects.placement.references import DELETION_COST, MIRROR
 
 _TOLERATIONS = "scheduler.alpha.kubernetes.io/tolerations"
@@ -26,7 +27,7 @@ _OBSOLETE = frozenset(
 _COST = re.compile(r"0|-[0-9]{1,20}|[1-9][0-9]{0,9}")
 
 
-def drop_obsolete_annotations(metadata: Object) -> None:
+def drop_obsolete_annotations(metadata: api.ObjectMeta) -> None:
     """Removes the annotations that held the init containers before a pod had fields for them."""
     annotations = metadata.get("annotations")
     if annotations and not _OBSOLETE.isdisjoint(annotations):
@@ -35,7 +36,7 @@ def drop_obsolete_annotations(metadata: Object) -> None:
             metadata["annotations"] = kept
 
 
-def validate_pod_annotations(annotations: Object, spec: Object, path: str) -> Causes:
+def validate_pod_annotations(annotations: dict[str, str], spec: api.PodSpec, path: str) -> Causes:
     """Validates the well-known annotations of a pod. `path` is the field path of the annotations."""
     if MIRROR in annotations and not spec.get("nodeName"):
         yield invalid(
@@ -58,7 +59,7 @@ def _validate_tolerations(annotation: str, path: str) -> Causes:
     return validate_tolerations(spec.get("tolerations") or [], f"{path}.{_TOLERATIONS}")
 
 
-def validate_annotation_changes(annotations: Object, old: Object, path: str) -> Causes:
+def validate_annotation_changes(annotations: dict[str, str], old: dict[str, str], path: str) -> Causes:
     """Rejects changes of the annotations that decide whether and how a pod runs.
 
     A node may create only mirror pods, which no kubelet runs. Without this rule it could turn them into ordinary pods.

@@ -5,7 +5,10 @@ Upstream: pkg/apis/core/validation (validateProjectionSources).
 
 from __future__ import annotations
 
+from typing import Literal
+
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.certificates.signers import (
     check_bundle_name,
     max_expiration_s,
@@ -14,16 +17,20 @@ from apiserver.objects.kinds.certificates.signers import (
 )
 from apiserver.objects.kinds.fields import choice, file_path
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import invalid, missing
 
-CERTIFICATE_FILES = {"credentialBundlePath": "credential bundle", "keyPath": "key", "certificateChainPath": "chain"}
+CERTIFICATE_FILES: dict[Literal["credentialBundlePath", "keyPath", "certificateChainPath"], str] = {
+    "credentialBundlePath": "credential bundle",
+    "keyPath": "key",
+    "certificateChainPath": "chain",
+}
 """The fields of a podCertificate source that name files, with their descriptions in warnings."""
 
 _KEY_TYPES = ("RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519")
 _MIN_EXPIRATION_S = 3600
 
 
-def validate_trust_bundle(source: Object, path: str) -> Causes:
+def validate_trust_bundle(source: api.ClusterTrustBundleProjection, path: str) -> Causes:
     name, signer, selector = source.get("name"), source.get("signerName"), source.get("labelSelector")
     if name is not None and signer is not None:
         yield invalid(path, source, "only one of name and signerName may be used")
@@ -44,7 +51,7 @@ def validate_trust_bundle(source: Object, path: str) -> Causes:
     yield from file_path(source["path"], f"{path}.path") if source.get("path") else [missing(f"{path}.path")]
 
 
-def validate_pod_certificate(source: Object, path: str) -> Causes:
+def validate_pod_certificate(source: api.PodCertificateProjection, path: str) -> Causes:
     signer, seconds = source.get("signerName", ""), source.get("maxExpirationSeconds")
     yield from validate_signer(signer, f"{path}.signerName")
     yield from validate_user_annotations(source.get("userAnnotations"), f"{path}.userAnnotations")

@@ -7,11 +7,12 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/wa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.enums import PROTOCOLS, enum
 from apiserver.objects.kinds.fields import (
     PORT_RANGE,
@@ -23,6 +24,7 @@ from apiserver.objects.kinds.fields import (
     too_many,
     unique,
 )
+from apiserver.objects.kinds.pod_template.container_lists import CONTAINER_LISTS
 from apiserver.objects.kinds.pod_template.environment import (
     default_environment,
     validate_environment,
@@ -41,7 +43,6 @@ from apiserver.objects.kinds.pod_template.resources import validate_resources
 from apiserver.objects.kinds.pod_template.security import validate_container_context
 from apiserver.objects.kinds.resource_lists import round_quantities, warnings_for_fractions
 from apiserver.objects.meta import (
-    Object,
     check_dns1123_label,
     check_port_name,
     duplicate,
@@ -51,8 +52,6 @@ from apiserver.objects.meta import (
     not_found_value,
     not_supported,
 )
-
-CONTAINER_LISTS = ("initContainers", "containers", "ephemeralContainers")
 
 _PULL_POLICIES = enum("v1.PullPolicy")
 _RESTART_POLICIES = enum("v1.RestartPolicy")
@@ -70,29 +69,29 @@ _SIDECARS_ONLY = f"must not be set to '{RESTART_CONTAINER}' for non-sidecar init
 # Defaults -------------------------------------------------------------------------------------------------------------
 
 
-def default_container(container: Object) -> None:
-    get = container.get
+def default_container(container: api.Container) -> None:
     resources = container.setdefault("resources", {})
     if resources:
         round_quantities(resources.get("limits"))
         round_quantities(resources.get("requests"))
-    if not get("terminationMessagePath"):
+    if not container.get("terminationMessagePath"):
         container["terminationMessagePath"] = "/dev/termination-log"
-    if not get("terminationMessagePolicy"):
+    if not container.get("terminationMessagePolicy"):
         container["terminationMessagePolicy"] = "File"
-    if not get("imagePullPolicy"):
-        container["imagePullPolicy"] = pull_policy(get("image", ""))
-    for port in get("ports") or ():
+    if not container.get("imagePullPolicy"):
+        container["imagePullPolicy"] = pull_policy(container.get("image", ""))
+    for port in container.get("ports") or ():
         if not port.get("protocol"):
             port["protocol"] = "TCP"
-    if get("env"):
+    if container.get("env"):
         default_environment(container["env"])
     for name in PROBES:
         if name in container:
             default_probe(container[name])
-    for hook in (get("lifecycle") or {}).values():
-        if isinstance(hook, dict):
-            default_handler(hook)
+    if lifecycle := container.get("lifecycle"):
+        for hook in ("postStart", "preStop"):
+            if hook in lifecycle:
+                default_handler(lifecycle[hook])
 
 
 # Validation -----------------------------------------------------------------------------------------------------------
@@ -101,14 +100,14 @@ def default_container(container: Object) -> None:
 class PodContext(NamedTuple):
     """The pod fields that container validation needs. `claims` holds the names in spec.resourceClaims."""
 
-    volumes: Mapping[str, Object]
+    volumes: Mapping[str, api.Volume]
     claims: tuple[str, ...]
     restart_policy: str
     grace_s: int
     host_users: bool
 
 
-def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
+def validate_containers(spec: api.PodSpec, path: str, pod: PodContext) -> Causes:
     """Validates the three lists of containers."""
     given = spec.get("containers") or ()
     names: dict[str, None] = {}
@@ -145,7 +144,9 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
         yield from _validate_ephemeral(spec["ephemeralContainers"], f"{path}.ephemeralContainers", pod, names)
 
 
-def _validate_ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str, None]) -> Causes:
+def _validate_ephemeral(
+    given: list[api.EphemeralContainer], path: str, pod: PodContext, names: dict[str, None]
+) -> Causes:
     targets = frozenset(names)
     for index, container in enumerate(given):
         where = f"{path}[{index}]"
@@ -168,7 +169,7 @@ def _validate_ephemeral(given: list[Object], path: str, pod: PodContext, names: 
             )
 
 
-def validate_image_whitespace(container: Object, path: str) -> list[Cause]:
+def validate_image_whitespace(container: api.Container, path: str) -> list[Cause]:
     """Rejects an image name with surrounding whitespace. Templates are exempt, because old ones may have such names."""
     image = container.get("image", "")
     if image == image.strip():
@@ -176,7 +177,7 @@ def validate_image_whitespace(container: Object, path: str) -> list[Cause]:
     return [invalid(f"{path}.image", image, "must not have leading or trailing whitespace")]
 
 
-def _validate_unique_name(container: Object, path: str, names: dict[str, None]) -> list[Cause]:
+def _validate_unique_name(container: api.Container, path: str, names: dict[str, None]) -> list[Cause]:
     name = container.get("name", "")
     if name in names:
         return [duplicate(f"{path}.name", name)]
@@ -184,37 +185,38 @@ def _validate_unique_name(container: Object, path: str, names: dict[str, None]) 
     return []
 
 
-def _validate_common_fields(container: Object, path: str, pod: PodContext) -> Causes:
+def _validate_common_fields(container: api.Container, path: str, pod: PodContext) -> Causes:
     """Validates the fields that all three types of containers share."""
-    get: Callable[..., Any] = container.get
-    name = get("name")
+    name = container.get("name")
     if not name or check_dns1123_label(name):
         yield from required_string(name, f"{path}.name", check_dns1123_label)
-    if not get("image"):
+    if not container.get("image"):
         yield missing(f"{path}.image")
-    if get("terminationMessagePolicy") not in _MESSAGE_POLICIES:
-        yield from choice(get("terminationMessagePolicy"), f"{path}.terminationMessagePolicy", _MESSAGE_POLICIES)
-    if get("ports"):
-        yield from _validate_ports(get("ports"), f"{path}.ports")
-    if get("env"):
-        yield from validate_environment(get("env"), f"{path}.env", pod.volumes)
-    if get("envFrom"):
-        yield from validate_environment_from(get("envFrom"), f"{path}.envFrom")
-    if get("volumeMounts"):
+    if container.get("terminationMessagePolicy") not in _MESSAGE_POLICIES:
+        yield from choice(
+            container.get("terminationMessagePolicy"), f"{path}.terminationMessagePolicy", _MESSAGE_POLICIES
+        )
+    if container.get("ports"):
+        yield from _validate_ports(container["ports"], f"{path}.ports")
+    if container.get("env"):
+        yield from validate_environment(container["env"], f"{path}.env", pod.volumes)
+    if container.get("envFrom"):
+        yield from validate_environment_from(container["envFrom"], f"{path}.envFrom")
+    if container.get("volumeMounts"):
         yield from _validate_mounts(container, f"{path}.volumeMounts", pod.volumes)
-    if get("volumeDevices"):
+    if container.get("volumeDevices"):
         yield from _validate_devices(container, f"{path}.volumeDevices", pod.volumes)
-    if get("imagePullPolicy") not in _PULL_POLICIES:
-        yield from choice(get("imagePullPolicy"), f"{path}.imagePullPolicy", _PULL_POLICIES)
-    if get("resources"):
-        yield from validate_resources(get("resources"), f"{path}.resources", pod.claims)
-    if get("resizePolicy"):
-        yield from _validate_resize_policy(get("resizePolicy"), f"{path}.resizePolicy", pod.restart_policy)
-    if get("securityContext"):
-        yield from validate_container_context(get("securityContext"), f"{path}.securityContext", pod.host_users)
+    if container.get("imagePullPolicy") not in _PULL_POLICIES:
+        yield from choice(container.get("imagePullPolicy"), f"{path}.imagePullPolicy", _PULL_POLICIES)
+    if container.get("resources"):
+        yield from validate_resources(container["resources"], f"{path}.resources", pod.claims)
+    if container.get("resizePolicy"):
+        yield from _validate_resize_policy(container["resizePolicy"], f"{path}.resizePolicy", pod.restart_policy)
+    if container.get("securityContext"):
+        yield from validate_container_context(container["securityContext"], f"{path}.securityContext", pod.host_users)
 
 
-def _validate_probes_and_hooks(container: Object, path: str, grace_s: int) -> Causes:
+def _validate_probes_and_hooks(container: api.Container, path: str, grace_s: int) -> Causes:
     lifecycle = container.get("lifecycle") or {}
     for hook in ("postStart", "preStop"):
         if lifecycle.get(hook) is not None:
@@ -224,7 +226,7 @@ def _validate_probes_and_hooks(container: Object, path: str, grace_s: int) -> Ca
             yield from validate_probe(container[kind], f"{path}.{kind}", kind, grace_s)
 
 
-def _validate_restart(container: Object, path: str, *, is_init: bool) -> Causes:
+def _validate_restart(container: api.Container, path: str, *, is_init: bool) -> Causes:
     """Validates restartPolicy and restartPolicyRules of a container."""
     policy, rules = container.get("restartPolicy"), container.get("restartPolicyRules") or ()
     if policy is None and not rules:
@@ -256,7 +258,7 @@ def _validate_restart(container: Object, path: str, *, is_init: bool) -> Causes:
                 yield too_many(f"{where}.exitCodes.values", len(values), 255)
 
 
-def _validate_resize_policy(policies: list[Object], path: str, restart_policy: str) -> Causes:
+def _validate_resize_policy(policies: list[api.ContainerResizePolicy], path: str, restart_policy: str) -> Causes:
     seen: set[str] = set()
     for index, policy in enumerate(policies):
         name, restart = policy.get("resourceName", ""), policy.get("restartPolicy", "")
@@ -271,7 +273,7 @@ def _validate_resize_policy(policies: list[Object], path: str, restart_policy: s
 # Ports ----------------------------------------------------------------------------------------------------------------
 
 
-def _validate_ports(ports: list[Object], path: str) -> Causes:
+def _validate_ports(ports: list[api.ContainerPort], path: str) -> Causes:
     names: set[str] = set()
     for index, entry in enumerate(ports):
         name, number, host = entry.get("name"), entry.get("containerPort", 0), entry.get("hostPort", 0)
@@ -293,7 +295,7 @@ def _validate_ports(ports: list[Object], path: str) -> Causes:
             yield from choice(entry.get("protocol"), f"{path}[{index}].protocol", PROTOCOLS)
 
 
-def _validate_host_ports(given: Iterable[Object], path: str) -> Causes:
+def _validate_host_ports(given: Iterable[api.Container], path: str) -> Causes:
     """Validates that each host port is used only once."""
     seen: set[str] = set()
     for index, container in enumerate(given):
@@ -306,7 +308,7 @@ def _validate_host_ports(given: Iterable[Object], path: str) -> Causes:
                 seen.add(key)
 
 
-def host_network_ports(spec: Object, path: str) -> list[Cause]:
+def host_network_ports(spec: api.PodSpec, path: str) -> list[Cause]:
     """Validates that hostPort equals containerPort, as a pod with hostNetwork requires."""
     return [
         invalid(
@@ -327,7 +329,7 @@ _PLAIN_MOUNT = frozenset(("name", "mountPath", "readOnly"))
 """Most mounts have only these fields."""
 
 
-def _validate_mounts(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+def _validate_mounts(container: api.Container, path: str, volumes: Mapping[str, api.Volume]) -> Causes:
     target_paths: set[str] = set()
     device_names = {}
     for device in container.get("volumeDevices") or ():
@@ -363,7 +365,7 @@ def _validate_mounts(container: Object, path: str, volumes: Mapping[str, Object]
             yield from _validate_recursive_read_only(mount, f"{path}.recursiveReadOnly")
 
 
-def _validate_propagation(mode: str, path: str, container: Object) -> list[Cause]:
+def _validate_propagation(mode: str, path: str, container: api.Container) -> list[Cause]:
     if mode not in enum("v1.MountPropagationMode"):
         return [not_supported(path, mode, enum("v1.MountPropagationMode"))]
     if mode == "Bidirectional" and not (container.get("securityContext") or {}).get("privileged"):
@@ -371,7 +373,7 @@ def _validate_propagation(mode: str, path: str, container: Object) -> list[Cause
     return []
 
 
-def _validate_recursive_read_only(mount: Object, path: str) -> Causes:
+def _validate_recursive_read_only(mount: api.VolumeMount, path: str) -> Causes:
     mode = mount["recursiveReadOnly"]
     if mode not in ("IfPossible", "Enabled"):
         yield not_supported(path, mode, ("Disabled", "Enabled", "IfPossible"))
@@ -382,7 +384,7 @@ def _validate_recursive_read_only(mount: Object, path: str) -> Causes:
         yield forbidden(path, "may only be specified when mountPropagation is None or not specified")
 
 
-def _validate_devices(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+def _validate_devices(container: api.Container, path: str, volumes: Mapping[str, api.Volume]) -> Causes:
     names: set[str] = set()
     target_paths: set[str] = set()
     mounts = {mount.get("name", ""): mount.get("mountPath", "") for mount in container.get("volumeMounts") or ()}
@@ -423,7 +425,7 @@ Without it, a pod could have millions of pairs. Only warnings about further dupl
 """
 
 
-def warnings_for_containers(spec: Object, path: str) -> list[str]:
+def warnings_for_containers(spec: api.PodSpec, path: str) -> list[str]:
     """Returns warnings for the resources, environment variables and ports of all containers."""
     warnings: list[str] = []
     port_warnings: list[str] = []
@@ -436,7 +438,7 @@ def warnings_for_containers(spec: Object, path: str) -> list[str]:
             if resources:
                 for name in ("memory", "ephemeral-storage"):
                     for kind in ("limits", "requests"):
-                        if name in (resources.get(kind) or ()):
+                        if kind in resources and name in resources[kind]:
                             warnings += warnings_for_fractions(resources[kind], f"{where}.resources.{kind}", name)
             if "env" in container:
                 warnings += warnings_for_environment(container["env"] or [], f"{where}.env")
@@ -454,7 +456,7 @@ def warnings_for_containers(spec: Object, path: str) -> list[str]:
     return warnings + port_warnings + name_warnings
 
 
-def _format_port(port: Object) -> str:
+def _format_port(port: api.ContainerPort) -> str:
     """Formats a port as Go prints its struct."""
     fields = as_go_struct(port, name="", hostPort=0, containerPort=0, protocol="", hostIP="")
     return "{" + " ".join(f"{name}:{value}" for name, value in fields.items()) + "}"

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import as_prefix, check_all, no_backsteps, required_string
 from apiserver.objects.meta import (
-    Object,
     canonical_quantity,
     check_config_key,
     check_dns1123_label,
@@ -29,7 +29,7 @@ _SOURCES = ("fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "
 _TWO_SOURCES = "may not have more than one field specified at a time"
 
 
-def default_environment(variables: list[Object]) -> None:
+def default_environment(variables: list[api.EnvVar]) -> None:
     for variable in variables:
         source = variable.get("valueFrom")
         if not source:
@@ -39,7 +39,7 @@ def default_environment(variables: list[Object]) -> None:
             source["fileKeyRef"].setdefault("optional", False)
 
 
-def validate_environment(variables: list[Object], path: str, volumes: Mapping[str, Object]) -> Causes:
+def validate_environment(variables: list[api.EnvVar], path: str, volumes: Mapping[str, api.Volume]) -> Causes:
     """Validates `env`. `volumes` holds the pod's volumes, by name."""
     for index, variable in enumerate(variables):
         name, source = variable.get("name", ""), variable.get("valueFrom")
@@ -49,7 +49,7 @@ def validate_environment(variables: list[Object], path: str, volumes: Mapping[st
             yield from _validate_source(variable, source, f"{path}[{index}].valueFrom", volumes)
 
 
-def _validate_file_key_ref(reference: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+def _validate_file_key_ref(reference: api.FileKeySelector, path: str, volumes: Mapping[str, api.Volume]) -> Causes:
     name = reference.get("volumeName", "")
     yield from required_string(reference.get("key"), f"{path}.key", check_env_name)
     yield from required_string(name, f"{path}.volumeName", check_dns1123_label)
@@ -60,17 +60,20 @@ def _validate_file_key_ref(reference: Object, path: str, volumes: Mapping[str, O
         yield invalid(f"{path}.volumeName", name, "referenced volume must be of type emptyDir")
 
 
-def _validate_source(variable: Object, source: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+def _validate_source(
+    variable: api.EnvVar, source: api.EnvVarSource, path: str, volumes: Mapping[str, api.Volume]
+) -> Causes:
     given = [kind for kind in _SOURCES if source.get(kind) is not None]
     for kind in given:
-        where, reference = f"{path}.{kind}", source[kind]
+        where = f"{path}.{kind}"
         if kind == "fieldRef":
-            yield from field_ref(reference, where, _VARIABLE_FIELDS)
+            yield from field_ref(source["fieldRef"], where, _VARIABLE_FIELDS)
         elif kind == "resourceFieldRef":
-            yield from resource_ref(reference, where)
+            yield from resource_ref(source["resourceFieldRef"], where)
         elif kind == "fileKeyRef":
-            yield from _validate_file_key_ref(reference, where, volumes)
+            yield from _validate_file_key_ref(source["fileKeyRef"], where, volumes)
         else:
+            reference = source["configMapKeyRef"] if kind == "configMapKeyRef" else source["secretKeyRef"]
             yield from check_all(reference.get("name", ""), f"{where}.name", check_dns1123_subdomain)
             yield from required_string(reference.get("key"), f"{where}.key", check_config_key)
     if not given:
@@ -82,7 +85,7 @@ def _validate_source(variable: Object, source: Object, path: str, volumes: Mappi
         yield invalid(path, "", _TWO_SOURCES)
 
 
-def validate_environment_from(sources: list[Object], path: str) -> Causes:
+def validate_environment_from(sources: list[api.EnvFromSource], path: str) -> Causes:
     """Validates `envFrom`, which imports all keys of a ConfigMap or Secret as variables."""
     for index, source in enumerate(sources):
         where = f"{path}[{index}]"
@@ -90,7 +93,8 @@ def validate_environment_from(sources: list[Object], path: str) -> Causes:
             yield from check_all(source["prefix"], f"{where}.prefix", check_env_name)
         given = [kind for kind in ("configMapRef", "secretRef") if source.get(kind) is not None]
         for kind in given:
-            yield from required_string(source[kind].get("name", ""), f"{where}.{kind}.name", _check_prefix)
+            reference = source["configMapRef"] if kind == "configMapRef" else source["secretRef"]
+            yield from required_string(reference.get("name", ""), f"{where}.{kind}.name", _check_prefix)
         if not given:
             yield invalid(path, "", "must specify one of: `configMapRef` or `secretRef`")
         elif len(given) > 1:
@@ -101,7 +105,7 @@ def _check_prefix(name: str) -> list[str]:
     return check_dns1123_subdomain(as_prefix(name))
 
 
-def warnings_for_environment(variables: list[Object], path: str) -> list[str]:
+def warnings_for_environment(variables: list[api.EnvVar], path: str) -> list[str]:
     """Returns warnings for duplicate variables, unless the second one refers to the first."""
     warnings, seen = [], set()
     for index, variable in enumerate(variables):
@@ -131,12 +135,12 @@ _SUBSCRIPT = re.compile(r"(.+?)\['(.*)'\]", re.DOTALL)
 _SIZES = ("1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei")
 
 
-def default_field_ref(source: Object) -> None:
+def default_field_ref(source: api.EnvVarSource | api.DownwardAPIVolumeFile) -> None:
     if source.get("fieldRef") is not None and not source["fieldRef"].get("apiVersion"):
         source["fieldRef"]["apiVersion"] = "v1"
 
 
-def field_ref(reference: Object, path: str, fields: tuple[str, ...]) -> list[Cause]:
+def field_ref(reference: api.ObjectFieldSelector, path: str, fields: tuple[str, ...]) -> list[Cause]:
     """Validates a reference to one of the pod's `fields`."""
     version, field_path = reference.get("apiVersion", ""), reference.get("fieldPath", "")
     if not version:
@@ -165,7 +169,7 @@ def field_ref(reference: Object, path: str, fields: tuple[str, ...]) -> list[Cau
     return [] if field in fields else [not_supported(f"{path}.fieldPath", field, fields)]
 
 
-def resource_ref(reference: Object, path: str, *, in_volume: bool = False) -> Causes:
+def resource_ref(reference: api.ResourceFieldSelector, path: str, *, in_volume: bool = False) -> Causes:
     """Validates a reference to a container's request or limit. With `in_volume`, containerName is required."""
     resource = reference.get("resource", "")
     huge = resource.startswith(("requests.hugepages-", "limits.hugepages-"))

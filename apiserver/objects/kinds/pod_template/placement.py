@@ -5,7 +5,11 @@ Upstream: pkg/apis/core/validation, pkg/api/pod/warnings.go.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Literal
+
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import POSITIVE, choice, dns_label, label_name
 from apiserver.objects.kinds.selectors import (
@@ -16,7 +20,6 @@ from apiserver.objects.kinds.selectors import (
     warnings_for_node_term,
 )
 from apiserver.objects.meta import (
-    Object,
     check_label_value,
     check_qualified_name,
     duplicate,
@@ -29,8 +32,10 @@ from apiserver.objects.placement.nodes import PREFERRED, REQUIRED
 
 TAINT_EFFECTS = enum("v1.TaintEffect")
 
+_POD_AFFINITIES: tuple[Literal["podAffinity", "podAntiAffinity"], ...] = ("podAffinity", "podAntiAffinity")
 
-def validate_tolerations(given: list[Object], path: str) -> Causes:
+
+def validate_tolerations(given: list[api.Toleration], path: str) -> Causes:
     for index, toleration in enumerate(given):
         key, operator = toleration.get("key", ""), toleration.get("operator", "")
         effect, value = toleration.get("effect", ""), toleration.get("value", "")
@@ -57,17 +62,17 @@ def validate_tolerations(given: list[Object], path: str) -> Causes:
             yield not_supported(f"{path}[{index}].effect", effect, TAINT_EFFECTS)
 
 
-def validate_affinity(given: Object, path: str) -> Causes:
+def validate_affinity(given: api.Affinity, path: str) -> Causes:
     nodes = given.get("nodeAffinity")
     if nodes:
         where = f"{path}.nodeAffinity"
         if nodes.get(REQUIRED) is not None:
             yield from node_selector(nodes[REQUIRED], f"{where}.{REQUIRED}")
-        for index, weighted in enumerate(nodes.get(PREFERRED) or ()):
+        for index, preferred in enumerate(nodes.get(PREFERRED) or ()):
             location = f"{where}.{PREFERRED}[{index}]"
-            yield from _validate_weight(weighted, location)
-            yield from node_term(weighted.get("preference") or {}, f"{location}.preference", any_value=True)
-    for kind in ("podAffinity", "podAntiAffinity"):
+            yield from _validate_weight(preferred, location)
+            yield from node_term(preferred.get("preference") or {}, f"{location}.preference", any_value=True)
+    for kind in _POD_AFFINITIES:
         pods = given.get(kind) or {}
         for index, term in enumerate(pods.get(REQUIRED) or ()):
             yield from _validate_pod_term(term, f"{path}.{kind}.{REQUIRED}[{index}]")
@@ -77,34 +82,35 @@ def validate_affinity(given: Object, path: str) -> Causes:
             yield from _validate_pod_term(weighted.get("podAffinityTerm") or {}, f"{location}.podAffinityTerm")
 
 
-def _validate_weight(weighted: Object, path: str) -> list[Cause]:
+def _validate_weight(weighted: api.PreferredSchedulingTerm | api.WeightedPodAffinityTerm, path: str) -> list[Cause]:
     weight = weighted.get("weight", 0)
     return [] if 1 <= weight <= 100 else [invalid(f"{path}.weight", weight, "must be in the range 1-100")]
 
 
-def _validate_pod_term(term: Object, path: str) -> list[Cause]:
+def _validate_pod_term(term: api.PodAffinityTerm, path: str) -> list[Cause]:
     causes = label_selector(term.get("labelSelector"), f"{path}.labelSelector")
     causes += label_selector(term.get("namespaceSelector"), f"{path}.namespaceSelector")
     for name in term.get("namespaces") or ():
         causes += dns_label(name, f"{path}.namespace")
-    causes += _validate_match_keys(term, path, "matchLabelKeys", "mismatchLabelKeys")
+    causes += _validate_match_keys(term, path, term.get("mismatchLabelKeys") or ())
     return causes + _validate_topology_key(term, path)
 
 
-def _validate_topology_key(holder: Object, path: str) -> list[Cause]:
+def _validate_topology_key(holder: api.PodAffinityTerm, path: str) -> list[Cause]:
     key = holder.get("topologyKey", "")
     causes = [] if key else [missing(f"{path}.topologyKey", "can not be empty")]
     return causes + label_name(key, f"{path}.topologyKey")
 
 
-def _validate_match_keys(term: Object, path: str, *fields: str) -> Causes:
+def _validate_match_keys(
+    term: api.PodAffinityTerm | api.TopologySpreadConstraint, path: str, mismatch_keys: Sequence[str] = ()
+) -> Causes:
     """Validates matchLabelKeys and mismatchLabelKeys, which add the pod's own labels to the selector.
 
     For a new pod, these keys have already been added to matchExpressions. A key that appears twice was therefore also
     in the selector that the client sent.
     """
-    for field in fields:
-        keys = term.get(field) or ()
+    for field, keys in (("matchLabelKeys", term.get("matchLabelKeys") or ()), ("mismatchLabelKeys", mismatch_keys)):
         if keys and term.get("labelSelector") is None:
             yield forbidden(f"{path}.{field}", "must not be specified when labelSelector is not set")
             continue
@@ -119,13 +125,13 @@ def _validate_match_keys(term: Object, path: str, *fields: str) -> Causes:
             why = "exists in both matchLabelKeys and labelSelector"
             yield invalid(f"{path}[{match_keys[key]}]", key, why)
         seen.add(key)
-    mismatch_keys = frozenset(term.get("mismatchLabelKeys") or ())
+    mismatched = frozenset(mismatch_keys)
     for index, key in enumerate(term.get("matchLabelKeys") or ()):
-        if "mismatchLabelKeys" in fields and key in mismatch_keys:
+        if key in mismatched:
             yield invalid(f"{path}.matchLabelKeys[{index}]", key, "exists in both matchLabelKeys and mismatchLabelKeys")
 
 
-def validate_spread(constraints: list[Object], path: str) -> Causes:
+def validate_spread(constraints: list[api.TopologySpreadConstraint], path: str) -> Causes:
     kinds = [(entry.get("topologyKey", ""), entry.get("whenUnsatisfiable", "")) for entry in constraints]
     last_indexes = {kind: index for index, kind in enumerate(kinds)}
     for index, constraint in enumerate(constraints):
@@ -147,7 +153,7 @@ def validate_spread(constraints: list[Object], path: str) -> Causes:
                 yield invalid(f"{where}.minDomains", min_domains, why)
         for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
             yield from choice(constraint.get(field), f"{where}.{field}", enum("v1.NodeInclusionPolicy"), nullable=True)
-        yield from _validate_match_keys(constraint, where, "matchLabelKeys")
+        yield from _validate_match_keys(constraint, where)
         yield from label_selector(constraint.get("labelSelector"), f"{where}.labelSelector")
 
 
@@ -156,7 +162,7 @@ def validate_spread(constraints: list[Object], path: str) -> Causes:
 _NO_POD = "a null labelSelector results in matching no pod"
 
 
-def warnings_for_node_selection(spec: Object, path: str) -> list[str]:
+def warnings_for_node_selection(spec: api.PodSpec, path: str) -> list[str]:
     """Returns warnings for nodeSelector, node affinity and topology spread constraints."""
     if not ("nodeSelector" in spec or "affinity" in spec or "topologySpreadConstraints" in spec):
         return []
@@ -169,8 +175,9 @@ def warnings_for_node_selection(spec: Object, path: str) -> list[str]:
     affinity, where = (spec.get("affinity") or {}).get("nodeAffinity") or {}, f"{path}.affinity.nodeAffinity"
     for index, term in enumerate((affinity.get(REQUIRED) or {}).get("nodeSelectorTerms") or ()):
         warnings += warnings_for_node_term(term, f"{where}.{REQUIRED}.nodeSelectorTerms[{index}]")
-    for index, term in enumerate(affinity.get(PREFERRED) or ()):
-        warnings += warnings_for_node_term(term.get("preference") or {}, f"{where}.{PREFERRED}[{index}].preference")
+    for index, preferred in enumerate(affinity.get(PREFERRED) or ()):
+        term = preferred.get("preference") or {}
+        warnings += warnings_for_node_term(term, f"{where}.{PREFERRED}[{index}].preference")
     for index, constraint in enumerate(spec.get("topologySpreadConstraints") or ()):
         where, key = f"{path}.topologySpreadConstraints[{index}]", constraint.get("topologyKey", "")
         if deprecated_label_warning(key):
@@ -180,15 +187,15 @@ def warnings_for_node_selection(spec: Object, path: str) -> list[str]:
     return warnings
 
 
-def warnings_for_pod_affinity(affinity: Object, path: str) -> list[str]:
+def warnings_for_pod_affinity(affinity: api.Affinity, path: str) -> list[str]:
     """Returns warnings for affinity and anti-affinity to other pods."""
     warnings = []
-    for kind in ("podAffinity", "podAntiAffinity"):
+    for kind in _POD_AFFINITIES:
         rules = affinity.get(kind) or {}
         for index, term in enumerate(rules.get(REQUIRED) or ()):
             if term.get("labelSelector") is None:
                 warnings.append(f"{path}.{kind}.{REQUIRED}[{index}].labelSelector: {_NO_POD}")
-        for index, term in enumerate(rules.get(PREFERRED) or ()):
-            if (term.get("podAffinityTerm") or {}).get("labelSelector") is None:
+        for index, weighted in enumerate(rules.get(PREFERRED) or ()):
+            if (weighted.get("podAffinityTerm") or {}).get("labelSelector") is None:
                 warnings.append(f"{path}.{kind}.{PREFERRED}[{index}].podAffinityTerm.labelSelector: {_NO_POD}")
     return warnings

@@ -14,10 +14,10 @@ from collections.abc import Callable
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import dns_label
 from apiserver.objects.kinds.resource_lists import can_overcommit, container_resource_name, resource_list, resource_name
 from apiserver.objects.meta import (
-    Object,
     ResultCache,
     duplicate,
     forbidden,
@@ -31,7 +31,7 @@ from apiserver.objects.meta import (
 from apiserver.objects.placement.resources import HUGE_PAGES, POD_RESOURCES, pod_quantities, qos_class, resource_list_of
 
 
-def default_pod_resources(spec: Object) -> None:
+def default_pod_resources(spec: api.PodSpec) -> None:
     """Defaults the pod-level resources, if there are any. Does not change other objects that share spec.resources."""
     resources = spec.get("resources") or {}
     requests, limits = dict(resources.get("requests") or {}), dict(resources.get("limits") or {})
@@ -60,12 +60,14 @@ def default_pod_resources(spec: Object) -> None:
             and all(name in resource_list_of(container, "limits") for container in containers)
         ):
             limits[name] = max(limited[name], request, key=parse_quantity)
-    spec["resources"] = resources | {
-        name: value for name, value in (("requests", requests), ("limits", limits)) if value
-    }
+    defaulted = spec["resources"] = resources.copy()
+    if requests:
+        defaulted["requests"] = requests
+    if limits:
+        defaulted["limits"] = limits
 
 
-def recorded_qos_class(spec: Object) -> str:
+def recorded_qos_class(spec: api.PodSpec) -> str:
     """Returns the QoS class for a pod's status. In older versions, an empty spec.resources hides those of the containers."""
     shared = spec.get("resources")
     if (
@@ -83,7 +85,7 @@ def _is_pod_level(name: str) -> bool:
     return name in POD_RESOURCES or name.startswith(HUGE_PAGES)
 
 
-def _sum_containers(spec: Object, field: str) -> Object:
+def _sum_containers(spec: api.PodSpec, field: str) -> dict[str, str]:
     """Returns the sum of the containers' "requests" or "limits", as quantities in the containers' format."""
     return pod_quantities({**spec, "resources": {}}, field)
 
@@ -91,7 +93,7 @@ def _sum_containers(spec: Object, field: str) -> Object:
 _valid_cache: ResultCache[bool] = ResultCache()
 
 
-def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> list[Cause]:
+def validate_pod_resources(spec: api.PodSpec, path: str, claims: tuple[str, ...]) -> list[Cause]:
     """Validates spec.resources.
 
     The pod must request at least what its containers request, and no container may have a higher limit than the pod.
@@ -103,13 +105,13 @@ def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> 
     if resources.get("claims") is not None:
         causes.append(forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level"))
     causes += _check_requirements(resources, path, claims, _validate_pod_resource_name)
-    for field, is_checked in (("requests", lambda name: True), ("limits", lambda name: name.startswith(HUGE_PAGES))):
-        given = resources.get(field) or {}
+    requests, limits = resources.get("requests") or {}, resources.get("limits") or {}
+    for field, given in (("requests", requests), ("limits", limits)):
         for name, amount in _sum_containers(spec, field).items():
-            if name in given and is_checked(name) and parse_quantity(amount) > parse_quantity(given[name]):
+            is_checked = field == "requests" or name.startswith(HUGE_PAGES)
+            if name in given and is_checked and parse_quantity(amount) > parse_quantity(given[name]):
                 why = f"must be greater than or equal to aggregate container {field} of {amount}"
                 causes.append(invalid(f"{path}.{field}[{name}]", given[name], why))
-    limits = resources.get("limits") or {}
     for index, container in enumerate(spec.get("containers") or ()):
         for name, amount in resource_list_of(container, "limits").items():
             if name in limits and parse_quantity(amount) > parse_quantity(limits[name]):
@@ -125,7 +127,7 @@ def _validate_pod_resource_name(name: str, path: str) -> list[Cause]:
     return [not_supported(path, name, ("cpu", HUGE_PAGES, "memory"))]
 
 
-def validate_resources(resources: Object, path: str, claims: tuple[str, ...] = ()) -> list[Cause]:
+def validate_resources(resources: api.ResourceRequirements, path: str, claims: tuple[str, ...] = ()) -> list[Cause]:
     """Validates requests and limits, and caches successes. `claims` holds the names in spec.resourceClaims."""
     if not resources:
         return []
@@ -139,7 +141,7 @@ def validate_resources(resources: Object, path: str, claims: tuple[str, ...] = (
 
 
 def _check_requirements(
-    resources: Object,
+    resources: api.ResourceRequirements,
     path: str,
     claims: tuple[str, ...],
     check_name: Callable[[str, str], list[Cause]] = container_resource_name,
@@ -167,7 +169,7 @@ def _check_requirements(
     return causes + _validate_claims(resources.get("claims") or (), f"{path}.claims", claims)
 
 
-def _validate_whole_pages(quantities: Object, path: str) -> list[Cause]:
+def _validate_whole_pages(quantities: dict[str, str], path: str) -> list[Cause]:
     return [
         invalid(f"{path}[{name}]", amount, f"{amount} is not positive integer multiple of {name}")
         for name, amount in quantities.items()
@@ -183,7 +185,9 @@ def _is_multiple(amount: str, page_size: str) -> bool:
     return page_bytes > 0 and page_bytes == int(page_bytes) and int_value(amount) % int(page_bytes) == 0
 
 
-def _validate_claims(used: list[Object] | tuple[()], path: str, claims: tuple[str, ...]) -> list[Cause]:
+def _validate_claims(
+    used: list[api.CoreV1ResourceClaim] | tuple[()], path: str, claims: tuple[str, ...]
+) -> list[Cause]:
     """Validates a container's claims. Each names a whole ResourceClaim or one of its requests; none may overlap."""
     causes: list[Cause] = []
     seen: set[str] = set()

@@ -10,10 +10,12 @@ from collections.abc import Iterator, Mapping
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import current_features, is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import ID_RANGE, MAX_INT32, as_go_struct, choice, descending_path
-from apiserver.objects.kinds.pod_template.windows import containers_of, validate_windows_options
-from apiserver.objects.meta import Object, duplicate, forbidden, invalid, missing, shown, too_long
+from apiserver.objects.kinds.pod_template.container_lists import containers_of
+from apiserver.objects.kinds.pod_template.windows import validate_windows_options
+from apiserver.objects.meta import AnyObject, duplicate, forbidden, invalid, missing, shown, too_long
 
 _PROFILES = enum("v1.SeccompProfileType")
 _SYSCTL = re.compile(r"[a-z0-9]([-_a-z0-9]*[a-z0-9])?([./][a-z0-9]([-_a-z0-9]*[a-z0-9])?)*")
@@ -29,7 +31,7 @@ _SYSCTL_MESSAGE = (
 )
 
 
-def _validate_ids(context: Object, path: str, *fields: str) -> list[Cause]:
+def _validate_ids(context: AnyObject, path: str, *fields: str) -> list[Cause]:
     return [
         invalid(f"{path}.{field}", context[field], ID_RANGE)
         for field in fields
@@ -37,7 +39,7 @@ def _validate_ids(context: Object, path: str, *fields: str) -> list[Cause]:
     ]
 
 
-def _validate_seccomp(profile: Object, path: str) -> Causes:
+def _validate_seccomp(profile: api.SeccompProfile, path: str) -> Causes:
     kind, local, where = profile.get("type", ""), profile.get("localhostProfile"), f"{path}.localhostProfile"
     yield from choice(kind, f"{path}.type", _PROFILES, "type is required when seccompProfile is set")
     if kind == "Localhost":
@@ -50,7 +52,7 @@ def _validate_seccomp(profile: Object, path: str) -> Causes:
         yield invalid(where, value, "can only be set when seccomp type is Localhost")
 
 
-def _validate_app_armor(profile: Object, path: str) -> list[Cause]:
+def _validate_app_armor(profile: api.AppArmorProfile, path: str) -> list[Cause]:
     kind, local, where = profile.get("type", ""), profile.get("localhostProfile"), f"{path}.localhostProfile"
     causes = choice(kind, f"{path}.type", _PROFILES, "type is required when appArmorProfile is set")
     if kind == "Localhost":
@@ -65,14 +67,14 @@ def _validate_app_armor(profile: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_common_fields(context: Object, path: str) -> list[Cause]:
+def _validate_common_fields(context: api.SecurityContext | api.PodSecurityContext, path: str) -> list[Cause]:
     """Validates the fields that pod and container security contexts share."""
     options, profile = context.get("windowsOptions"), context.get("appArmorProfile")
     causes = [] if options is None else validate_windows_options(options, f"{path}.windowsOptions")
     return causes if profile is None else causes + _validate_app_armor(profile, f"{path}.appArmorProfile")
 
 
-def validate_container_context(context: Object, path: str, host_users: bool) -> Causes:
+def validate_container_context(context: api.SecurityContext, path: str, host_users: bool) -> Causes:
     if context.get("privileged") and not current_features().allows_privileged:
         yield forbidden(f"{path}.privileged", "disallowed by cluster policy")
     yield from _validate_ids(context, path, "runAsUser", "runAsGroup")
@@ -92,7 +94,7 @@ def validate_container_context(context: Object, path: str, host_users: bool) -> 
     yield from _validate_common_fields(context, path)
 
 
-def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
+def validate_pod_context(context: api.PodSecurityContext, spec: api.PodSpec, path: str) -> Causes:
     yield from _validate_ids(context, path, "fsGroup", "runAsUser", "runAsGroup")
     for index, group in enumerate(context.get("supplementalGroups") or ()):
         if not 0 <= group <= MAX_INT32:
@@ -114,7 +116,7 @@ def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
         yield from choice(context.get(field), f"{path}.{field}", choices, nullable=True)
 
 
-def _validate_sysctls(given: list[Object], path: str, spec: Object) -> Causes:
+def _validate_sysctls(given: list[api.Sysctl], path: str, spec: api.PodSpec) -> Causes:
     names: set[str] = set()
     for index, sysctl in enumerate(given):
         where, name = f"{path}[{index}].name", sysctl.get("name", "")
@@ -132,7 +134,7 @@ def _validate_sysctls(given: list[Object], path: str, spec: Object) -> Causes:
         names.add(name)
 
 
-def host_namespaces(spec: Object, path: str) -> list[Cause]:
+def host_namespaces(spec: api.PodSpec, path: str) -> list[Cause]:
     """Rejects the host's namespaces and devices for a pod that has its own user namespace (`hostUsers: false`)."""
     spellings = {"hostNetwork": "hostNetwork", "hostPID": "HostPID", "hostIPC": "HostIPC"}  # as in Kubernetes' errors
     paths = [f"{path}.{spelling}" for field, spelling in spellings.items() if spec.get(field)]
@@ -147,7 +149,7 @@ def host_namespaces(spec: Object, path: str) -> list[Cause]:
 _SECCOMP_POD = "seccomp.security.alpha.kubernetes.io/pod"
 _SECCOMP_CONTAINER = "container.seccomp.security.alpha.kubernetes.io/"
 APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
-_PROFILE_NAMES: Mapping[str, Object] = {
+_PROFILE_NAMES: Mapping[str, api.AppArmorProfile] = {
     "runtime/default": {"type": "RuntimeDefault"},
     "unconfined": {"type": "Unconfined"},
 }
@@ -155,7 +157,7 @@ _LOCAL = "localhost/"
 _APP_ARMOR_DEPRECATED = 'deprecated since v1.30; use the "appArmorProfile" field instead'
 
 
-def validate_profile_annotations(annotations: Object, spec: Object, path: str) -> Causes:
+def validate_profile_annotations(annotations: dict[str, str], spec: api.PodSpec, path: str) -> Causes:
     """Validates the seccomp and AppArmor annotations. `path` is the field path of the annotations."""
     for key, value in annotations.items():
         if key == _SECCOMP_POD or key.startswith(_SECCOMP_CONTAINER):
@@ -171,7 +173,7 @@ def validate_profile_annotations(annotations: Object, spec: Object, path: str) -
                 yield invalid(f"{path}[{key}]", value, f"invalid AppArmor profile name: {shown(value)}")
 
 
-def validate_profiles_match(annotations: Object, spec: Object, path: str) -> Causes:
+def validate_profiles_match(annotations: dict[str, str], spec: api.PodSpec, path: str) -> Causes:
     """Validates that a profile is the same in an annotation and in its field. `path` is the field path of the spec."""
     shared = spec.get("securityContext") or {}
     if shared.get("seccompProfile") is not None and _SECCOMP_POD in annotations:
@@ -187,7 +189,7 @@ def validate_profiles_match(annotations: Object, spec: Object, path: str) -> Cau
             yield from _validate_match(annotations[f"{APP_ARMOR}{name}"], profile, where, "appArmor")
 
 
-def _validate_match(annotation: str, profile: Object, path: str, kind: str) -> Causes:
+def _validate_match(annotation: str, profile: api.SeccompProfile | api.AppArmorProfile, path: str, kind: str) -> Causes:
     where, annotated = f"{path}.securityContext.{kind}Profile", _parse_profile(annotation)
     if kind == "seccomp" and annotation == "docker/default":
         annotated = _PROFILE_NAMES["runtime/default"]
@@ -199,18 +201,18 @@ def _validate_match(annotation: str, profile: Object, path: str, kind: str) -> C
         yield forbidden(f"{where}.localhostProfile", f"{kind.lower()} profile in annotation and field must match")
 
 
-def _parse_profile(annotation: str) -> Object:
+def _parse_profile(annotation: str) -> api.AppArmorProfile:
     """Returns the profile that an annotation names, in the form of the field; {} for an unknown name."""
     if annotation.startswith(_LOCAL):
         return {"type": "Localhost", "localhostProfile": annotation.removeprefix(_LOCAL)}
-    return dict(_PROFILE_NAMES.get(annotation, {}))
+    return _PROFILE_NAMES.get(annotation, {}).copy()
 
 
-def _is_windows(spec: Object) -> bool:
+def _is_windows(spec: api.PodSpec) -> bool:
     return (spec.get("os") or {}).get("name") == "windows"
 
 
-def _only_annotated(spec: Object, annotations: Object) -> Iterator[tuple[Object, str]]:
+def _only_annotated(spec: api.PodSpec, annotations: dict[str, str]) -> Iterator[tuple[api.Container, str]]:
     """Yields the containers whose AppArmor profile is in an annotation and in no field, each with the key."""
     shared = (spec.get("securityContext") or {}).get("appArmorProfile")
     for container, _ in containers_of(spec, ""):
@@ -220,7 +222,7 @@ def _only_annotated(spec: Object, annotations: Object) -> Iterator[tuple[Object,
             yield container, key
 
 
-def copy_app_armor_annotations(spec: Object, annotations: Object) -> None:
+def copy_app_armor_annotations(spec: api.PodSpec, annotations: dict[str, str]) -> None:
     """Copies a pod's AppArmor profiles from its annotations to the fields, because the kubelet reads only the fields."""
     for container, key in () if _is_windows(spec) else _only_annotated(spec, annotations):
         profile = _parse_profile(annotations[key])
@@ -228,7 +230,7 @@ def copy_app_armor_annotations(spec: Object, annotations: Object) -> None:
             container.setdefault("securityContext", {})["appArmorProfile"] = profile
 
 
-def warnings_for_app_armor(pod: Object) -> list[str]:
+def warnings_for_app_armor(pod: api.Pod) -> list[str]:
     """Returns warnings for the AppArmor annotations of a new pod, before they are copied to its fields."""
     annotations = pod["metadata"].get("annotations")
     if not annotations or _is_windows(pod["spec"]):
@@ -238,12 +240,12 @@ def warnings_for_app_armor(pod: Object) -> list[str]:
     ]
 
 
-def warnings_for_profiles(spec: Object, annotations: Object, path: str, *, is_template: bool) -> list[str]:
+def warnings_for_profiles(spec: api.PodSpec, annotations: dict[str, str], path: str, *, is_template: bool) -> list[str]:
     """Returns warnings for deprecated security profile annotations, whose field path is `path`.
 
     For a pod, `warnings_for_app_armor` has those about AppArmor.
     """
-    holders = [(spec, _SECCOMP_POD)]
+    holders: list[tuple[api.PodSpec | api.Container, str]] = [(spec, _SECCOMP_POD)]
     holders += [
         (container, f"{_SECCOMP_CONTAINER}{container.get('name', '')}") for container, _ in containers_of(spec, "")
     ]

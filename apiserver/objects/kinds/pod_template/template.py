@@ -7,10 +7,11 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/wa
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import Final, Literal
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     MAX_INT32,
@@ -26,8 +27,8 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
 from apiserver.objects.kinds.pod_template.annotations import drop_obsolete_annotations, validate_pod_annotations
+from apiserver.objects.kinds.pod_template.container_lists import CONTAINER_LISTS
 from apiserver.objects.kinds.pod_template.containers import (
-    CONTAINER_LISTS,
     PodContext,
     default_container,
     host_network_ports,
@@ -53,7 +54,7 @@ from apiserver.objects.kinds.pod_template.windows import validate_host_process, 
 from apiserver.objects.kinds.resource_lists import round_quantities, warnings_for_fractions
 from apiserver.objects.meta import (
     MAX_LABEL,
-    Object,
+    AnyObject,
     ResultCache,
     check_dns1123_label,
     check_dns1123_subdomain,
@@ -66,30 +67,29 @@ from apiserver.objects.meta import (
 
 # Defaults -------------------------------------------------------------------------------------------------------------
 
-_DEFAULTS = {
-    "restartPolicy": "Always",
-    "terminationGracePeriodSeconds": 30,
-    "dnsPolicy": "ClusterFirst",
-    "schedulerName": "default-scheduler",
-}
 
-
-def default_pod_template(template: Object) -> None:
+def default_pod_template(template: api.PodTemplateSpec) -> None:
     drop_obsolete_annotations(template.setdefault("metadata", {}))
     default_pod_spec(template.setdefault("spec", {}))
 
 
-def default_pod_spec(spec: Object) -> None:
-    for field, value in _DEFAULTS.items():
-        if spec.get(field) in (None, ""):
-            spec[field] = value
+def default_pod_spec(spec: api.PodSpec) -> None:
+    if not spec.get("restartPolicy"):
+        spec["restartPolicy"] = "Always"
+    if spec.get("terminationGracePeriodSeconds") is None:
+        spec["terminationGracePeriodSeconds"] = 30
+    if not spec.get("dnsPolicy"):
+        spec["dnsPolicy"] = "ClusterFirst"
+    if not spec.get("schedulerName"):
+        spec["schedulerName"] = "default-scheduler"
     spec.setdefault("securityContext", {})
     if spec.get("serviceAccountName"):  # serviceAccount is the old name of this field
         spec["serviceAccount"] = spec["serviceAccountName"]
     elif spec.get("serviceAccount"):
         spec["serviceAccountName"] = spec["serviceAccount"]
     if "overhead" in spec or "resources" in spec:
-        for quantities in (spec.get("overhead"), *map((spec.get("resources") or {}).get, ("limits", "requests"))):
+        resources = spec.get("resources") or {}
+        for quantities in (spec.get("overhead"), resources.get("limits"), resources.get("requests")):
             round_quantities(quantities)
     for field in CONTAINER_LISTS:
         for container in spec.get(field) or ():
@@ -104,7 +104,8 @@ _RESTART_POLICIES = ("Always", "OnFailure", "Never")
 _DNS_POLICIES = enum("v1.DNSPolicy")
 _PREEMPTION_POLICIES = enum("v1.PreemptionPolicy")
 
-_NAMES = (
+_NameField = Literal["serviceAccountName", "nodeName", "hostname", "subdomain", "priorityClassName"]
+_NAMES: tuple[tuple[_NameField, Callable[[str], list[str]]], ...] = (
     ("serviceAccountName", check_dns1123_subdomain),
     ("nodeName", check_dns1123_subdomain),
     ("hostname", check_dns1123_label),
@@ -112,6 +113,7 @@ _NAMES = (
     ("priorityClassName", check_dns1123_subdomain),
 )
 _HOSTNAME_CONFLICTS = ("hostNetwork", "setHostnameAsFQDN")  # these conflict with hostnameOverride
+_CLAIM_SOURCES: Final = ("resourceClaimName", "resourceClaimTemplateName")
 _MAX_HOSTNAME = 64
 _MAX_NAMESERVERS = 3
 _MAX_SEARCHES = 32
@@ -121,7 +123,7 @@ _MAX_SEARCH_CHARS = 2048
 _valid_cache: ResultCache[bool] = ResultCache()
 
 
-def validate_pod_spec(spec: Object, path: str, pod_name: str = "") -> list[Cause]:
+def validate_pod_spec(spec: api.PodSpec, path: str, pod_name: str = "") -> list[Cause]:
     """Validates a PodSpec. Caches valid specs, because the pods of a workload differ only in their node.
 
     `pod_name` is needed only for a pod with ephemeral volumes, whose PVCs are named after it.
@@ -138,71 +140,74 @@ def validate_pod_spec(spec: Object, path: str, pod_name: str = "") -> list[Cause
     return causes
 
 
-def _check_pod_spec(spec: Object, path: str, pod_name: str = "") -> list[Cause]:
-    get: Callable[..., Any] = spec.get
-    volumes, causes = validate_volumes(get("volumes") or [], f"{path}.volumes", pod_name)
+def _check_pod_spec(spec: api.PodSpec, path: str, pod_name: str = "") -> list[Cause]:
+    volumes, causes = validate_volumes(spec.get("volumes") or [], f"{path}.volumes", pod_name)
     claims: tuple[str, ...] = ()
-    if get("resourceClaims"):
-        claims = tuple(claim.get("name", "") for claim in get("resourceClaims"))
-        causes += _validate_resource_claims(get("resourceClaims"), f"{path}.resourceClaims")
+    if spec.get("resourceClaims"):
+        claims = tuple(claim.get("name", "") for claim in spec["resourceClaims"])
+        causes += _validate_resource_claims(spec["resourceClaims"], f"{path}.resourceClaims")
     pod = PodContext(
-        volumes, claims, get("restartPolicy", ""), get("terminationGracePeriodSeconds", 30), get("hostUsers", True)
+        volumes,
+        claims,
+        spec.get("restartPolicy", ""),
+        spec.get("terminationGracePeriodSeconds", 30),
+        spec.get("hostUsers", True),
     )
     causes += validate_containers(spec, path, pod)
-    if get("resources") is not None:
+    if spec.get("resources") is not None:
         causes += validate_pod_resources(spec, f"{path}.resources", claims)
-    if get("hostNetwork"):
+    if spec.get("hostNetwork"):
         causes += host_network_ports(spec, path)
-    if get("restartPolicy") not in _RESTART_POLICIES:
-        causes += choice(get("restartPolicy"), f"{path}.restartPolicy", _RESTART_POLICIES)
-    if get("dnsPolicy") not in _DNS_POLICIES:
-        causes += choice(get("dnsPolicy"), f"{path}.dnsPolicy", _DNS_POLICIES)
-    if get("nodeSelector"):
-        causes += validate_labels(get("nodeSelector"), f"{path}.nodeSelector")
-    if get("securityContext") or get("shareProcessNamespace"):
-        causes += validate_pod_context(get("securityContext") or {}, spec, f"{path}.securityContext")
-    if get("affinity"):
-        causes += validate_affinity(get("affinity"), f"{path}.affinity")
-    if get("dnsConfig") or get("dnsPolicy") == "None":
+    if spec.get("restartPolicy") not in _RESTART_POLICIES:
+        causes += choice(spec.get("restartPolicy"), f"{path}.restartPolicy", _RESTART_POLICIES)
+    if spec.get("dnsPolicy") not in _DNS_POLICIES:
+        causes += choice(spec.get("dnsPolicy"), f"{path}.dnsPolicy", _DNS_POLICIES)
+    if spec.get("nodeSelector"):
+        causes += validate_labels(spec["nodeSelector"], f"{path}.nodeSelector")
+    if spec.get("securityContext") or spec.get("shareProcessNamespace"):
+        causes += validate_pod_context(spec.get("securityContext") or {}, spec, f"{path}.securityContext")
+    if spec.get("affinity"):
+        causes += validate_affinity(spec["affinity"], f"{path}.affinity")
+    if spec.get("dnsConfig") or spec.get("dnsPolicy") == "None":
         causes += _validate_dns_config(spec, f"{path}.dnsConfig")
-    for index, gate in enumerate(get("readinessGates") or ()):
+    for index, gate in enumerate(spec.get("readinessGates") or ()):
         causes += label_name(gate.get("conditionType", ""), f"{path}.readinessGates[{index}].conditionType")
-    if get("schedulingGates"):
-        causes += _validate_gates(get("schedulingGates"), f"{path}.schedulingGates")
-    if get("topologySpreadConstraints"):
-        causes += validate_spread(get("topologySpreadConstraints"), f"{path}.topologySpreadConstraints")
+    if spec.get("schedulingGates"):
+        causes += _validate_gates(spec["schedulingGates"], f"{path}.schedulingGates")
+    if spec.get("topologySpreadConstraints"):
+        causes += validate_spread(spec["topologySpreadConstraints"], f"{path}.topologySpreadConstraints")
     if _has_windows_options(spec):
         causes += validate_host_process(spec, path)
-    if get("hostUsers") is False:
+    if spec.get("hostUsers") is False:
         causes += host_namespaces(spec, path)
-    if get("hostnameOverride") is not None:
+    if spec.get("hostnameOverride") is not None:
         causes += _validate_hostname_override(spec, f"{path}.hostnameOverride")
     for field, check in _NAMES:
-        value = get(field)
+        value = spec.get(field)
         if value:
             problems = check(value)
             if problems:
                 causes += [invalid(f"{path}.{field}", value, why) for why in problems]
-    if get("runtimeClassName") is not None:
-        causes += dns_subdomain(get("runtimeClassName"), f"{path}.runtimeClassName")
-    deadline = get("activeDeadlineSeconds")
+    if spec.get("runtimeClassName") is not None:
+        causes += dns_subdomain(spec["runtimeClassName"], f"{path}.runtimeClassName")
+    deadline = spec.get("activeDeadlineSeconds")
     if deadline is not None and not 1 <= deadline <= MAX_INT32:
         why = f"must be between 1 and {MAX_INT32}, inclusive"
         causes.append(invalid(f"{path}.activeDeadlineSeconds", deadline, why))
-    if get("tolerations"):
-        causes += validate_tolerations(get("tolerations"), f"{path}.tolerations")
-    if get("hostAliases"):
-        causes += _validate_host_aliases(get("hostAliases"), f"{path}.hostAliases")
-    if get("preemptionPolicy") is not None and get("preemptionPolicy") not in _PREEMPTION_POLICIES:
-        causes += choice(get("preemptionPolicy"), f"{path}.preemptionPolicy", _PREEMPTION_POLICIES)
-    if get("overhead"):
-        causes += validate_resources({"limits": get("overhead")}, f"{path}.overhead")
-    if get("os") is not None:
+    if spec.get("tolerations"):
+        causes += validate_tolerations(spec["tolerations"], f"{path}.tolerations")
+    if spec.get("hostAliases"):
+        causes += _validate_host_aliases(spec["hostAliases"], f"{path}.hostAliases")
+    if spec.get("preemptionPolicy") is not None and spec.get("preemptionPolicy") not in _PREEMPTION_POLICIES:
+        causes += choice(spec.get("preemptionPolicy"), f"{path}.preemptionPolicy", _PREEMPTION_POLICIES)
+    if spec.get("overhead"):
+        causes += validate_resources({"limits": spec["overhead"]}, f"{path}.overhead")
+    if spec.get("os") is not None:
         causes += validate_os(spec, path)
     return causes
 
 
-def _has_windows_options(spec: Object) -> bool:
+def _has_windows_options(spec: api.PodSpec) -> bool:
     if "windowsOptions" in (spec.get("securityContext") or ()):
         return True
     for field in CONTAINER_LISTS:
@@ -212,7 +217,7 @@ def _has_windows_options(spec: Object) -> bool:
     return False
 
 
-def _validate_hostname_override(spec: Object, path: str) -> list[Cause]:
+def _validate_hostname_override(spec: api.PodSpec, path: str) -> list[Cause]:
     name = spec["hostnameOverride"]
     causes = [
         forbidden(path, f"may not be specified when {field} is true")
@@ -224,7 +229,7 @@ def _validate_hostname_override(spec: Object, path: str) -> list[Cause]:
     return causes + dns_subdomain(name, path)
 
 
-def validate_pod_template(template: Object, path: str) -> Causes:
+def validate_pod_template(template: api.PodTemplateSpec, path: str) -> Causes:
     """Validates the template from which a workload creates its pods."""
     spec = template.get("spec") or {}
     yield from _validate_metadata(template, path)
@@ -236,7 +241,7 @@ def validate_pod_template(template: Object, path: str) -> Causes:
         yield forbidden(f"{path}.spec.ephemeralContainers", why)
 
 
-def _validate_metadata(template: Object, path: str) -> list[Cause]:
+def _validate_metadata(template: api.PodTemplateSpec, path: str) -> list[Cause]:
     metadata = template.get("metadata") or {}
     causes = validate_labels(metadata.get("labels") or {}, f"{path}.labels")
     annotations, where = metadata.get("annotations") or {}, f"{path}.annotations"
@@ -244,7 +249,7 @@ def _validate_metadata(template: Object, path: str) -> list[Cause]:
     return [*causes, *validate_pod_annotations(annotations, template.get("spec") or {}, where)]
 
 
-def validate_long_running_template(template: Object, kind: str) -> Causes:
+def validate_long_running_template(template: api.PodTemplateSpec, kind: str) -> Causes:
     """Validates the spec.template of a workload whose pods run until they are deleted.
 
     Such pods are always restarted, and have no deadline. `kind` is the workload's kind, for messages.
@@ -258,7 +263,7 @@ def validate_long_running_template(template: Object, kind: str) -> Causes:
         yield forbidden(f"{path}.spec.activeDeadlineSeconds", why)
 
 
-def _validate_dns_config(spec: Object, path: str) -> Causes:
+def _validate_dns_config(spec: api.PodSpec, path: str) -> Causes:
     config = spec.get("dnsConfig")
     if spec.get("dnsPolicy") == "None":
         if config is None:
@@ -288,7 +293,7 @@ def _validate_dns_config(spec: Object, path: str) -> Causes:
             yield missing(f"{path}.options[{index}]", "must not be empty")
 
 
-def _validate_gates(gates: list[Object], path: str) -> Causes:
+def _validate_gates(gates: list[api.PodSchedulingGate], path: str) -> Causes:
     names: set[str] = set()
     for index, gate in enumerate(gates):
         name = gate.get("name", "")
@@ -296,14 +301,14 @@ def _validate_gates(gates: list[Object], path: str) -> Causes:
         yield from unique(name, f"{path}[{index}]", names)
 
 
-def _validate_host_aliases(aliases: list[Object], path: str) -> Causes:
+def _validate_host_aliases(aliases: list[api.HostAlias], path: str) -> Causes:
     for index, alias in enumerate(aliases):
         yield from ip(alias.get("ip", ""), f"{path}[{index}].ip")
         for position, name in enumerate(alias.get("hostnames") or ()):
             yield from dns_subdomain(name, f"{path}[{index}].hostnames[{position}]")
 
 
-def _validate_resource_claims(claims: list[Object], path: str) -> Causes:
+def _validate_resource_claims(claims: list[api.PodResourceClaim], path: str) -> Causes:
     names: set[str] = set()
     for index, claim in enumerate(claims):
         where, name = f"{path}[{index}]", claim.get("name", "")
@@ -311,7 +316,7 @@ def _validate_resource_claims(claims: list[Object], path: str) -> Causes:
             yield missing(f"{where}.name")
         else:
             yield from unique(name, f"{where}.name", names) or dns_label(name, f"{where}.name")
-        given = [field for field in ("resourceClaimName", "resourceClaimTemplateName") if claim.get(field) is not None]
+        given = [field for field in _CLAIM_SOURCES if claim.get(field) is not None]
         shown = as_go_struct(claim, name="", resourceClaimName=None, resourceClaimTemplateName=None)
         if len(given) > 1:
             why = "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified"
@@ -319,8 +324,9 @@ def _validate_resource_claims(claims: list[Object], path: str) -> Causes:
         elif not given:
             why = "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"
             yield invalid(where, shown, why)
-        for field in given:
-            yield from dns_subdomain(claim[field], f"{where}.{field}")
+        for field in _CLAIM_SOURCES:
+            if field in given:
+                yield from dns_subdomain(claim[field], f"{where}.{field}")
 
 
 # Warnings -------------------------------------------------------------------------------------------------------------
@@ -332,12 +338,12 @@ _DEPRECATED_ANNOTATIONS = {
 }
 
 
-def is_spec_new_or_changed(obj: Object, old: Object | None) -> bool:
+def is_spec_new_or_changed(obj: api.PartialObjectMetadata, old: api.PartialObjectMetadata | None) -> bool:
     """Returns whether a write created the object or changed its spec. Only such writes need warnings."""
     return old is None or obj["metadata"].get("generation") != old["metadata"].get("generation")
 
 
-def warnings_for_name(obj: Object, old: Object | None, used_in: str) -> list[str]:
+def warnings_for_name(obj: api.PartialObjectMetadata, old: api.PartialObjectMetadata | None, used_in: str) -> list[str]:
     """Warns about a new object whose name is not a DNS label. `used_in` says where the name is used, for the message."""
     name = obj["metadata"].get("name", "")
     if old is not None or ("." not in name and len(name) <= MAX_LABEL):  # the name is already a valid DNS subdomain
@@ -346,7 +352,7 @@ def warnings_for_name(obj: Object, old: Object | None, used_in: str) -> list[str
     return [f"metadata.name: {message}: [{' '.join(check_dns1123_label(name))}]"]
 
 
-def warnings_for_pod_template(template: Object, path: str) -> list[str]:
+def warnings_for_pod_template(template: api.PodTemplateSpec, path: str) -> list[str]:
     """Returns the warnings for a pod template at `path`, such as "spec.template"; "" for a pod itself."""
     spec, annotations = template.get("spec") or {}, (template.get("metadata") or {}).get("annotations") or {}
     inner = f"{path}.spec" if path else "spec"
@@ -382,7 +388,7 @@ def warnings_for_pod_template(template: Object, path: str) -> list[str]:
     return warnings
 
 
-def _warnings_for_duplicates(items: list[Object], key: str, path: str) -> list[str]:
+def _warnings_for_duplicates(items: Sequence[AnyObject], key: str, path: str) -> list[str]:
     warnings, seen = [], set()
     for index, item in enumerate(items):
         value = item.get(key, "")

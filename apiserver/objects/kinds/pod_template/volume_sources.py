@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from typing import Any, Literal, get_args
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.core.persistent_volume_claim import validate_claim_spec
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -23,6 +25,7 @@ from apiserver.objects.kinds.fields import (
     dns_label,
     file_path,
     no_backsteps,
+    optional,
     required_string,
 )
 from apiserver.objects.kinds.metadata import validate_template_metadata
@@ -33,7 +36,7 @@ from apiserver.objects.kinds.pod_template.certificate_sources import (
 )
 from apiserver.objects.kinds.pod_template.environment import FILE_FIELDS, field_ref, resource_ref
 from apiserver.objects.meta import (
-    Object,
+    AnyObject,
     ResultCache,
     check_dns1123_label,
     check_dns1123_subdomain,
@@ -61,7 +64,7 @@ _MESSAGE_NAMES = {"cephfs": "cephFS", "downwardAPI": "downwarAPI"}
 """The spellings that Kubernetes uses instead of the field name in the error for a second volume source."""
 
 
-def validate_volume_source(holder: Object, path: str, names: tuple[str, ...] = POD_SOURCES) -> list[Cause]:
+def validate_volume_source(holder: AnyObject, path: str, names: tuple[str, ...] = POD_SOURCES) -> list[Cause]:
     """Validates that `holder` has exactly one source. `names` is POD_SOURCES or PERSISTENT_SOURCES."""
     causes: list[Cause] = []
     given = [kind for kind in names if holder.get(kind) is not None]
@@ -103,22 +106,22 @@ _REQUIRED: Mapping[str, tuple[str, ...]] = {
 # Files from objects ---------------------------------------------------------------------------------------------------
 
 
-def _validate_mode(source: Object, path: str, field: str = "defaultMode") -> list[Cause]:
+def _validate_mode(source: AnyObject, path: str, field: str = "defaultMode") -> list[Cause]:
     mode = source.get(field)
     return [] if mode is None or 0 <= mode <= 0o777 else [invalid(f"{path}.{field}", mode, MODE_RANGE)]
 
 
-def _validate_key_to_path(item: Object, path: str) -> list[Cause]:
+def _validate_key_to_path(item: api.KeyToPath, path: str) -> list[Cause]:
     """Validates a key of a ConfigMap or Secret that becomes a file, and its path."""
     causes = [missing(f"{path}.{field}") for field in ("key", "path") if not item.get(field)]
     return causes + file_path(item.get("path", ""), f"{path}.path") + _validate_mode(item, path, "mode")
 
 
-def _validate_mode_and_items(source: Object, path: str) -> list[Cause]:
+def _validate_mode_and_items(source: api.ConfigMapVolumeSource | api.SecretVolumeSource, path: str) -> list[Cause]:
     return _validate_mode(source, path) + check_each(source.get("items"), f"{path}.items", _validate_key_to_path)
 
 
-def _validate_downward_api(source: Object, path: str) -> list[Cause]:
+def _validate_downward_api(source: api.DownwardAPIVolumeSource | api.DownwardAPIProjection, path: str) -> list[Cause]:
     """Validates a downwardAPI source. The field paths of its errors have no item index."""
     causes = _validate_mode(source, path)
     for item in source.get("items") or ():
@@ -140,7 +143,7 @@ def _validate_downward_api(source: Object, path: str) -> list[Cause]:
 _valid_cache: ResultCache[bool] = ResultCache()
 
 
-def _validate_projected(source: Object, path: str) -> list[Cause]:
+def _validate_projected(source: api.ProjectedVolumeSource, path: str) -> list[Cause]:
     """Validates a projected source. Caches valid ones, because nearly every pod has the same service account volume."""
     key = _valid_cache.key_of("projected", source)
     if _valid_cache.find(key):
@@ -151,29 +154,30 @@ def _validate_projected(source: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _check_projected(source: Object, path: str) -> list[Cause]:
+def _check_projected(source: api.ProjectedVolumeSource, path: str) -> list[Cause]:
     causes = _validate_mode(source, path)
     paths: set[str] = set()
     for index, entry in enumerate(source.get("sources") or ()):
         where = f"{path}.sources[{index}]"
         given = [kind for kind in _PROJECTIONS if entry.get(kind) is not None]
         for kind in given:
-            projection = entry[kind]
-            if kind in ("secret", "configMap") and not projection.get("name"):
-                causes.append(missing(f"{where}.{kind}.name"))
+            name = None
             if kind == "serviceAccountToken":
-                causes += _validate_token(projection, f"{where}.{kind}", path)
+                causes += _validate_token(entry[kind], f"{where}.{kind}", path)
             elif kind == "clusterTrustBundle":
-                causes += validate_trust_bundle(projection, f"{where}.{kind}")
+                causes += validate_trust_bundle(entry[kind], f"{where}.{kind}")
             elif kind == "podCertificate":
-                causes += validate_pod_certificate(projection, f"{where}.{kind}")
+                causes += validate_pod_certificate(entry[kind], f"{where}.{kind}")
             elif kind == "downwardAPI":
-                causes += _validate_downward_api(projection, f"{where}.{kind}")
+                causes += _validate_downward_api(entry[kind], f"{where}.{kind}")
             else:
-                causes += check_each(projection.get("items"), f"{where}.{kind}.items", _validate_key_to_path)
-            for item_path in () if kind == "serviceAccountToken" else projected_paths(projection):
+                name = entry[kind].get("name", "")
+                if not name:
+                    causes.append(missing(f"{where}.{kind}.name"))
+                causes += check_each(entry[kind].get("items"), f"{where}.{kind}.items", _validate_key_to_path)
+            for item_path in () if kind == "serviceAccountToken" else projected_paths(entry[kind]):
                 if item_path in paths:
-                    value = projection.get("name", "") if kind in ("secret", "configMap") else item_path
+                    value = item_path if name is None else name
                     causes.append(invalid(path, value, "conflicting duplicate paths"))
                 paths.add(item_path)
         if len(given) > 1:
@@ -181,16 +185,19 @@ def _check_projected(source: Object, path: str) -> list[Cause]:
     return causes
 
 
-_PROJECTIONS = ("secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle", "podCertificate")
+_Projection = Literal[
+    "secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle", "podCertificate"
+]
+_PROJECTIONS: tuple[_Projection, ...] = get_args(_Projection)
 
 
-def projected_paths(source: Object) -> list[str]:
+def projected_paths(source: AnyObject) -> list[str]:
     """Returns the paths of the files that a volume source, or a source of a projected volume, names."""
     paths = [item.get("path", "") for item in source.get("items") or ()]
     return [path for path in (*paths, *(source.get(field, "") for field in ("path", *CERTIFICATE_FILES))) if path]
 
 
-def _validate_token(projection: Object, path: str, volume_path: str) -> list[Cause]:
+def _validate_token(projection: api.ServiceAccountTokenProjection, path: str, volume_path: str) -> list[Cause]:
     seconds, item_path = projection.get("expirationSeconds", 3600), projection.get("path", "")
     causes: list[Cause] = []
     if seconds < 600:
@@ -220,36 +227,46 @@ _ISCSI_NAMES = (
 )
 
 
-def _validate_empty_dir(source: Object, path: str) -> list[Cause]:
+def _validate_empty_dir(source: api.EmptyDirVolumeSource, path: str) -> list[Cause]:
     limit = source.get("sizeLimit")
     if limit is None or parse_quantity(limit) >= 0:
         return []
     return [forbidden(f"{path}.sizeLimit", "SizeLimit field must be a valid resource quantity")]
 
 
-def _validate_host_path(source: Object, path: str) -> list[Cause]:
+def _validate_host_path(source: api.HostPathVolumeSource, path: str) -> list[Cause]:
     if not source.get("path"):
         return []
     causes, kind = no_backsteps(source["path"], f"{path}.path"), source.get("type", "")
     return causes if kind in _HOST_PATH_TYPES else [*causes, not_supported(f"{path}.type", kind, _HOST_PATH_TYPES)]
 
 
-def _validate_nfs(source: Object, path: str) -> list[Cause]:
+def _validate_local(source: api.LocalVolumeSource, path: str) -> list[Cause]:
+    return no_backsteps(source.get("path", ""), f"{path}.path")
+
+
+def _validate_nfs(source: api.NFSVolumeSource, path: str) -> list[Cause]:
     item_path = source.get("path", "")
     return [] if item_path.startswith("/") else [invalid(f"{path}.path", item_path, "must be an absolute path")]
 
 
-def _validate_partition(source: Object, path: str) -> list[Cause]:
+def _validate_partition(
+    source: api.AWSElasticBlockStoreVolumeSource | api.GCEPersistentDiskVolumeSource, path: str
+) -> list[Cause]:
     number = source.get("partition", 0)
     return [] if 0 <= number <= 255 else [invalid(f"{path}.partition", number, "must be between 1 and 255, inclusive")]
 
 
-def _validate_lun(source: Object, path: str) -> list[Cause]:
+def _validate_lun(
+    source: api.ISCSIVolumeSource | api.ISCSIPersistentVolumeSource | api.FCVolumeSource, path: str
+) -> list[Cause]:
     number = source.get("lun", 0)
     return [] if 0 <= number <= 255 else [invalid(f"{path}.lun", number, "must be between 0 and 255, inclusive")]
 
 
-def _validate_iscsi(source: Object, path: str, is_persistent: bool) -> list[Cause]:
+def _validate_iscsi(
+    source: api.ISCSIVolumeSource | api.ISCSIPersistentVolumeSource, path: str, is_persistent: bool
+) -> list[Cause]:
     causes = _validate_iscsi_name(source["iqn"], f"{path}.iqn", is_persistent) if source.get("iqn") else []
     causes += _validate_lun(source, path)
     if (source.get("chapAuthDiscovery") or source.get("chapAuthSession")) and source.get("secretRef") is None:
@@ -267,7 +284,9 @@ def _validate_iscsi_name(name: str, path: str, is_persistent: bool) -> list[Caus
     return [invalid(path, name, "must be valid format" + ("" if is_short else " starting with iqn, eui, or naa"))]
 
 
-def validate_iscsi_length(holder: Object, name: str, path: str, value: str) -> list[Cause]:
+def validate_iscsi_length(
+    holder: api.Volume | api.PersistentVolumeSpec, name: str, path: str, value: str
+) -> list[Cause]:
     """Validates that a volume's name and its iSCSI portal fit an interface name. The error shows `path` and `value`."""
     source = holder.get("iscsi") or {}
     if source.get("initiatorName") is None or len(f"{name}:{source.get('targetPortal', '')}".encode()) <= 64:
@@ -281,7 +300,7 @@ def _validate_endpoints_namespace(name: str, path: str) -> list[Cause]:
     return dns_label(name, path) if name else [invalid(path, name, why)]
 
 
-def _validate_fc(source: Object, path: str) -> list[Cause]:
+def _validate_fc(source: api.FCVolumeSource, path: str) -> list[Cause]:
     names, ids = source.get("targetWWNs"), source.get("wwids")
     causes: list[Cause] = []
     if not names and not ids:
@@ -294,7 +313,7 @@ def _validate_fc(source: Object, path: str) -> list[Cause]:
     return causes + _validate_lun(source, path) if names else causes
 
 
-def _validate_flocker(source: Object, path: str) -> list[Cause]:
+def _validate_flocker(source: api.FlockerVolumeSource, path: str) -> list[Cause]:
     name, uid = source.get("datasetName", ""), source.get("datasetUUID")
     causes: list[Cause] = []
     if not name and not uid:
@@ -304,7 +323,7 @@ def _validate_flocker(source: Object, path: str) -> list[Cause]:
     return [*causes, invalid(f"{path}.datasetName", name, "must not contain '/'")] if "/" in name else causes
 
 
-def _validate_quobyte(source: Object, path: str) -> list[Cause]:
+def _validate_quobyte(source: api.QuobyteVolumeSource, path: str) -> list[Cause]:
     registry, pairs = source.get("registry", ""), "must be a host:port pair or multiple pairs separated by commas"
     causes: list[Cause] = []
     if not registry:
@@ -317,7 +336,7 @@ def _validate_quobyte(source: Object, path: str) -> list[Cause]:
     return causes if source.get("volume") else [*causes, missing(f"{path}.volume")]
 
 
-def _validate_flex(source: Object, path: str) -> list[Cause]:
+def _validate_flex(source: api.FlexVolumeSource | api.FlexPersistentVolumeSource, path: str) -> list[Cause]:
     why = "kubernetes.io and k8s.io namespaces are reserved"
     return [
         invalid(f"{path}.options[{key}]", key, why)
@@ -326,7 +345,7 @@ def _validate_flex(source: Object, path: str) -> list[Cause]:
     ]
 
 
-def _validate_azure_disk(source: Object, path: str) -> list[Cause]:
+def _validate_azure_disk(source: api.AzureDiskVolumeSource, path: str) -> list[Cause]:
     kind, uri = source.get("kind"), source.get("diskURI", "")
     causes = choice(source.get("cachingMode"), f"{path}.cachingMode", _CACHING_MODES, nullable=True)
     causes += choice(kind, f"{path}.kind", _DISK_KINDS, nullable=True)
@@ -336,9 +355,11 @@ def _validate_azure_disk(source: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_storage_os(source: Object, path: str) -> list[Cause]:
-    names = [field for field in ("volumeName", "volumeNamespace") if source.get(field)]
-    return [cause for field in names for cause in dns_label(source[field], f"{path}.{field}")]
+def _validate_storage_os(
+    source: api.StorageOSVolumeSource | api.StorageOSPersistentVolumeSource, path: str
+) -> list[Cause]:
+    causes = optional(source.get("volumeName"), f"{path}.volumeName", check_dns1123_label)
+    return causes + optional(source.get("volumeNamespace"), f"{path}.volumeNamespace", check_dns1123_label)
 
 
 # Secrets and drivers --------------------------------------------------------------------------------------------------
@@ -347,7 +368,7 @@ _SECRETS = ("cinder", "storageos")
 """Sources with a `secretRef`."""
 
 
-def _validate_secret(source: Object, path: str, is_persistent: bool) -> list[Cause]:
+def _validate_secret(source: AnyObject, path: str, is_persistent: bool) -> list[Cause]:
     """Validates a secretRef. A PersistentVolume must name the namespace; a pod's volume uses the pod's namespace."""
     secret, fields = source.get("secretRef"), ("name", "namespace") if is_persistent else ("name",)
     if secret is None:
@@ -355,7 +376,7 @@ def _validate_secret(source: Object, path: str, is_persistent: bool) -> list[Cau
     return [missing(f"{path}.secretRef.{field}") for field in fields if not secret.get(field)]
 
 
-def _validate_csi(source: Object, path: str) -> list[Cause]:
+def _validate_csi(source: api.CSIVolumeSource, path: str) -> list[Cause]:
     causes, secret = csi_driver(source.get("driver", ""), f"{path}.driver"), source.get("nodePublishSecretRef")
     if secret is None:
         return causes
@@ -364,19 +385,24 @@ def _validate_csi(source: Object, path: str) -> list[Cause]:
     return causes + required_string(secret["name"], f"{path}.name", check_dns1123_subdomain)
 
 
-def _validate_persistent_csi(source: Object, path: str) -> list[Cause]:
+def _validate_persistent_csi(source: api.CSIPersistentVolumeSource, path: str) -> list[Cause]:
     causes = csi_driver(source.get("driver", ""), f"{path}.driver")
     if not source.get("volumeHandle"):
         causes.append(missing(f"{path}.volumeHandle"))
-    for action in ("controllerPublish", "controllerExpand", "nodePublish", "nodeExpand"):
-        secret, where = source.get(f"{action}SecretRef"), f"{path}.{action}SecretRef"
-        if secret is not None:
+    for field in (
+        "controllerPublishSecretRef",
+        "controllerExpandSecretRef",
+        "nodePublishSecretRef",
+        "nodeExpandSecretRef",
+    ):
+        if field in source:
+            secret, where = source[field], f"{path}.{field}"
             causes += required_string(secret.get("name", ""), f"{where}.name", check_dns1123_subdomain)
             causes += required_string(secret.get("namespace", ""), f"{where}.namespace", check_dns1123_label)
     return causes
 
 
-def _validate_ephemeral(source: Object, path: str) -> list[Cause]:
+def _validate_ephemeral(source: api.EphemeralVolumeSource, path: str) -> list[Cause]:
     template = source.get("volumeClaimTemplate")
     if template is None:
         return [missing(f"{path}.volumeClaimTemplate")]
@@ -385,14 +411,14 @@ def _validate_ephemeral(source: Object, path: str) -> list[Cause]:
     return causes + validate_claim_spec(template.get("spec") or {}, f"{where}.spec")
 
 
-def _validate_image(source: Object, path: str) -> list[Cause]:
+def _validate_image(source: api.ImageVolumeSource, path: str) -> list[Cause]:
     causes = []
     if not source.get("reference") and is_enabled("TemplateImageVolumeNeedsReference"):
         causes.append(missing(f"{path}.reference"))
     return [*causes, *choice(source.get("pullPolicy"), f"{path}.pullPolicy", enum("v1.PullPolicy"), nullable=True)]
 
 
-_CHECKS: Mapping[str, Callable[[Object, str], list[Cause]]] = {
+_CHECKS: Mapping[str, Callable[[Any, str], list[Cause]]] = {
     "awsElasticBlockStore": _validate_partition,
     "azureDisk": _validate_azure_disk,
     "configMap": _validate_mode_and_items,
@@ -406,7 +432,7 @@ _CHECKS: Mapping[str, Callable[[Object, str], list[Cause]]] = {
     "gitRepo": lambda source, path: descending_path(source.get("directory", ""), f"{path}.directory"),
     "hostPath": _validate_host_path,
     "image": _validate_image,
-    "local": _validate_host_path,
+    "local": _validate_local,
     "nfs": _validate_nfs,
     "projected": _validate_projected,
     "quobyte": _validate_quobyte,

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.core.persistent_volume_claim import default_claim_spec, warnings_for_claim_spec
 from apiserver.objects.kinds.pod_template.certificate_sources import CERTIFICATE_FILES
 from apiserver.objects.kinds.pod_template.environment import default_field_ref
@@ -20,8 +21,9 @@ from apiserver.objects.kinds.pod_template.volume_sources import (
     validate_iscsi_length,
     validate_volume_source,
 )
-from apiserver.objects.kinds.strategy import set_missing
+from apiserver.objects.kinds.strategy import MutableObject, set_missing
 from apiserver.objects.meta import (
+    AnyObject,
     Object,
     ResultCache,
     check_dns1123_label,
@@ -45,7 +47,7 @@ _SOURCE_DEFAULTS: dict[str, Object] = {
 }
 
 
-def default_volume(volume: Object) -> None:
+def default_volume(volume: api.Volume) -> None:
     """Sets the defaults of a volume. A volume without a source becomes an emptyDir."""
     if volume.keys() <= {"name"}:
         volume["emptyDir"] = {}
@@ -68,7 +70,7 @@ def default_volume(volume: Object) -> None:
         default_claim_spec(claim.setdefault("spec", {}))
 
 
-def default_volume_source(source: Object) -> None:
+def default_volume_source(source: MutableObject) -> None:
     """Sets the defaults of the sources that PersistentVolumes also have."""
     if "hostPath" in source:
         source["hostPath"].setdefault("type", "")
@@ -84,10 +86,12 @@ def default_volume_source(source: Object) -> None:
 # Validation -----------------------------------------------------------------------------------------------------------
 
 
-def validate_volumes(given: list[Object], path: str, pod_name: str = "") -> tuple[Mapping[str, Object], list[Cause]]:
+def validate_volumes(
+    given: list[api.Volume], path: str, pod_name: str = ""
+) -> tuple[Mapping[str, api.Volume], list[Cause]]:
     """Returns the valid volumes by name, and the errors of the invalid ones. `pod_name` is "" for a template."""
     causes: list[Cause] = []
-    volumes: dict[str, Object] = {}
+    volumes: dict[str, api.Volume] = {}
     for index, volume in enumerate(given):
         where, name = f"{path}[{index}]", volume.get("name", "")
         errors = validate_volume_source(volume, where)
@@ -109,7 +113,7 @@ def validate_volumes(given: list[Object], path: str, pod_name: str = "") -> tupl
     return volumes, causes
 
 
-def validate_ephemeral_claims(volumes: list[Object], pod_name: str) -> Causes:
+def validate_ephemeral_claims(volumes: list[api.Volume], pod_name: str) -> Causes:
     """Rejects references to the PVCs that are created for the ephemeral volumes of a pod."""
     generated = {f"{pod_name}-{volume.get('name', '')}" for volume in volumes if "ephemeral" in volume}
     for index, volume in enumerate(volumes):
@@ -142,7 +146,9 @@ _MAX_COMPARED = 100
 _warnings_cache: ResultCache[list[str]] = ResultCache()
 
 
-def warnings_for_source(source: Object, path: str, *, ignored: tuple[str, ...] = ()) -> list[str]:
+def warnings_for_source(
+    source: api.Volume | api.PersistentVolumeSpec, path: str, *, ignored: tuple[str, ...] = ()
+) -> list[str]:
     """Returns warnings for a deprecated source of a pod's volume or of a PersistentVolume."""
     if _DEPRECATED_SOURCES.keys().isdisjoint(source):
         return []
@@ -153,7 +159,7 @@ def warnings_for_source(source: Object, path: str, *, ignored: tuple[str, ...] =
     ]
 
 
-def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
+def warnings_for_volumes(volumes: list[api.Volume], path: str) -> list[str]:
     warnings = []
     for index, volume in enumerate(volumes):
         warnings += warnings_for_source(volume, f"{path}[{index}]")
@@ -171,7 +177,7 @@ def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
     return warnings
 
 
-def _warnings_for_files(volume: Object) -> Iterator[str]:
+def _warnings_for_files(volume: api.Volume) -> Iterator[str]:
     """Warns about files whose paths overlap, and about empty sources of a projected volume."""
     listing_kinds = [
         kind for kind in ("configMap", "secret", "downwardAPI") if kind in volume and volume[kind].get("items")
@@ -186,16 +192,17 @@ def _warnings_for_files(volume: Object) -> Iterator[str]:
     for entry in (volume.get("projected") or {}).get("sources") or ():
         if not entry:
             yield f"{name} (Projected) has no sources provided"
-        for kind, source in entry.items():
-            if kind == "podCertificate":
-                given = [field for field in reversed(CERTIFICATE_FILES) if source.get(field)]
-                files += [(source[field], f" (PodCertificate {CERTIFICATE_FILES[field]})") for field in given]
-            else:
-                files += [(path, f" ({_describe(kind, source)})") for path in projected_paths(source)]
+        for source_kind, source in entry.items():
+            if source_kind == "podCertificate":
+                certificate = entry["podCertificate"]
+                given = [field for field in reversed(CERTIFICATE_FILES) if certificate.get(field)]
+                files += [(certificate[field], f" (PodCertificate {CERTIFICATE_FILES[field]})") for field in given]
+            elif isinstance(source, dict):
+                files += [(path, f" ({_describe(source_kind, source)})") for path in projected_paths(source)]
     yield from (f"{name} (Projected): overlapping paths: {overlap}" for overlap in _find_overlaps(files))
 
 
-def _describe(kind: str, source: Object) -> str:
+def _describe(kind: str, source: AnyObject) -> str:
     name = source.get("name") or source.get("secretName") or source.get("signerName")
     return kind[0].upper() + kind[1:] + (f" {shown(name)}" if name else "")
 

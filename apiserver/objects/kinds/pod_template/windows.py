@@ -10,8 +10,10 @@ from collections.abc import Iterator
 
 from apiserver.errors import Cause
 from apiserver.features import current_features
+from apiserver.objects import api
 from apiserver.objects.kinds.fields import check_all, choice
-from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, invalid
+from apiserver.objects.kinds.pod_template.container_lists import containers_of
+from apiserver.objects.meta import check_dns1123_subdomain, forbidden, invalid
 
 _NOT_FOR_WINDOWS = "cannot be set for a windows pod"
 _POD_CONTEXT_FIELDS = (
@@ -30,20 +32,13 @@ _DNS = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9-]{0,61}[a-zA-Z0-9])?(?:\.[a-zA-Z0-9
 _FORBIDDEN_IN_USER = re.compile(r'["/\\:;|=,+*?<>@\[\]]')
 
 
-def containers_of(spec: Object, path: str) -> Iterator[tuple[Object, str]]:
-    """Yields the containers of all three lists, each with its field path. `path` is that of the spec."""
-    for field in ("initContainers", "containers", "ephemeralContainers"):
-        for index, container in enumerate(spec.get(field) or ()):
-            yield container, f"{path}.{field}[{index}]"
-
-
-def _containers(spec: Object, path: str) -> Iterator[tuple[Object, str]]:
+def _containers(spec: api.PodSpec, path: str) -> Iterator[tuple[api.SecurityContext, str]]:
     """Yields the security context of each container, with its field path."""
     for container, where in containers_of(spec, path):
         yield container.get("securityContext") or {}, f"{where}.securityContext"
 
 
-def validate_os(spec: Object, path: str) -> list[Cause]:
+def validate_os(spec: api.PodSpec, path: str) -> list[Cause]:
     """Validates `os`, and rejects the fields that do not exist on that system."""
     name, where = spec["os"].get("name", ""), f"{path}.securityContext"
     causes = choice(name, f"{path}.os" if name else f"{path}.os.name", ("linux", "windows"))
@@ -66,7 +61,7 @@ def validate_os(spec: Object, path: str) -> list[Cause]:
     return causes
 
 
-def validate_host_process(spec: Object, path: str) -> list[Cause]:
+def validate_host_process(spec: api.PodSpec, path: str) -> list[Cause]:
     """Validates that either no container or every container is a HostProcess container, which requires hostNetwork."""
     shared = ((spec.get("securityContext") or {}).get("windowsOptions") or {}).get("hostProcess")
     causes: list[Cause] = []
@@ -89,11 +84,10 @@ def validate_host_process(spec: Object, path: str) -> list[Cause]:
     return causes
 
 
-def validate_windows_options(options: Object, path: str) -> list[Cause]:
+def validate_windows_options(options: api.WindowsSecurityContextOptions, path: str) -> list[Cause]:
     """Validates the `windowsOptions` of a security context."""
-    name, credentials, user = (
-        options.get(key) for key in ("gmsaCredentialSpecName", "gmsaCredentialSpec", "runAsUserName")
-    )
+    name, credentials = options.get("gmsaCredentialSpecName"), options.get("gmsaCredentialSpec")
+    user = options.get("runAsUserName")
     causes = [] if name is None else check_all(name, f"{path}.gmsaCredentialSpecName", check_dns1123_subdomain)
     if credentials == "":
         causes.append(invalid(f"{path}.gmsaCredentialSpec", "", "gmsaCredentialSpec cannot be an empty string"))

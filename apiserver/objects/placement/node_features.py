@@ -31,7 +31,7 @@ def required_features(spec: api.PodSpec) -> list[str]:
     return []
 
 
-def features_to_resize(old: Object, new: Object) -> list[str]:
+def features_to_resize(old: api.PodSpec, new: api.PodSpec) -> list[str]:
     """Returns the features that a node needs to resize a pod. `old` and `new` are specs with the same containers."""
     needed = []
     if _resources(old) != _resources(new):

@@ -18,7 +18,8 @@ from binascii import Error as Base64Error
 from typing import Any
 
 from apiserver.errors import StatusError, invalid
-from apiserver.objects.meta import Object, forbidden, format_time
+from apiserver.objects import api
+from apiserver.objects.meta import forbidden, format_time
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, changes_only_owners, reject
 from apiserver.server.auth import MASTERS, AuthorizationRequest, Decide, Decision, User
 
@@ -32,15 +33,15 @@ API_SERVER_CLIENT = "kubernetes.io/kube-apiserver-client"
 def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
     """Builds the plugins. "Certificates" has the steps that are not plugins upstream. `decide` is the server's authorizer."""
 
-    async def check_approval(attributes: Attributes) -> None:
+    async def check_approval(attributes: Attributes[api.CertificateSigningRequest]) -> None:
         if denial := await find_denial(attributes, "approve"):
             raise denial
 
-    async def check_status(attributes: Attributes) -> None:
+    async def check_status(attributes: Attributes[api.CertificateSigningRequest]) -> None:
         if _is_signed(attributes.obj, attributes.old or {}) and (denial := await find_denial(attributes, "sign")):
             raise denial
 
-    async def check_pod_status(attributes: Attributes) -> None:
+    async def check_pod_status(attributes: Attributes[api.PodCertificateRequest]) -> None:
         signer, user = signer_of(attributes.old), attributes.options.user
         if attributes.obj.get("status") == (attributes.old or {}).get("status"):
             return
@@ -50,7 +51,7 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
         resource, causes = attributes.resource, [forbidden("spec.signerName", message)]
         raise invalid(resource.group, resource.kind, attributes.name, causes)
 
-    async def check_bundle(attributes: Attributes) -> None:
+    async def check_bundle(attributes: Attributes[api.ClusterTrustBundle]) -> None:
         signer = signer_of(attributes.obj)
         if (
             signer
@@ -59,7 +60,7 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
         ):
             raise reject(attributes, f'user not permitted to attest for signerName "{signer}"')
 
-    async def find_denial(attributes: Attributes, verb: str) -> StatusError | None:
+    async def find_denial(attributes: Attributes[api.CertificateSigningRequest], verb: str) -> StatusError | None:
         signer = signer_of(attributes.old)
         if (await decide_signer(attributes.options.user, verb, signer)).allowed:
             return None
@@ -88,8 +89,9 @@ def build_plugins(decide: Decide) -> tuple[Plugin, ...]:
     )
 
 
-def signer_of(obj: Object | None) -> str:
-    return str(((obj or {}).get("spec") or {}).get("signerName", ""))
+def signer_of(obj: api.CertificateSigningRequest | api.PodCertificateRequest | api.ClusterTrustBundle | None) -> str:
+    spec = obj.get("spec") if obj else None
+    return spec.get("signerName", "") if spec else ""
 
 
 async def _set_requester(attributes: Attributes) -> None:
@@ -99,7 +101,7 @@ async def _set_requester(attributes: Attributes) -> None:
     spec |= user.to_info()
 
 
-async def _check_subject(attributes: Attributes) -> None:
+async def _check_subject(attributes: Attributes[api.CertificateSigningRequest]) -> None:
     spec = attributes.obj.get("spec") or {}
     if spec.get("signerName") != API_SERVER_CLIENT:
         return
@@ -107,7 +109,7 @@ async def _check_subject(attributes: Attributes) -> None:
         raise reject(attributes, f"use of {API_SERVER_CLIENT} signer with {MASTERS} group is not allowed")
 
 
-def parse_signing_request(attributes: Attributes) -> Any:
+def parse_signing_request(attributes: Attributes[api.CertificateSigningRequest]) -> Any:
     """Returns the `pki.CertificateRequest` in a CertificateSigningRequest. Raises Forbidden if it is not valid."""
     from kvcluster.support.security.pki import PkiError, parse_request  # noqa: PLC0415 - cryptography is slow to load
 
@@ -117,11 +119,11 @@ def parse_signing_request(attributes: Attributes) -> Any:
         raise reject(attributes, f"unable to parse csr: {error}") from None
 
 
-def _conditions(request: Object) -> list[Object]:
+def _conditions(request: api.CertificateSigningRequest) -> list[api.CertificateSigningRequestCondition]:
     return (request.get("status") or {}).get("conditions") or []
 
 
-async def _set_condition_times(attributes: Attributes) -> None:
+async def _set_condition_times(attributes: Attributes[api.CertificateSigningRequest]) -> None:
     now = format_time(attributes.objects.clock.now_s())
     before = {
         (condition.get("type"), condition.get("status")): condition for condition in _conditions(attributes.old or {})
@@ -134,6 +136,6 @@ async def _set_condition_times(attributes: Attributes) -> None:
             condition["lastTransitionTime"] = known.get("lastTransitionTime") or now
 
 
-def _is_signed(request: Object, old: Object) -> bool:
+def _is_signed(request: api.CertificateSigningRequest, old: api.CertificateSigningRequest) -> bool:
     certificate = (request.get("status") or {}).get("certificate")
     return certificate != (old.get("status") or {}).get("certificate") or _conditions(request) != _conditions(old)

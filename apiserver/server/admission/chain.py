@@ -8,6 +8,9 @@
 
 Each step may deny the request by raising StatusError. A deletion can only be denied, not mutated.
 
+Objects get their types here. A step for pods takes `Attributes[api.Pod]`, and `find_cached(NODES, ...)` returns an `api.Node`.
+A step that also handles custom resources takes plain `Attributes`, whose objects are unchecked.
+
 Upstream: apiserver/pkg/admission.
 """
 
@@ -15,10 +18,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar, cast, overload
 
 from apiserver.errors import Cause, StatusError, forbidden
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.options import DeleteOptions, WriteOptions
@@ -30,20 +34,55 @@ DELETE = "DELETE"
 CONNECT = "CONNECT"
 EMPTY_VALUES: tuple[object, ...] = ("", [], {})
 
+Kind = TypeVar("Kind")
+
+
+class FullName(str, Generic[Kind]):
+    """A `Resource.full_name`, with the type of its objects. The constants of `api` differ: they contain a version."""
+
+
+def _full_name(name: str) -> FullName[Any]:
+    """Returns the name itself, because a dict finds a plain string faster than an instance of a subclass."""
+    return cast("FullName[Any]", name)
+
+
+CSI_DRIVERS: FullName[api.CSIDriver] = _full_name("csidrivers.storage.k8s.io")
+INGRESS_CLASSES: FullName[api.IngressClass] = _full_name("ingressclasses.networking.k8s.io")
+LIMIT_RANGES: FullName[api.LimitRange] = _full_name("limitranges")
+NAMESPACES: FullName[api.Namespace] = _full_name("namespaces")
+NODES: FullName[api.Node] = _full_name("nodes")
+PERSISTENT_VOLUMES: FullName[api.PersistentVolume] = _full_name("persistentvolumes")
+PERSISTENT_VOLUME_CLAIMS: FullName[api.PersistentVolumeClaim] = _full_name("persistentvolumeclaims")
+PODS: FullName[api.Pod] = _full_name("pods")
+PRIORITY_CLASSES: FullName[api.PriorityClass] = _full_name("priorityclasses.scheduling.k8s.io")
+RESOURCE_QUOTAS: FullName[api.ResourceQuota] = _full_name("resourcequotas")
+RUNTIME_CLASSES: FullName[api.RuntimeClass] = _full_name("runtimeclasses.node.k8s.io")
+SERVICE_ACCOUNTS: FullName[api.ServiceAccount] = _full_name("serviceaccounts")
+STORAGE_CLASSES: FullName[api.StorageClass] = _full_name("storageclasses.storage.k8s.io")
+
 
 class ObjectLister(Protocol):
     """Read access to the server's other objects, implemented by registry.ServedResources.
 
-    `resource_name` is a `Resource.full_name`.
+    `resource_name` is a `Resource.full_name`. For a constant such as NODES, the objects have the type of their kind.
     """
 
     clock: Clock
 
-    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Object | None: ...
+    @overload
+    async def find_cached(self, resource_name: FullName[Kind], namespace: str, name: str) -> Kind | None: ...
+    @overload
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Any | None: ...
 
-    async def list_cached(self, resource_name: str, namespace: str = "") -> list[Object]: ...
+    @overload
+    async def list_cached(self, resource_name: FullName[Kind], namespace: str = "") -> list[Kind]: ...
+    @overload
+    async def list_cached(self, resource_name: str, namespace: str = "") -> list[Any]: ...
 
-    async def list_newest(self, resource_name: str, namespace: str) -> list[Object]: ...
+    @overload
+    async def list_newest(self, resource_name: FullName[Kind], namespace: str) -> list[Kind]: ...
+    @overload
+    async def list_newest(self, resource_name: str, namespace: str) -> list[Any]: ...
 
     def find_kind(self, api_version: str, kind: str) -> Resource | None: ...
 
@@ -53,8 +92,10 @@ class ObjectLister(Protocol):
 
 
 @dataclass(eq=False, slots=True)
-class Attributes:
-    """The attributes of an admission request.
+class Attributes(Generic[Kind]):
+    """The attributes of an admission request. `Kind` is the type of its objects, which are decoded but may be invalid.
+
+    The type of `obj` does not show that it is None for DELETE, because few steps handle deletions.
 
     Attributes:
         operation: CREATE, UPDATE, DELETE or CONNECT.
@@ -80,14 +121,14 @@ class Attributes:
     subresource: str
     namespace: str
     name: str
-    obj: Any
-    old: Object | None
+    obj: Kind
+    old: Kind | None
     objects: ObjectLister
     options: WriteOptions | DeleteOptions
     requested: Resource
     is_unnamed: bool = False
     is_patched: bool = False
-    _namespace_object: Object | None = field(default=None, init=False)
+    _namespace_object: api.Namespace | None = field(default=None, init=False)
 
     @property
     def request_namespace(self) -> str:
@@ -96,10 +137,10 @@ class Attributes:
             return self.name
         return self.namespace
 
-    async def find_namespace(self) -> Object | None:
+    async def find_namespace(self) -> api.Namespace | None:
         """Returns the object's namespace, or None if it does not exist. The lookup is cached for all plugins."""
         if self._namespace_object is None:
-            self._namespace_object = await self.objects.find_cached("namespaces", "", self.namespace)
+            self._namespace_object = await self.objects.find_cached(NAMESPACES, "", self.namespace)
         return self._namespace_object
 
 

@@ -5,11 +5,25 @@ Upstream: plugin/pkg/admission/storage/storageclass/setdefault and plugin/pkg/ad
 
 from __future__ import annotations
 
-from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
+from apiserver.objects import api
+from apiserver.server.admission.chain import (
+    CREATE,
+    INGRESS_CLASSES,
+    STORAGE_CLASSES,
+    Attributes,
+    FullName,
+    Plugin,
+    PluginStep,
+)
 
 
 def _build(
-    name: str, resource: str, classes: str, field: str, old_annotation: str, *default_annotations: str
+    name: str,
+    resource: str,
+    classes: FullName[api.StorageClass] | FullName[api.IngressClass],
+    field: str,
+    old_annotation: str,
+    *default_annotations: str,
 ) -> Plugin:
     """Builds a plugin that sets the spec field `field`. Older manifests name the class in `old_annotation`.
 
@@ -36,11 +50,11 @@ def _build(
 
 
 DEFAULT_STORAGE_CLASS = _build(
-    "DefaultStorageClass", "persistentvolumeclaims", "storageclasses.storage.k8s.io", "storageClassName",
+    "DefaultStorageClass", "persistentvolumeclaims", STORAGE_CLASSES, "storageClassName",
     "volume.beta.kubernetes.io/storage-class",
     "storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class",
 )  # fmt: skip
 DEFAULT_INGRESS_CLASS = _build(
-    "DefaultIngressClass", "ingresses.networking.k8s.io", "ingressclasses.networking.k8s.io", "ingressClassName",
+    "DefaultIngressClass", "ingresses.networking.k8s.io", INGRESS_CLASSES, "ingressClassName",
     "kubernetes.io/ingress.class", "ingressclass.kubernetes.io/is-default-class",
 )  # fmt: skip

@@ -16,7 +16,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from apiserver.errors import Cause, StatusError, invalid
-from apiserver.objects.meta import AnyObject, Object, forbidden
+from apiserver.objects import api
+from apiserver.objects.meta import forbidden
 from apiserver.objects.placement.resource_claims import claim_devices
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep
 from apiserver.server.auth import AuthorizationRequest, Decide, find_service_account, is_superuser, rejection
@@ -27,13 +28,11 @@ ADMIN_ACCESS = "resource.kubernetes.io/admin-access"
 NODE_NAME = "authentication.kubernetes.io/node-name"
 """The key in a user's `extra` that names the node of the pod to which a service account token is bound."""
 
-_KEYS = ("driver", "pool", "device", "shareID")
-
 
 def build_plugin(decide: Decide) -> Plugin:
     """Builds the plugin. `decide` is the server's authorizer."""
 
-    async def check_status(attributes: Attributes) -> None:
+    async def check_status(attributes: Attributes[api.ResourceClaim]) -> None:
         status, old = attributes.obj.get("status") or {}, (attributes.old or {}).get("status") or {}
         if is_superuser(attributes.options.user) or status == old:
             return
@@ -41,7 +40,9 @@ def build_plugin(decide: Decide) -> Plugin:
         if causes:
             raise _reject(attributes, causes)
 
-    async def check_binding(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
+    async def check_binding(
+        attributes: Attributes, status: api.ResourceClaimStatus, old: api.ResourceClaimStatus
+    ) -> list[Cause]:
         if all(status.get(field) == old.get(field) for field in ("allocation", "reservedFor")):
             return []
         user, verb = attributes.options.user, attributes.options.verb
@@ -58,7 +59,9 @@ def build_plugin(decide: Decide) -> Plugin:
             )
         ]
 
-    async def check_drivers(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
+    async def check_drivers(
+        attributes: Attributes, status: api.ResourceClaimStatus, old: api.ResourceClaimStatus
+    ) -> list[Cause]:
         allocation = status.get("allocation")
         if allocation is None:
             return []
@@ -89,7 +92,8 @@ def build_plugin(decide: Decide) -> Plugin:
     return Plugin(
         "DeviceClaims",
         validate=(
-            PluginStep(_check_requests, (CREATE,), (CLAIMS, TEMPLATES)),
+            PluginStep(_check_claim, (CREATE,), (CLAIMS,)),
+            PluginStep(_check_template, (CREATE,), (TEMPLATES,)),
             PluginStep(_check_results, (UPDATE,), (f"{CLAIMS}/status",)),
             PluginStep(
                 check_status, (UPDATE,), (f"{CLAIMS}/status",), gate="DRAResourceClaimGranularStatusAuthorization"
@@ -102,7 +106,7 @@ def _reject(attributes: Attributes, causes: list[Cause]) -> StatusError:
     return invalid(GROUP, attributes.resource.kind, attributes.name, causes)
 
 
-def _is_on_node_of(allocation: Object, attributes: Attributes) -> bool:
+def _is_on_node_of(allocation: api.AllocationResult, attributes: Attributes) -> bool:
     """Returns whether the user is a service account on the only node where the claim can be used."""
     user = attributes.options.user
     names = user.extra.get(NODE_NAME, ())
@@ -112,11 +116,15 @@ def _is_on_node_of(allocation: Object, attributes: Attributes) -> bool:
     return (allocation.get("nodeSelector") or {}).get("nodeSelectorTerms") == [only]
 
 
-def _changed_drivers(status: Object, old: Object) -> set[str]:
+def _device_key(device: api.AllocatedDeviceStatus) -> tuple[str, ...]:
+    return device.get("driver", ""), device.get("pool", ""), device.get("device", ""), device.get("shareID", "")
+
+
+def _changed_drivers(status: api.ResourceClaimStatus, old: api.ResourceClaimStatus) -> set[str]:
     """Returns the drivers of devices whose status was added, changed or removed."""
 
-    def by_device(devices: list[Object] | None) -> dict[tuple[str, ...], Object]:
-        return {tuple(device.get(key, "") for key in _KEYS): device for device in devices or ()}
+    def by_device(devices: list[api.AllocatedDeviceStatus] | None) -> dict[tuple[str, ...], api.AllocatedDeviceStatus]:
+        return {_device_key(device): device for device in devices or ()}
 
     now, before = by_device(status.get("devices")), by_device(old.get("devices"))
     return {key[0] for key in now.keys() | before.keys() if now.get(key) != before.get(key)}
@@ -125,20 +133,29 @@ def _changed_drivers(status: Object, old: Object) -> set[str]:
 # Admin access ---------------------------------------------------------------------------------------------------------
 
 
-async def _check_requests(attributes: Attributes) -> None:
+async def _check_claim(attributes: Attributes[api.ResourceClaim]) -> None:
     spec = attributes.obj.get("spec") or {}
-    spec = spec.get("spec") or {} if attributes.resource.kind == "ResourceClaimTemplate" else spec
-    requests = [request.get("exactly") or {} for request in (spec.get("devices") or {}).get("requests") or ()]
-    await _check_admin_access(attributes, requests, "spec.devices.requests")
+    await _check_admin_access(attributes, _exact_requests(spec), "spec.devices.requests")
 
 
-async def _check_results(attributes: Attributes) -> None:
+async def _check_template(attributes: Attributes[api.ResourceClaimTemplate]) -> None:
+    spec = (attributes.obj.get("spec") or {}).get("spec") or {}
+    await _check_admin_access(attributes, _exact_requests(spec), "spec.devices.requests")
+
+
+def _exact_requests(spec: api.ResourceClaimSpec) -> list[api.ExactDeviceRequest]:
+    return [request.get("exactly") or {} for request in (spec.get("devices") or {}).get("requests") or ()]
+
+
+async def _check_results(attributes: Attributes[api.ResourceClaim]) -> None:
     """Checks admin access in a new allocation. An existing allocation is immutable, and is not checked."""
     if not ((attributes.old or {}).get("status") or {}).get("allocation"):
         await _check_admin_access(attributes, claim_devices(attributes.obj), "status.allocation.devices.results")
 
 
-async def _check_admin_access(attributes: Attributes, items: Sequence[AnyObject], path: str) -> None:
+async def _check_admin_access(
+    attributes: Attributes, items: Sequence[api.ExactDeviceRequest | api.DeviceRequestAllocationResult], path: str
+) -> None:
     index = next((index for index, item in enumerate(items) if item.get("adminAccess")), None)
     if index is None:
         return

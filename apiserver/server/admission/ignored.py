@@ -6,7 +6,7 @@ NetworkPolicies.
 
 from __future__ import annotations
 
-from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
+from apiserver.server.admission.chain import CREATE, INGRESS_CLASSES, Attributes, Plugin, PluginStep
 from apiserver.server.admission.missing_features import MISSING_FEATURES
 
 POLICY_WARNING = "this cluster does not enforce NetworkPolicies: they have no effect"
@@ -19,7 +19,7 @@ async def _warnings_for_policy(attributes: Attributes) -> None:
 
 async def _warnings_for_ingress(attributes: Attributes) -> None:
     """Warns if there is no IngressClass. An ingress controller that the user installs creates one."""
-    if not await attributes.objects.list_cached("ingressclasses.networking.k8s.io"):
+    if not await attributes.objects.list_cached(INGRESS_CLASSES):
         attributes.options.warn(INGRESS_WARNING)
 
 

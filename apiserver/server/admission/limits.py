@@ -8,23 +8,30 @@ Upstream: plugin/pkg/admission/limitranger.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Literal
 
-from apiserver.objects.meta import DefaultsBudget, Object, canonical_quantity, encode, parse_quantity
+from apiserver.objects import api
+from apiserver.objects.meta import DefaultsBudget, canonical_quantity, encode, parse_quantity
 from apiserver.objects.placement.resources import pod_quantities
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import CREATE, LIMIT_RANGES, UPDATE, Attributes, Plugin, PluginStep, reject
 
-RANGES = "limitranges"
 ANNOTATION = "kubernetes.io/limit-ranger"
-_LISTS = {"containers": "container", "initContainers": "init container"}
+_LISTS: dict[Literal["containers", "initContainers"], str] = {
+    "containers": "container",
+    "initContainers": "init container",
+}
+
+ResourceList = dict[str, str]
+Defaults = dict[Literal["requests", "limits"], ResourceList]
 
 
-async def _limit_range_items(attributes: Attributes) -> list[list[Object]]:
+async def _limit_range_items(attributes: Attributes) -> list[list[api.LimitRangeItem]]:
     """Returns spec.limits of each LimitRange in the namespace."""
-    limit_ranges = await attributes.objects.list_cached(RANGES, attributes.namespace)
+    limit_ranges = await attributes.objects.list_cached(LIMIT_RANGES, attributes.namespace)
     return [(limit_range.get("spec") or {}).get("limits") or [] for limit_range in limit_ranges]
 
 
-def _containers(pod: Object) -> list[tuple[str, Object]]:
+def _containers(pod: api.Pod) -> list[tuple[str, api.Container]]:
     """Returns the containers of a pod, each with its type: "container" or "init container"."""
     return [
         (container_type, container)
@@ -36,13 +43,15 @@ def _containers(pod: Object) -> list[tuple[str, Object]]:
 # Defaults -------------------------------------------------------------------------------------------------------------
 
 
-async def _set_defaults(attributes: Attributes) -> None:
+async def _set_defaults(attributes: Attributes[api.Pod]) -> None:
     pod = attributes.obj
-    lists = {field: [dict(container) for container in pod["spec"][field]] for field in _LISTS if pod["spec"].get(field)}
-    pod["spec"] = {**pod["spec"], **lists}  # a resized pod shares its containers with the stored one
+    spec = pod["spec"] = pod["spec"].copy()  # a resized pod shares its containers with the stored one
+    for field in _LISTS:
+        if spec.get(field):
+            spec[field] = [container.copy() for container in spec[field]]
     budget = DefaultsBudget()
     for limits in await _limit_range_items(attributes):
-        defaults: dict[str, Object] = {"requests": {}, "limits": {}}
+        defaults: Defaults = {"requests": {}, "limits": {}}
         for limit in limits:
             if limit.get("type") == "Container":
                 defaults["requests"] |= limit.get("defaultRequest") or {}
@@ -61,7 +70,7 @@ async def _set_defaults(attributes: Attributes) -> None:
 
 
 def _apply_defaults(
-    container_type: str, container: Object, defaults: dict[str, Object], budget: DefaultsBudget
+    container_type: str, container: api.Container, defaults: Defaults, budget: DefaultsBudget
 ) -> Iterator[str]:
     """Sets missing requests and limits of a container. Yields the entries of the annotation that lists them."""
     for field, resource_list in defaults.items():
@@ -70,26 +79,29 @@ def _apply_defaults(
         missing = {name: quantity for name, quantity in resource_list.items() if name not in specified}
         if missing:
             budget.spend(len(encode(missing)))
-            container["resources"] = {**resources, field: {**missing, **specified}}
+            container["resources"] = resources.copy()
+            container["resources"][field] = {**missing, **specified}
             yield f"{', '.join(sorted(missing))} {field[:-1]} for {container_type} {container.get('name', '')}"
 
 
 # Limits ---------------------------------------------------------------------------------------------------------------
 
 
-async def _check_pod(attributes: Attributes) -> None:
+async def _check_pod(attributes: Attributes[api.Pod]) -> None:
     pod = attributes.obj
     consumers = {"Container": [container.get("resources") or {} for _, container in _containers(pod)]}
     for limits in await _limit_range_items(attributes):
         if any(limit.get("type") == "Pod" for limit in limits):
-            consumers["Pod"] = [{field: pod_quantities(pod["spec"], field) for field in ("requests", "limits")}]
+            consumers["Pod"] = [
+                {"requests": pod_quantities(pod["spec"], "requests"), "limits": pod_quantities(pod["spec"], "limits")}
+            ]
         pairs = [(limit, consumer) for limit in limits for consumer in consumers.get(limit["type"], ())]
         _reject_violations(
             attributes, [message for limit, consumer in pairs for message in _violations(limit, consumer)]
         )
 
 
-async def _check_pvc(attributes: Attributes) -> None:
+async def _check_pvc(attributes: Attributes[api.PersistentVolumeClaim]) -> None:
     requests = ((attributes.obj.get("spec") or {}).get("resources") or {}).get("requests") or {}
     if (attributes.old or {}).get("metadata", {}).get("deletionTimestamp"):
         return
@@ -106,7 +118,7 @@ def _reject_violations(attributes: Attributes, causes: list[str]) -> None:
         raise reject(attributes, unique[0] if len(unique) == 1 else f"[{', '.join(unique)}]")
 
 
-def _violations(limit: Object, resources: Object) -> Iterator[str]:
+def _violations(limit: api.LimitRangeItem, resources: api.ResourceRequirements) -> Iterator[str]:
     """Yields a message for each way in which a pod or container violates a limit."""
     requests, limits = resources.get("requests") or {}, resources.get("limits") or {}
     for name, minimum in sorted((limit.get("min") or {}).items()):
@@ -121,14 +133,14 @@ def _violations(limit: Object, resources: Object) -> Iterator[str]:
         yield from _ratio_violations(limit["type"], name, ratio, requests.get(name), limits.get(name))
 
 
-def _pvc_violations(limit: Object, requests: Object) -> Iterator[str]:
-    for field, bound in (("min", "minimum"), ("max", "maximum")):
-        for name, quantity in sorted((limit.get(field) or {}).items()):
+def _pvc_violations(limit: api.LimitRangeItem, requests: ResourceList) -> Iterator[str]:
+    for bound, quantities in (("minimum", limit.get("min")), ("maximum", limit.get("max"))):
+        for name, quantity in sorted((quantities or {}).items()):
             yield from _bound_violations(bound, limit["type"], name, quantity, (("request", requests),))
 
 
 def _bound_violations(
-    bound: str, kind: str, name: str, quantity: str, specified: tuple[tuple[str, Object], ...]
+    bound: str, kind: str, name: str, quantity: str, specified: tuple[tuple[str, ResourceList], ...]
 ) -> Iterator[str]:
     """Yields a message for each quantity that is outside a bound.
 
@@ -161,12 +173,12 @@ def _ratio_violations(kind: str, name: str, ratio: str, request: str | None, lim
 LIMIT_RANGER = Plugin(
     "LimitRanger",
     mutate=(
-        PluginStep(_set_defaults, (CREATE,), ("pods",), only_if_exists=RANGES),
-        PluginStep(_set_defaults, (UPDATE,), ("pods/resize",), only_if_exists=RANGES),
+        PluginStep(_set_defaults, (CREATE,), ("pods",), only_if_exists=LIMIT_RANGES),
+        PluginStep(_set_defaults, (UPDATE,), ("pods/resize",), only_if_exists=LIMIT_RANGES),
     ),
     validate=(
-        PluginStep(_check_pod, (CREATE,), ("pods",), only_if_exists=RANGES),
-        PluginStep(_check_pod, (UPDATE,), ("pods/resize",), only_if_exists=RANGES),
-        PluginStep(_check_pvc, (CREATE, UPDATE), ("persistentvolumeclaims",), only_if_exists=RANGES),
+        PluginStep(_check_pod, (CREATE,), ("pods",), only_if_exists=LIMIT_RANGES),
+        PluginStep(_check_pod, (UPDATE,), ("pods/resize",), only_if_exists=LIMIT_RANGES),
+        PluginStep(_check_pvc, (CREATE, UPDATE), ("persistentvolumeclaims",), only_if_exists=LIMIT_RANGES),
     ),
 )

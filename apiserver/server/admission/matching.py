@@ -19,8 +19,9 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from apiserver.errors import not_found
+from apiserver.objects import api
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import LARGE_BYTES, Object, label_selector_of, offload
+from apiserver.objects.meta import LARGE_BYTES, AnyObject, Object, label_selector_of, offload
 from apiserver.server.admission.chain import CONNECT, Attributes
 from apiserver.server.admission.kinds import find_subresource_with_own_kind
 
@@ -66,7 +67,7 @@ def _matches_resource(pattern: str, plural: str, subresource: str) -> bool:
     return resource in ("*", plural) and subresource_pattern in ("*", subresource)
 
 
-def _parse_rules(rules: Iterable[Object] | None) -> tuple[MatchRule, ...]:
+def _parse_rules(rules: Iterable[api.NamedRuleWithOperations] | None) -> tuple[MatchRule, ...]:
     return tuple(
         MatchRule(
             rule.get("operations") or (), rule.get("apiGroups") or (), rule.get("apiVersions") or (),
@@ -79,9 +80,9 @@ def _parse_rules(rules: Iterable[Object] | None) -> tuple[MatchRule, ...]:
 class AdmissionMatcher:
     """The rules and selectors of a webhook, or the `matchConstraints` or `matchResources` of a policy."""
 
-    def __init__(self, match: Object) -> None:
+    def __init__(self, match: api.MatchResources) -> None:
         """Parses `match`, which has already been defaulted."""
-        self._rules = _parse_rules(match.get("rules") or match.get("resourceRules"))
+        self._rules = _parse_rules(match.get("resourceRules"))
         self._excluded = _parse_rules(match.get("excludeResourceRules"))
         self._is_exact = match.get("matchPolicy") == "Exact"
         self._namespaces = label_selector_of(match.get("namespaceSelector") or {})
@@ -139,7 +140,7 @@ class AdmissionMatcher:
         return any(state is not None and self._objects.matches(_labels(state)) for state in states)
 
 
-def _labels(obj: Object | None) -> Mapping[str, str]:
+def _labels(obj: AnyObject | None) -> Mapping[str, str]:
     metadata = (obj or {}).get("metadata")
     labels = metadata.get("labels") if isinstance(metadata, dict) else None  # a patch may have left any value
     return labels if isinstance(labels, dict) else {}
@@ -213,7 +214,7 @@ async def evaluate_with_budget(evaluate: Callable[[Any], T]) -> T:
 class Conditions:
     """The `matchConditions` of a webhook or policy. With `has_params`, they can use the variable `params`."""
 
-    def __init__(self, conditions: Iterable[Object] | None, *, has_params: bool = False) -> None:
+    def __init__(self, conditions: Iterable[api.MatchCondition] | None, *, has_params: bool = False) -> None:
         self._expressions = [condition["expression"] for condition in conditions or ()]
         self._has_params = has_params
 

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 from apiserver.errors import PatchError, StatusError, internal_error
+from apiserver.objects import api
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import DecodeError, Object, deep_copy, equal_json, json_patch, overlay
 from apiserver.server.admission.chain import Attributes, Reinvoke, reject
@@ -35,7 +36,7 @@ class MutationError(Exception):
     """A policy could not be evaluated, or its result cannot be applied to the object."""
 
 
-class MutatingPolicies(Policies):
+class MutatingPolicies(Policies[api.MutatingAdmissionPolicySpec]):
     async def mutate(self, attributes: Attributes) -> Reinvoke:
         return await run_reinvocable(self._run, attributes)
 
@@ -47,7 +48,7 @@ class MutatingPolicies(Policies):
         decisions: Decisions = {}
         for invocation in await self.find_invocations(attributes):
             policy, binding = invocation.policy, invocation.binding
-            params = (invocation.params or {}).get("metadata") or {}
+            params: api.ObjectMeta = (invocation.params or {}).get("metadata") or {}
             key = policy.name, binding and binding.name, params.get("namespace"), params.get("name")
             if not is_wanted(key):
                 continue
@@ -60,7 +61,10 @@ class MutatingPolicies(Policies):
             raise _denial(attributes, errors)
 
     async def _apply(
-        self, invocation: PolicyInvocation, attributes: Attributes, decisions: Decisions
+        self,
+        invocation: PolicyInvocation[api.MutatingAdmissionPolicySpec],
+        attributes: Attributes,
+        decisions: Decisions,
     ) -> tuple[bool, list[str]]:
         """Applies one policy. Returns whether it has changed the object, and the errors that its failurePolicy covers.
 
@@ -115,15 +119,21 @@ def _denial(attributes: Attributes, errors: list[str]) -> StatusError:
     return StatusError(error.code, "Invalid", errors[0], details)
 
 
-def patch(policy: AdmissionPolicy, mutation: Object, version: Resource, data: Object, budget: Any) -> Object:
+def patch(
+    policy: AdmissionPolicy[api.MutatingAdmissionPolicySpec],
+    mutation: api.Mutation,
+    version: Resource,
+    data: Object,
+    budget: Any,
+) -> Object:
     """Returns the object after one mutation of a policy. `data` has the CEL variables. Raises MutationError."""
-    from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
     from apiserver.objects.meta.cel import CostError
 
-    expression = mutation[PATCHES[mutation["patchType"]][0]]["expression"]
+    is_json_patch = mutation["patchType"] == "JSONPatch"
+    expression = mutation["jsonPatch" if is_json_patch else "applyConfiguration"]["expression"]
     try:
         evaluated = policy.compile(expression).evaluate(with_variables(policy, data, budget), budget)
-        if mutation["patchType"] == "JSONPatch":
+        if is_json_patch:
             return _apply_operations(data["object"], evaluated, budget)
         return _apply_fields(version, data["object"], evaluated, budget)
     except (ValueError, CostError) as error:

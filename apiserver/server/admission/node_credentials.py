@@ -13,13 +13,26 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
+from typing import TypeVar
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.references import MIRROR
 from apiserver.objects.placement.volumes import pvc_name_of
 from apiserver.server.admission.certificates import GROUP, REQUESTS, parse_signing_request, signer_of
-from apiserver.server.admission.chain import CREATE, Attributes, Plugin, reject
+from apiserver.server.admission.chain import (
+    CREATE,
+    CSI_DRIVERS,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    PODS,
+    SERVICE_ACCOUNTS,
+    Attributes,
+    FullName,
+    Plugin,
+    reject,
+)
 from apiserver.server.admission.node_restriction import get_cached, restrict_nodes
 from apiserver.server.auth import AuthorizationRequest, Decide, Decision
 
@@ -37,6 +50,8 @@ _MIGRATED_DRIVERS = {
     "vsphereVolume": "csi.vsphere.vmware.com",
 }
 """The CSI drivers that handle the in-tree volume types."""
+
+Referenced = TypeVar("Referenced", bound=api.PartialObjectMetadata)
 
 
 def build_plugin(decide: Decide) -> Plugin:
@@ -59,17 +74,16 @@ async def _decide_grant(decide: Decide, attributes: Attributes, verb: str, resou
     )
 
 
-def _projections(pod: Object, source_type: str) -> Iterator[Object]:
-    """Yields the sources of one type, such as "podCertificate", of all projected volumes."""
+def _projections(pod: api.Pod) -> Iterator[api.VolumeProjection]:
+    """Yields the sources of all projected volumes."""
     for volume in pod["spec"].get("volumes") or ():
-        sources = (volume.get("projected") or {}).get("sources") or ()
-        yield from (source[source_type] for source in sources if source_type in source)
+        yield from (volume.get("projected") or {}).get("sources") or ()
 
 
 # Tokens ---------------------------------------------------------------------------------------------------------------
 
 
-async def _check_token(decide: Decide, attributes: Attributes, node: str) -> None:
+async def _check_token(decide: Decide, attributes: Attributes[api.TokenRequest], node: str) -> None:
     if attributes.subresource != "token":
         return
     pod = await _get_bound_pod(attributes, node)
@@ -88,13 +102,13 @@ async def _check_token(decide: Decide, attributes: Attributes, node: str) -> Non
         raise reject(attributes, f"{message}, {user} is not authorized to request tokens for this audience")
 
 
-async def _get_bound_pod(attributes: Attributes, node: str) -> Object:
+async def _get_bound_pod(attributes: Attributes[api.TokenRequest], node: str) -> api.Pod:
     bound = attributes.obj["spec"].get("boundObjectRef") or {}
     if (bound.get("apiVersion"), bound.get("kind")) != ("v1", "Pod") or not bound.get("name"):
         raise reject(attributes, "node requested token not bound to a pod")
     if not bound.get("uid"):
         raise reject(attributes, "node requested token with a pod binding without a uid")
-    pod = await get_cached(attributes, "pods", attributes.namespace, bound["name"])
+    pod = await get_cached(attributes, PODS, attributes.namespace, bound["name"])
     if bound["uid"] != pod["metadata"]["uid"]:
         message = f"the UID in the bound object reference ({bound['uid']}) does not match the UID in record"
         raise reject(attributes, f"{message}. The object might have been deleted and then recreated")
@@ -103,13 +117,14 @@ async def _get_bound_pod(attributes: Attributes, node: str) -> Object:
     return pod
 
 
-async def _needs_audience(attributes: Attributes, pod: Object, audience: str) -> bool:
+async def _needs_audience(attributes: Attributes, pod: api.Pod, audience: str) -> bool:
     """Returns whether a volume of the pod needs a token for this audience. "" is the API server's audience.
 
     Raises Forbidden if no volume is known to need it, and the PVC, PersistentVolume or CSIDriver of a volume is
     missing.
     """
-    if any(token.get("audience", "") == audience for token in _projections(pod, "serviceAccountToken")):
+    tokens = (source["serviceAccountToken"] for source in _projections(pod) if "serviceAccountToken" in source)
+    if any(token.get("audience", "") == audience for token in tokens):
         return True
     errors = []
     for volume in pod["spec"].get("volumes") or ():
@@ -124,24 +139,25 @@ async def _needs_audience(attributes: Attributes, pod: Object, audience: str) ->
     return False
 
 
-async def _audiences_of_driver(attributes: Attributes, volume: Object, pod_name: str) -> list[str]:
+async def _audiences_of_driver(attributes: Attributes, volume: api.Volume, pod_name: str) -> list[str]:
     """Returns the audiences for which the CSI driver of a pod's volume requests tokens. Raises NotFound."""
-    source = volume
+    source: api.Volume | api.PersistentVolumeSpec = volume
     if pvc_name := pvc_name_of(volume, pod_name):
-        pvc = await get_cached(attributes, "persistentvolumeclaims", attributes.namespace, pvc_name)
-        source = (await get_cached(attributes, "persistentvolumes", "", pvc["spec"].get("volumeName", "")))["spec"]
+        pvc = await get_cached(attributes, PERSISTENT_VOLUME_CLAIMS, attributes.namespace, pvc_name)
+        source = (await get_cached(attributes, PERSISTENT_VOLUMES, "", pvc["spec"].get("volumeName", "")))["spec"]
     migrated = (driver for field, driver in _MIGRATED_DRIVERS.items() if field in source)
-    name = (source.get("csi") or {}).get("driver") or next(migrated, "")
+    csi = source.get("csi")
+    name = (csi and csi.get("driver")) or next(migrated, "")
     if not name:
         return []
-    driver = await get_cached(attributes, "csidrivers.storage.k8s.io", "", name)
+    driver = await get_cached(attributes, CSI_DRIVERS, "", name)
     return [request.get("audience", "") for request in driver["spec"].get("tokenRequests") or ()]
 
 
 # Certificates ---------------------------------------------------------------------------------------------------------
 
 
-async def _check_signing_request(attributes: Attributes, node: str) -> None:
+async def _check_signing_request(attributes: Attributes[api.CertificateSigningRequest], node: str) -> None:
     if attributes.operation != CREATE or signer_of(attributes.obj) not in KUBELET_SIGNERS:
         return
     user = attributes.options.user.name
@@ -149,16 +165,18 @@ async def _check_signing_request(attributes: Attributes, node: str) -> None:
         raise reject(attributes, f"can only create a node CSR with CN={user}")
 
 
-async def _check_pod_certificate(decide: Decide, attributes: Attributes, node: str) -> None:
+async def _check_pod_certificate(decide: Decide, attributes: Attributes[api.PodCertificateRequest], node: str) -> None:
     if attributes.operation != CREATE:
         raise reject(attributes, f"unexpected operation {attributes.operation}")
     spec = attributes.obj["spec"]
-    node_name, account, signer = (spec.get(field, "") for field in ("nodeName", "serviceAccountName", "signerName"))
+    node_name = spec.get("nodeName", "")
+    account = spec.get("serviceAccountName", "")
+    signer = spec.get("signerName", "")
     if node_name != node:
         message = f'PodCertificateRequest.Spec.NodeName="{node_name}", which is not the requesting node "{node}"'
         raise reject(attributes, message)
-    await _get_referenced(attributes, "node", "nodes", "")
-    pod = await _get_referenced(attributes, "pod", "pods", attributes.namespace)
+    await _get_referenced(attributes, "node", NODES, "")
+    pod = await _get_referenced(attributes, "pod", PODS, attributes.namespace)
     subject = f'pod "{attributes.namespace}/{spec["podName"]}"'
     if pod["spec"].get("nodeName") != node:
         raise reject(attributes, f'{subject} is not running on node "{node}" named in the PodCertificateRequest')
@@ -167,20 +185,23 @@ async def _check_pod_certificate(decide: Decide, attributes: Attributes, node: s
     if account != (running := pod["spec"].get("serviceAccountName", "")):
         message = f'contains serviceAccountName ("{account}") that differs from running pod ("{running}")'
         raise reject(attributes, f"PodCertificateRequest for {subject} {message}")
-    await _get_referenced(attributes, "serviceAccount", "serviceaccounts", attributes.namespace)
-    if any(source.get("signerName") == signer for source in _projections(pod, "podCertificate")):
+    await _get_referenced(attributes, "serviceAccount", SERVICE_ACCOUNTS, attributes.namespace)
+    certificates = (source["podCertificate"] for source in _projections(pod) if "podCertificate" in source)
+    if any(certificate.get("signerName") == signer for certificate in certificates):
         return
     if not (await _decide_grant(decide, attributes, SIGNER_VERB, signer.replace("/", ":"), account)).allowed:
         raise reject(attributes, f'{subject} does not mount a podCertificate projected volume for signer "{signer}"')
 
 
-async def _get_referenced(attributes: Attributes, field: str, plural: str, namespace: str) -> Object:
+async def _get_referenced(
+    attributes: Attributes[api.PodCertificateRequest], field: str, plural: FullName[Referenced], namespace: str
+) -> Referenced:
     """Returns the object that a PodCertificateRequest names in the spec fields `field` + "Name" and `field` + "UID".
 
     Raises StatusError 500 if the object does not exist, as Kubernetes does: a cache may be stale, so the kubelet should
     retry.
     """
-    name, uid = (attributes.obj["spec"].get(field + suffix, "") for suffix in ("Name", "UID"))
+    name, uid = (str(attributes.obj["spec"].get(field + suffix, "")) for suffix in ("Name", "UID"))
     referenced = await attributes.objects.find_cached(plural, namespace, name)
     if referenced is None or referenced["metadata"]["uid"] != uid:
         message = f'the PodCertificateRequest names {field} "{name}" with UID "{uid}", which does not exist'

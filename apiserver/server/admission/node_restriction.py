@@ -12,9 +12,21 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
 from apiserver.errors import not_found
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.references import MIRROR, objects_of_pod
-from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import (
+    CREATE,
+    DELETE,
+    NODES,
+    PODS,
+    UPDATE,
+    Attributes,
+    FullName,
+    Kind,
+    Plugin,
+    PluginStep,
+    reject,
+)
 from apiserver.server.auth import LEASES_NAMESPACE, kubelet_node_name
 
 Check = Callable[[Attributes, str], Awaitable[None]]
@@ -43,13 +55,13 @@ def _is_reserved(label: str) -> bool:
     return _is_in_domains(label, _DOMAINS) and label not in _OWN_LABELS and not _is_in_domains(label, _OWN_DOMAINS)
 
 
-def _changed_reserved_labels(new: Object, old: Object) -> str:
+def _changed_reserved_labels(new: api.Node, old: api.Node) -> str:
     labels, before = (node["metadata"].get("labels") or {} for node in (new, old))
     changed = [label for label in {*labels, *before} if labels.get(label) != before.get(label)]
     return ", ".join(sorted(filter(_is_reserved, changed)))
 
 
-async def _check_node(attributes: Attributes, node: str) -> None:
+async def _check_node(attributes: Attributes[api.Node], node: str) -> None:
     name = attributes.name
     if name != node:
         raise reject(attributes, f'node "{node}" is not allowed to modify node "{name}"')
@@ -59,14 +71,14 @@ async def _check_node(attributes: Attributes, node: str) -> None:
         _check_node_update(attributes, node)
 
 
-def _check_new_node(attributes: Attributes, node: str) -> None:
+def _check_new_node(attributes: Attributes[api.Node], node: str) -> None:
     if attributes.obj["spec"].get("configSource") is not None:
         raise reject(attributes, f'node "{node}" is not allowed to create pods with a non-nil configSource')
     if labels := _changed_reserved_labels(attributes.obj, {"metadata": {}}):
         raise reject(attributes, f'node "{node}" is not allowed to set the following labels: {labels}')
 
 
-def _check_node_update(attributes: Attributes, node: str) -> None:
+def _check_node_update(attributes: Attributes[api.Node], node: str) -> None:
     assert attributes.old is not None
     if attributes.obj["spec"].get("configSource") not in (None, attributes.old["spec"].get("configSource")):
         raise reject(attributes, f'node "{node}" is not allowed to update configSource to a new non-nil configSource')
@@ -121,7 +133,7 @@ async def _check_pod(attributes: Attributes, node: str) -> None:
         raise reject(attributes, f'node "{node}" can only delete pods with spec.nodeName set to itself')
 
 
-def _check_pod_status(attributes: Attributes, node: str) -> None:
+def _check_pod_status(attributes: Attributes[api.Pod], node: str) -> None:
     if _node_name(attributes.old) != node:
         raise reject(attributes, f'node "{node}" can only update pod status for pods with spec.nodeName set to itself')
     for (section, field), description in _PROTECTED_POD_FIELDS.items():
@@ -129,13 +141,13 @@ def _check_pod_status(attributes: Attributes, node: str) -> None:
             raise reject(attributes, f'node "{node}" cannot update {description}')
 
 
-async def _check_eviction(attributes: Attributes, node: str) -> None:
-    pod = await get_cached(attributes, "pods", attributes.namespace, attributes.name)
+async def _check_eviction(attributes: Attributes[api.Eviction], node: str) -> None:
+    pod = await get_cached(attributes, PODS, attributes.namespace, attributes.name)
     if _node_name(pod) != node:
         raise reject(attributes, f"node {node} can only evict pods with spec.nodeName set to itself")
 
 
-async def _check_mirror_pod(attributes: Attributes, node: str) -> None:
+async def _check_mirror_pod(attributes: Attributes[api.Pod], node: str) -> None:
     """Checks a new pod: it must represent a static pod, which the kubelet runs from a file."""
     pod = attributes.obj
     if MIRROR not in (pod["metadata"].get("annotations") or {}):
@@ -148,7 +160,7 @@ async def _check_mirror_pod(attributes: Attributes, node: str) -> None:
         raise reject(attributes, f'node "{node}" can not create pods that reference {reference}')
 
 
-async def _check_owner(attributes: Attributes, node: str) -> None:
+async def _check_owner(attributes: Attributes[api.Pod], node: str) -> None:
     owner, *extra_owners = attributes.obj["metadata"].get("ownerReferences") or [{}]
     if extra_owners:
         raise reject(attributes, f'node "{node}" can only create pods with a single owner reference set to itself')
@@ -158,12 +170,12 @@ async def _check_owner(attributes: Attributes, node: str) -> None:
         raise reject(attributes, f'node "{node}" can only create pods with a controller owner reference set to itself')
     if owner.get("blockOwnerDeletion"):
         raise reject(attributes, f'node "{node}" must not set blockOwnerDeletion on an owner reference')
-    uid = (await get_cached(attributes, "nodes", "", node))["metadata"]["uid"]
+    uid = (await get_cached(attributes, NODES, "", node))["metadata"]["uid"]
     if uid != owner.get("uid"):
         raise reject(attributes, f"node {node} UID mismatch: expected {owner.get('uid', '')} got {uid}")
 
 
-def _api_references(pod: Object) -> Iterator[str]:
+def _api_references(pod: api.Pod) -> Iterator[str]:
     """Yields the resources that a pod refers to, in the order in which Kubernetes checks them."""
     named = {plural for plural, _, _ in objects_of_pod(pod)}
     yield from (plural for plural in ("serviceaccounts", "secrets", "configmaps") if plural in named)
@@ -205,7 +217,7 @@ async def _check_csi_node(attributes: Attributes, node: str) -> None:
         raise reject(attributes, "can only access CSINode with the same name as the requesting node")
 
 
-async def _check_slice(attributes: Attributes, node: str) -> None:
+async def _check_slice(attributes: Attributes[api.ResourceSlice], node: str) -> None:
     """Checks the node name of a ResourceSlice. The field is immutable, so updates are left to the authorizer."""
     if attributes.operation != UPDATE and _node_name(attributes.obj or attributes.old) != node:
         verb = attributes.operation.lower()
@@ -215,8 +227,9 @@ async def _check_slice(attributes: Attributes, node: str) -> None:
 # Shared by the checks -------------------------------------------------------------------------------------------------
 
 
-def _node_name(obj: Object | None) -> str:
-    return str(((obj or {}).get("spec") or {}).get("nodeName") or "")
+def _node_name(obj: api.Pod | api.ResourceSlice | None) -> str:
+    spec = obj.get("spec") if obj else None
+    return (spec.get("nodeName") if spec else None) or ""
 
 
 def _is_field_changed(attributes: Attributes, section: str, field: str) -> bool:
@@ -225,7 +238,7 @@ def _is_field_changed(attributes: Attributes, section: str, field: str) -> bool:
     return bool(new != old)
 
 
-async def get_cached(attributes: Attributes, resource_name: str, namespace: str, name: str) -> Object:
+async def get_cached(attributes: Attributes, resource_name: FullName[Kind], namespace: str, name: str) -> Kind:
     """Returns an object. Raises NotFound, which names the resource in the singular, as the listers of Kubernetes do."""
     obj = await attributes.objects.find_cached(resource_name, namespace, name)
     if obj is None:

@@ -11,7 +11,7 @@ Upstream: plugin/pkg/admission/gc.
 from __future__ import annotations
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.auth import AuthorizationRequest, Decide, Decision
 
@@ -19,7 +19,7 @@ from apiserver.server.auth import AuthorizationRequest, Decide, Decision
 def build_plugin(decide: Decide) -> Plugin:
     """Builds the plugin. `decide` is the server's authorizer."""
 
-    async def check(attributes: Attributes) -> None:
+    async def check(attributes: Attributes[api.PartialObjectMetadata]) -> None:
         if (attributes.resource.full_name, attributes.subresource) == ("pods", "status"):
             return  # old kubelets send wrong owners, and a status update cannot change them
         owners, old_owners = _owners_of(attributes.obj), _owners_of(attributes.old)
@@ -41,7 +41,7 @@ def _explain(decision: Decision) -> str:
     return f"{decision.reason}, {decision.error or '<nil>'}"
 
 
-def _owners_of(obj: Object | None) -> list[Object]:
+def _owners_of(obj: api.PartialObjectMetadata | None) -> list[api.OwnerReference]:
     return ((obj or {}).get("metadata") or {}).get("ownerReferences") or []
 
 
@@ -58,7 +58,9 @@ async def _find_deletion_denial(attributes: Attributes, decide: Decide) -> Statu
     return None
 
 
-async def _find_blocking_denial(attributes: Attributes, owner: Object, decide: Decide) -> StatusError | None:
+async def _find_blocking_denial(
+    attributes: Attributes, owner: api.OwnerReference, decide: Decide
+) -> StatusError | None:
     """Returns Forbidden, or None if the user may update the finalizers of the owner."""
     user = attributes.options.user
     if (await decide(AuthorizationRequest(user, "update", "*", "*", "", "*", "finalizers", "*"))).allowed:

@@ -9,15 +9,15 @@ Upstream: plugin/pkg/admission/nodedeclaredfeatures and podresize.
 from __future__ import annotations
 
 from apiserver.errors import Cause
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.node_features import features_to_resize, missing_features
 from apiserver.objects.placement.resources import POD_RESOURCES, parse_resource_list, pod_requests
-from apiserver.server.admission.chain import UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import NODES, UPDATE, Attributes, Plugin, PluginStep, reject
 
 _OS = "kubernetes.io/os"
 
 
-async def _check_features(attributes: Attributes) -> None:
+async def _check_features(attributes: Attributes[api.Pod]) -> None:
     spec, old = attributes.obj["spec"], (attributes.old or {}).get("spec") or {}
     needed = features_to_resize(old, spec) if spec.get("nodeName") else []
     if not needed:
@@ -30,15 +30,15 @@ async def _check_features(attributes: Attributes) -> None:
         raise reject(attributes, message)
 
 
-async def _find_node(attributes: Attributes) -> Object:
+async def _find_node(attributes: Attributes[api.Pod]) -> api.Node:
     name = attributes.obj["spec"]["nodeName"]
-    node = await attributes.objects.find_cached("nodes", "", name)
+    node = await attributes.objects.find_cached(NODES, "", name)
     if node is None:
         raise reject(attributes, f'node "{name}" not found')
     return node
 
 
-async def _check_allocatable(attributes: Attributes) -> None:
+async def _check_allocatable(attributes: Attributes[api.Pod]) -> None:
     spec, old = attributes.obj["spec"], attributes.old or {}
     name = spec.get("nodeName")
     if not name or spec == old.get("spec"):

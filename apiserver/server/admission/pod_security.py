@@ -15,10 +15,19 @@ from typing import NamedTuple
 
 from apiserver.errors import Cause, invalid
 from apiserver.features import current_features
-from apiserver.objects.meta import Object, find_field
+from apiserver.objects import api
+from apiserver.objects.meta import find_field
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.admission.pod_standards import LATEST, LEVELS, PRIVILEGED, RESTRICTED, Pod, violations
+from apiserver.server.admission.chain import CREATE, PODS, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.pod_standards import (
+    LATEST,
+    LEVELS,
+    PRIVILEGED,
+    RESTRICTED,
+    Pod,
+    containers_of,
+    violations,
+)
 
 LABEL = "pod-security.kubernetes.io/"
 _VERSION = re.compile(r"v1\.(0|[1-9][0-9]*)")
@@ -38,22 +47,22 @@ class Standard(NamedTuple):
     def __str__(self) -> str:
         return f"{self.level}:{self.version}"
 
-    def format_violations(self, pod: Object) -> str:
+    def format_violations(self, pod: api.PodTemplateSpec) -> str:
         """Formats the violations of a pod or pod template, such as `host namespaces (hostPID=true)`; "" if none."""
         if self.level == PRIVILEGED:
             return ""
         return ", ".join(f"{reason} ({detail})" for reason, detail in violations(self.level, self._with_version(pod)))
 
-    def reasons(self, pod: Object) -> str:
+    def reasons(self, pod: api.PodTemplateSpec) -> str:
         return ", ".join(violation.reason for violation in violations(self.level, self._with_version(pod)))
 
-    def _with_version(self, pod: Object) -> Pod:
+    def _with_version(self, pod: api.PodTemplateSpec) -> Pod:
         """Returns the pod with the version of the standards, which is at most the version of the cluster."""
         version = LATEST if self.version == "latest" else int(self.version.removeprefix("v1."))
         return Pod(pod.get("metadata") or {}, pod.get("spec") or {}, min(version, current_features().minor))
 
 
-def _standard(namespace: Object, mode: str) -> Standard:
+def _standard(namespace: api.Namespace, mode: str) -> Standard:
     """Returns the standard that the namespace's labels select for a mode.
 
     An unknown level counts as "restricted" for "enforce", and as "privileged" otherwise.
@@ -65,7 +74,7 @@ def _standard(namespace: Object, mode: str) -> Standard:
     return Standard(level, version if _VERSION.fullmatch(version) else "latest")
 
 
-def _warn_standard(namespace: Object) -> Standard:
+def _warn_standard(namespace: api.Namespace) -> Standard:
     labels = namespace["metadata"].get("labels") or {}
     warned, enforced = _standard(namespace, "warn"), _standard(namespace, "enforce")
     if f"{LABEL}warn" in labels or labels.get(f"{LABEL}enforce") not in LEVELS or enforced.level == PRIVILEGED:
@@ -73,11 +82,11 @@ def _warn_standard(namespace: Object) -> Standard:
     return warned._replace(level=enforced.level) if f"{LABEL}warn-version" in labels else enforced
 
 
-def _has_standard(namespace: Object) -> bool:
+def _has_standard(namespace: api.Namespace) -> bool:
     return any(key.startswith(LABEL) for key in namespace["metadata"].get("labels") or ())
 
 
-async def _check_pod(attributes: Attributes) -> None:
+async def _check_pod(attributes: Attributes[api.Pod]) -> None:
     namespace = await attributes.find_namespace()
     if namespace is None or not _has_standard(namespace):
         return  # everything is allowed
@@ -90,10 +99,9 @@ async def _check_pod(attributes: Attributes) -> None:
     _warn(attributes, namespace, attributes.obj)
 
 
-def _images(pod: Object) -> list[str]:
+def _images(pod: api.Pod) -> list[str]:
     """Returns the images of a pod. An update that does not change them is not checked again."""
-    fields = ("initContainers", "containers", "ephemeralContainers")
-    return [container.get("image", "") for field in fields for container in pod["spec"].get(field) or ()]
+    return [container.get("image", "") for container in containers_of(pod["spec"])]
 
 
 async def _check_template(attributes: Attributes) -> None:
@@ -105,7 +113,7 @@ async def _check_template(attributes: Attributes) -> None:
         _warn(attributes, namespace, template)
 
 
-def _warn(attributes: Attributes, namespace: Object, pod: Object) -> None:
+def _warn(attributes: Attributes, namespace: api.Namespace, pod: api.PodTemplateSpec) -> None:
     standard = _warn_standard(namespace)
     details = standard.format_violations(pod)
     if details:
@@ -118,7 +126,7 @@ def _warn(attributes: Attributes, namespace: Object, pod: Object) -> None:
 # Namespaces -----------------------------------------------------------------------------------------------------------
 
 
-async def _check_namespace(attributes: Attributes) -> None:
+async def _check_namespace(attributes: Attributes[api.Namespace]) -> None:
     namespace, old = attributes.obj, attributes.old
     causes = _label_causes(namespace)
     if causes and (old is None or causes != _label_causes(old)):
@@ -129,7 +137,7 @@ async def _check_namespace(attributes: Attributes) -> None:
     if new.version == before.version and LEVELS.index(new.level) <= LEVELS.index(before.level):
         return
     pods_by_reasons: dict[str, list[str]] = {}
-    for pod in await attributes.objects.list_cached("pods", attributes.name):
+    for pod in await attributes.objects.list_cached(PODS, attributes.name):
         pods_by_reasons.setdefault(new.reasons(pod), []).append(pod["metadata"]["name"])
     pods_by_reasons.pop("", None)
     if pods_by_reasons:
@@ -146,7 +154,7 @@ def _other_pods_suffix(count: int) -> str:
     return f" (and {count} other pod{'s' if count > 1 else ''})" if count else ""
 
 
-def _label_causes(namespace: Object) -> list[Cause]:
+def _label_causes(namespace: api.Namespace) -> list[Cause]:
     causes = []
     labels = namespace["metadata"].get("labels") or {}
     for mode in ("enforce", "audit", "warn"):

@@ -8,9 +8,9 @@ Upstream: pod-security-admission/policy.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple
+from typing import Literal, NamedTuple
 
-from apiserver.objects.meta import Object
+from apiserver.objects import api
 from apiserver.objects.placement.sysctls import is_safe_sysctl
 
 PRIVILEGED, BASELINE, RESTRICTED = LEVELS = ("privileged", "baseline", "restricted")
@@ -42,20 +42,30 @@ class PodViolation(NamedTuple):
 class Pod(NamedTuple):
     """A pod or a pod template, with the version of the standards to check it against."""
 
-    metadata: Object
-    spec: Object
+    metadata: api.ObjectMeta
+    spec: api.PodSpec
     version: int
 
-    def containers(self) -> Iterator[Object]:
-        for field in ("initContainers", "containers", "ephemeralContainers"):
-            yield from self.spec.get(field) or ()
+    def containers(self) -> Iterator[api.Container | api.EphemeralContainer]:
+        return containers_of(self.spec)
 
-    def security_context_values(self, field: str) -> Iterator[tuple[str, Any]]:
-        """Yields (name, value) for each container that sets securityContext.`field`. The name is "" for the pod."""
-        for name, owner in (("", self.spec), *((container["name"], container) for container in self.containers())):
-            value = (owner.get("securityContext") or {}).get(field)
-            if value is not None:
-                yield name, value
+    def container_contexts(self) -> Iterator[tuple[str, api.SecurityContext]]:
+        """Yields (name, securityContext) for each container that has one."""
+        for container in self.containers():
+            if context := container.get("securityContext"):
+                yield container["name"], context
+
+    def security_contexts(self) -> Iterator[tuple[str, api.PodSecurityContext | api.SecurityContext]]:
+        """Works like `container_contexts`, but starts with the pod's own securityContext, whose name is ""."""
+        if context := self.spec.get("securityContext"):
+            yield "", context
+        yield from self.container_contexts()
+
+
+def containers_of(spec: api.PodSpec) -> Iterator[api.Container | api.EphemeralContainer]:
+    yield from spec.get("initContainers") or ()
+    yield from spec.get("containers") or ()
+    yield from spec.get("ephemeralContainers") or ()
 
 
 def quoted(values: Iterable[str]) -> str:
@@ -81,8 +91,8 @@ def _format_subjects(names: list[str]) -> str:
 def _app_armor(pod: Pod) -> PodViolation | None:
     bad = [
         (name, profile["type"])
-        for name, profile in pod.security_context_values("appArmorProfile")
-        if profile["type"] not in _PROFILES
+        for name, context in pod.security_contexts()
+        if (profile := context.get("appArmorProfile")) is not None and profile["type"] not in _PROFILES
     ]
     values = sorted({value for _, value in bad})
     subjects = [_format_subjects([name for name, _ in bad])] if bad else []
@@ -102,9 +112,13 @@ def _app_armor(pod: Pod) -> PodViolation | None:
     )
 
 
+def _capabilities(pod: Pod) -> list[tuple[str, api.Capabilities]]:
+    return [(name, context.get("capabilities") or {}) for name, context in pod.container_contexts()]
+
+
 def _added_capabilities(pod: Pod, allowed: frozenset[str]) -> str:
     """Describes the containers that add forbidden capabilities. Returns "" if there are none."""
-    added = [(name, (value.get("add") or ())) for name, value in pod.security_context_values("capabilities")]
+    added = [(name, capabilities.get("add") or []) for name, capabilities in _capabilities(pod)]
     bad = [name for name, names in added if not allowed.issuperset(names)]
     forbidden = sorted({capability for _, names in added for capability in names} - allowed)
     return (
@@ -151,11 +165,13 @@ def _host_ports(pod: Pod) -> PodViolation | None:
 def _probed_hosts(pod: Pod) -> PodViolation | None:
     bad: dict[str, set[str]] = {}
     for container in pod.containers():
-        handlers = [container.get(probe) or {} for probe in ("livenessProbe", "readinessProbe", "startupProbe")]
-        handlers += [(container.get("lifecycle") or {}).get(hook) or {} for hook in ("postStart", "preStop")]
-        hosts = {
-            (handler.get(action) or {}).get("host") or "" for handler in handlers for action in ("httpGet", "tcpSocket")
-        }
+        lifecycle = container.get("lifecycle") or {}
+        probes = (container.get("livenessProbe"), container.get("readinessProbe"), container.get("startupProbe"))
+        hosts = set()
+        for handler in (*probes, lifecycle.get("postStart"), lifecycle.get("preStop")):
+            if handler:
+                hosts.add((handler.get("httpGet") or {}).get("host") or "")
+                hosts.add((handler.get("tcpSocket") or {}).get("host") or "")
         if hosts - {"", "127.0.0.1", "::1"}:
             bad[container["name"]] = hosts - {"", "127.0.0.1", "::1"}
     if not bad:
@@ -169,7 +185,7 @@ def _probed_hosts(pod: Pod) -> PodViolation | None:
 
 
 def _privileged(pod: Pod) -> PodViolation | None:
-    names = [name for name, value in pod.security_context_values("privileged") if value]
+    names = [name for name, context in pod.container_contexts() if context.get("privileged")]
     return (
         PodViolation("privileged", f"{_format_subjects(names)} must not set securityContext.privileged=true")
         if names
@@ -178,7 +194,11 @@ def _privileged(pod: Pod) -> PodViolation | None:
 
 
 def _proc_mount(pod: Pod) -> PodViolation | None:
-    bad = {name: value for name, value in pod.security_context_values("procMount") if value != "Default"}
+    bad = {
+        name: context["procMount"]
+        for name, context in pod.container_contexts()
+        if context.get("procMount") not in (None, "Default")
+    }
     detail = (
         f"{_format_subjects(list(bad))} must not set securityContext.procMount to {quoted(sorted(set(bad.values())))}"
     )
@@ -202,7 +222,7 @@ def _selinux(pod: Pod) -> PodViolation | None:
         "container_kvm_t",
         *(["container_engine_t"] if pod.version >= 31 else []),
     )
-    options_by_owner = list(pod.security_context_values("seLinuxOptions"))
+    options_by_owner = [(name, context.get("seLinuxOptions") or {}) for name, context in pod.security_contexts()]
     types = sorted({value.get("type", "") for _, value in options_by_owner} - set(allowed))
     forbidden_options = [f"type{'s' if len(types) > 1 else ''} {quoted(types)}"] if types else []
     forbidden_options += [
@@ -221,9 +241,9 @@ def _selinux(pod: Pod) -> PodViolation | None:
 
 def _seccomp(pod: Pod) -> PodViolation | None:
     bad = {
-        name: value["type"]
-        for name, value in pod.security_context_values("seccompProfile")
-        if value["type"] not in _PROFILES
+        name: profile["type"]
+        for name, context in pod.security_contexts()
+        if (profile := context.get("seccompProfile")) is not None and profile["type"] not in _PROFILES
     }
     types = quoted(sorted(set(bad.values())))
     detail = f"{_format_subjects(list(bad))} must not set securityContext.seccompProfile.type to {types}"
@@ -237,7 +257,9 @@ def _sysctls(pod: Pod) -> PodViolation | None:
 
 
 def _windows_host_process(pod: Pod) -> PodViolation | None:
-    names = [name for name, value in pod.security_context_values("windowsOptions") if value.get("hostProcess")]
+    names = [
+        name for name, context in pod.security_contexts() if (context.get("windowsOptions") or {}).get("hostProcess")
+    ]
     detail = f"{_format_subjects(names)} must not set securityContext.windowsOptions.hostProcess=true"
     return PodViolation("hostProcess", detail) if names else None
 
@@ -250,7 +272,7 @@ def _is_windows(pod: Pod) -> bool:
 
 
 def _privilege_escalation(pod: Pod) -> PodViolation | None:
-    good = {name for name, value in pod.security_context_values("allowPrivilegeEscalation") if value is False}
+    good = {name for name, context in pod.container_contexts() if context.get("allowPrivilegeEscalation") is False}
     bad = [container["name"] for container in pod.containers() if container["name"] not in good]
     if not bad or _is_windows(pod):
         return None
@@ -259,7 +281,7 @@ def _privilege_escalation(pod: Pod) -> PodViolation | None:
 
 
 def _restricted_capabilities(pod: Pod) -> PodViolation | None:
-    good = {name for name, value in pod.security_context_values("capabilities") if "ALL" in (value.get("drop") or ())}
+    good = {name for name, capabilities in _capabilities(pod) if "ALL" in (capabilities.get("drop") or ())}
     bad = [container["name"] for container in pod.containers() if container["name"] not in good]
     details = [f'{_format_names("container", bad)} must set securityContext.capabilities.drop=["ALL"]'] if bad else []
     details += filter(None, [_added_capabilities(pod, frozenset(("NET_BIND_SERVICE",)))])
@@ -275,9 +297,9 @@ def _volume_types(pod: Pod) -> PodViolation | None:
     return PodViolation("restricted volume types", detail) if bad else None
 
 
-def _containers_without(pod: Pod, field: str) -> list[str]:
+def _containers_without(pod: Pod, field: Literal["runAsNonRoot", "seccompProfile"]) -> list[str]:
     """Returns the containers that do not set securityContext.`field`, or [] if the pod sets that field."""
-    setter_names = {name for name, _ in pod.security_context_values(field)}
+    setter_names = {name for name, context in pod.security_contexts() if context.get(field) is not None}
     return (
         []
         if "" in setter_names
@@ -287,7 +309,7 @@ def _containers_without(pod: Pod, field: str) -> list[str]:
 
 def _run_as_non_root(pod: Pod) -> PodViolation | None:
     reason = "runAsNonRoot != true"
-    bad = [name for name, value in pod.security_context_values("runAsNonRoot") if value is False]
+    bad = [name for name, context in pod.security_contexts() if context.get("runAsNonRoot") is False]
     if _has_user_namespace(pod):
         return None
     if bad:
@@ -298,7 +320,7 @@ def _run_as_non_root(pod: Pod) -> PodViolation | None:
 
 
 def _run_as_user(pod: Pod) -> PodViolation | None:
-    names = [name for name, value in pod.security_context_values("runAsUser") if value == 0]
+    names = [name for name, context in pod.security_contexts() if context.get("runAsUser") == 0]
     return (
         PodViolation("runAsUser=0", f"{_format_subjects(names)} must not set runAsUser=0")
         if names and not _has_user_namespace(pod)

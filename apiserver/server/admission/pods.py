@@ -17,14 +17,24 @@ from functools import lru_cache, partial
 
 from apiserver.config import TOLERATION_SECONDS
 from apiserver.errors import StatusError
-from apiserver.objects.meta import NAME_ALPHABET, Object, check_path_segment, parse_quantity
+from apiserver.objects import api
+from apiserver.objects.meta import NAME_ALPHABET, check_path_segment, parse_quantity
 from apiserver.objects.placement.nodes import topology_labels
 from apiserver.objects.placement.references import MIRROR, objects_of_pod
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import (
+    CREATE,
+    NODES,
+    PODS,
+    PRIORITY_CLASSES,
+    RUNTIME_CLASSES,
+    SERVICE_ACCOUNTS,
+    UPDATE,
+    Attributes,
+    Plugin,
+    PluginStep,
+    reject,
+)
 from kvcluster.support.timing import unpatched
-
-PODS = ("pods",)
-
 
 # ServiceAccount -------------------------------------------------------------------------------------------------------
 
@@ -46,7 +56,7 @@ def service_account(sleep: Callable[[float], Awaitable[None]] = unpatched.sleep)
     It waits up to a second for the default ServiceAccount, which a controller creates in each new namespace.
     """
 
-    async def mutate(attributes: Attributes) -> None:
+    async def mutate(attributes: Attributes[api.Pod]) -> None:
         pod = attributes.obj
         spec = pod["spec"]
         if MIRROR in (pod["metadata"].get("annotations") or {}):
@@ -59,12 +69,12 @@ def service_account(sleep: Callable[[float], Awaitable[None]] = unpatched.sleep)
         if _mounts_token(spec, account):
             _mount_token(spec, account["metadata"].get("uid", ""))
         if not spec.get("imagePullSecrets") and account.get("imagePullSecrets"):
-            spec["imagePullSecrets"] = [dict(secret) for secret in account["imagePullSecrets"]]
+            spec["imagePullSecrets"] = [secret.copy() for secret in account["imagePullSecrets"]]
 
-    return Plugin("ServiceAccount", (PluginStep(mutate, (CREATE,), PODS),))
+    return Plugin("ServiceAccount", (PluginStep(mutate, (CREATE,), (PODS,)),))
 
 
-def _check_mirror(attributes: Attributes, spec: Object) -> None:
+def _check_mirror(attributes: Attributes[api.Pod], spec: api.PodSpec) -> None:
     if spec.get("serviceAccountName"):
         raise reject(attributes, "a mirror pod may not reference service accounts")
     if any(plural == "secrets" for plural, _, _ in objects_of_pod(attributes.obj)):
@@ -74,27 +84,29 @@ def _check_mirror(attributes: Attributes, spec: Object) -> None:
             raise reject(attributes, "a mirror pod may not use ServiceAccountToken volume projections")
 
 
-async def _find_account(attributes: Attributes, name: str, sleep: Callable[[float], Awaitable[None]]) -> Object:
+async def _find_account(
+    attributes: Attributes, name: str, sleep: Callable[[float], Awaitable[None]]
+) -> api.ServiceAccount:
     """Returns a ServiceAccount, with retries for the default one. Raises Forbidden if it does not exist."""
     namespace = attributes.namespace
     for attempt in range(ACCOUNT_ATTEMPTS if name == DEFAULT_ACCOUNT else 1):
         if attempt:
             await sleep(ACCOUNT_RETRY_S)
-        account = await attributes.objects.find_cached("serviceaccounts", namespace, name)
+        account = await attributes.objects.find_cached(SERVICE_ACCOUNTS, namespace, name)
         if account is not None:
             return account
     message = f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
     raise reject(attributes, message)
 
 
-def _mounts_token(spec: Object, account: Object) -> bool:
+def _mounts_token(spec: api.PodSpec, account: api.ServiceAccount) -> bool:
     automount = spec.get("automountServiceAccountToken")
     if automount is None:
         automount = account.get("automountServiceAccountToken")
     return automount is not False
 
 
-def _mount_token(spec: Object, uid: str) -> None:
+def _mount_token(spec: api.PodSpec, uid: str) -> None:
     """Mounts a projected service account token. `uid` is the UID of the ServiceAccount.
 
     All pods of a ServiceAccount get the same volume name, so that equal specs stay equal. Equal specs are validated
@@ -125,8 +137,11 @@ def _suffix(uid: str) -> str:
     return "".join(chars)
 
 
-def _token_sources() -> Object:
-    namespace = {"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}
+def _token_sources() -> api.ProjectedVolumeSource:
+    namespace: api.DownwardAPIVolumeFile = {
+        "path": "namespace",
+        "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"},
+    }
     return {
         "sources": [
             {"serviceAccountToken": {"expirationSeconds": TOKEN_SECONDS, "path": "token"}},
@@ -139,28 +154,30 @@ def _token_sources() -> Object:
 
 # Priority -------------------------------------------------------------------------------------------------------------
 
-PRIORITY_CLASSES = "priorityclasses.scheduling.k8s.io"
 PREEMPT = "PreemptLowerPriority"
 
 
-async def _set_priority(attributes: Attributes) -> None:
+async def _set_priority(attributes: Attributes[api.Pod]) -> None:
     spec = attributes.obj["spec"]
     priority_class = await _find_priority_class(attributes, spec)
     priority, policy = priority_class.get("value", 0), priority_class.get("preemptionPolicy") or PREEMPT
-    for field, value, what in (
-        ("priority", priority, "integer value of priority"),
-        ("preemptionPolicy", policy, "string value of PreemptionPolicy"),
-    ):
-        if spec.get(field) not in (None, value):
-            message = (
-                f"the {what} ({spec[field]}) must not be provided in pod spec; "
-                f"priority admission controller computed {value} from the given PriorityClass name"
-            )
-            raise reject(attributes, message)
-        spec[field] = value
+    if spec.get("priority") not in (None, priority):
+        raise _reject_provided(attributes, "integer value of priority", spec["priority"], priority)
+    spec["priority"] = priority
+    if spec.get("preemptionPolicy") not in (None, policy):
+        raise _reject_provided(attributes, "string value of PreemptionPolicy", spec["preemptionPolicy"], policy)
+    spec["preemptionPolicy"] = policy
 
 
-async def _find_priority_class(attributes: Attributes, spec: Object) -> Object:
+def _reject_provided(attributes: Attributes, what: str, provided: int | str, computed: int | str) -> StatusError:
+    message = (
+        f"the {what} ({provided}) must not be provided in pod spec; "
+        f"priority admission controller computed {computed} from the given PriorityClass name"
+    )
+    return reject(attributes, message)
+
+
+async def _find_priority_class(attributes: Attributes, spec: api.PodSpec) -> api.PriorityClass:
     """Returns the pod's PriorityClass. If the pod names none, sets and returns the default class, or returns {}."""
     name = spec.get("priorityClassName")
     if name:
@@ -180,14 +197,15 @@ async def _find_priority_class(attributes: Attributes, spec: Object) -> Object:
     return lowest
 
 
-async def _keep_priority(attributes: Attributes) -> None:
+async def _keep_priority(attributes: Attributes[api.Pod]) -> None:
     spec, before = attributes.obj["spec"], (attributes.old or {}).get("spec") or {}
-    for field in ("priority", "preemptionPolicy"):
-        if spec.get(field) is None and before.get(field) is not None:
-            spec = attributes.obj["spec"] = {**spec, field: before[field]}
+    if spec.get("priority") is None and before.get("priority") is not None:
+        spec = attributes.obj["spec"] = {**spec, "priority": before["priority"]}
+    if spec.get("preemptionPolicy") is None and before.get("preemptionPolicy") is not None:
+        attributes.obj["spec"] = {**spec, "preemptionPolicy": before["preemptionPolicy"]}
 
 
-async def _check_priority_class(attributes: Attributes) -> None:
+async def _check_priority_class(attributes: Attributes[api.PriorityClass]) -> None:
     if not attributes.obj.get("globalDefault"):
         return
     for other in await attributes.objects.list_cached(PRIORITY_CLASSES):
@@ -198,7 +216,7 @@ async def _check_priority_class(attributes: Attributes) -> None:
 
 PRIORITY = Plugin(
     "Priority",
-    mutate=(PluginStep(_set_priority, (CREATE,), PODS), PluginStep(_keep_priority, (UPDATE,), PODS)),
+    mutate=(PluginStep(_set_priority, (CREATE,), (PODS,)), PluginStep(_keep_priority, (UPDATE,), (PODS,))),
     validate=(PluginStep(_check_priority_class, (CREATE, UPDATE), (PRIORITY_CLASSES,)),),
 )
 
@@ -208,7 +226,7 @@ PRIORITY = Plugin(
 NODE_FAILURE_TAINTS = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
 
 
-async def _add_default_tolerations(seconds: Mapping[str, int], attributes: Attributes) -> None:
+async def _add_default_tolerations(seconds: Mapping[str, int], attributes: Attributes[api.Pod]) -> None:
     spec = attributes.obj["spec"]
     tolerations = spec.get("tolerations") or []
     tolerated = [
@@ -218,7 +236,7 @@ async def _add_default_tolerations(seconds: Mapping[str, int], attributes: Attri
         return
     missing = [key for key in NODE_FAILURE_TAINTS if key not in tolerated]
     if missing:
-        added = [
+        added: list[api.Toleration] = [
             {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds[key]}
             for key in missing
         ]
@@ -228,26 +246,27 @@ async def _add_default_tolerations(seconds: Mapping[str, int], attributes: Attri
 def default_tolerations(not_ready_s: int = TOLERATION_SECONDS, unreachable_s: int = TOLERATION_SECONDS) -> Plugin:
     """Builds the DefaultTolerationSeconds plugin. The arguments are the tolerationSeconds for each taint."""
     seconds = dict(zip(NODE_FAILURE_TAINTS, (not_ready_s, unreachable_s), strict=True))
-    step = PluginStep(partial(_add_default_tolerations, seconds), (CREATE, UPDATE), PODS)
+    step = PluginStep(partial(_add_default_tolerations, seconds), (CREATE, UPDATE), (PODS,))
     return Plugin("DefaultTolerationSeconds", (step,))
 
 
 # RuntimeClass ---------------------------------------------------------------------------------------------------------
 
-RUNTIME_CLASSES = "runtimeclasses.node.k8s.io"
 _OTHER_OVERHEAD = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead"
 
 
-async def _find_runtime_class(attributes: Attributes) -> Object:
+async def _find_runtime_class(attributes: Attributes[api.Pod]) -> api.RuntimeClass:
     """Returns the RuntimeClass of the pod, or {} if it names none."""
     name = attributes.obj["spec"].get("runtimeClassName")
-    known = await attributes.objects.find_cached(RUNTIME_CLASSES, "", name) if name else {}
+    if not name:
+        return {}
+    known = await attributes.objects.find_cached(RUNTIME_CLASSES, "", name)
     if known is None:
         raise reject(attributes, f'pod rejected: RuntimeClass "{name}" not found')
     return known
 
 
-async def _apply_runtime_class(attributes: Attributes) -> None:
+async def _apply_runtime_class(attributes: Attributes[api.Pod]) -> None:
     spec = attributes.obj["spec"]
     if spec.get("runtimeClassName") is None:
         return
@@ -267,7 +286,7 @@ async def _apply_runtime_class(attributes: Attributes) -> None:
         _merge_scheduling(attributes, spec, runtime_class["scheduling"])
 
 
-async def _check_overhead(attributes: Attributes) -> None:
+async def _check_overhead(attributes: Attributes[api.Pod]) -> None:
     """Rejects an overhead that is not that of the pod's RuntimeClass."""
     spec = attributes.obj["spec"]
     if not spec.get("overhead") and not spec.get("runtimeClassName"):
@@ -279,11 +298,11 @@ async def _check_overhead(attributes: Attributes) -> None:
         raise reject(attributes, "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead")
 
 
-def _is_same_resource_list(one: Object, other: Object) -> bool:
+def _is_same_resource_list(one: Mapping[str, str], other: Mapping[str, str]) -> bool:
     return one.keys() == other.keys() and all(parse_quantity(one[key]) == parse_quantity(other[key]) for key in one)
 
 
-def _merge_scheduling(attributes: Attributes, spec: Object, scheduling: Object) -> None:
+def _merge_scheduling(attributes: Attributes, spec: api.PodSpec, scheduling: api.Scheduling) -> None:
     """Adds the node selector and tolerations of the runtime class to those of the pod."""
     selector = dict(spec.get("nodeSelector") or {})
     for key, value in (scheduling.get("nodeSelector") or {}).items():
@@ -297,7 +316,7 @@ def _merge_scheduling(attributes: Attributes, spec: Object, scheduling: Object) 
         spec["nodeSelector"] = selector
     tolerations = list(spec.get("tolerations") or [])
     tolerations += [
-        dict(toleration) for toleration in scheduling.get("tolerations") or () if toleration not in tolerations
+        toleration.copy() for toleration in scheduling.get("tolerations") or () if toleration not in tolerations
     ]
     if tolerations:
         spec["tolerations"] = tolerations
@@ -305,19 +324,26 @@ def _merge_scheduling(attributes: Attributes, spec: Object, scheduling: Object) 
 
 RUNTIME_CLASS = Plugin(
     "RuntimeClass",
-    mutate=(PluginStep(_apply_runtime_class, (CREATE,), PODS),),
-    validate=(PluginStep(_check_overhead, (CREATE,), PODS),),
+    mutate=(PluginStep(_apply_runtime_class, (CREATE,), (PODS,)),),
+    validate=(PluginStep(_check_overhead, (CREATE,), (PODS,)),),
 )
 
 
 # PodTopologyLabels ----------------------------------------------------------------------------------------------------
 
 
-async def _copy_topology(attributes: Attributes) -> None:
+async def _label_pod(attributes: Attributes[api.Pod]) -> None:
+    if node_name := attributes.obj["spec"].get("nodeName"):
+        _copy_topology(await attributes.objects.find_cached(NODES, "", node_name), attributes.obj)
+
+
+async def _label_binding(attributes: Attributes[api.Binding]) -> None:
+    if node_name := (attributes.obj.get("target") or {}).get("name"):
+        _copy_topology(await attributes.objects.find_cached(NODES, "", node_name), attributes.obj)
+
+
+def _copy_topology(node: api.Node | None, obj: api.Pod | api.Binding) -> None:
     """Copies the topology labels of the node to a pod or a Binding."""
-    obj = attributes.obj
-    node_name = obj["spec"].get("nodeName") if "spec" in obj else (obj.get("target") or {}).get("name")
-    node = await attributes.objects.find_cached("nodes", "", node_name) if node_name else None
     labels = topology_labels(((node or {}).get("metadata") or {}).get("labels") or {})
     if labels:
         obj["metadata"]["labels"] = {**(obj["metadata"].get("labels") or {}), **labels}
@@ -325,5 +351,8 @@ async def _copy_topology(attributes: Attributes) -> None:
 
 POD_TOPOLOGY = Plugin(
     "PodTopologyLabels",
-    (PluginStep(_copy_topology, (CREATE,), (*PODS, "pods/binding", "bindings"), gate="PodTopologyLabelsAdmission"),),
+    mutate=(
+        PluginStep(_label_pod, (CREATE,), (PODS,), gate="PodTopologyLabelsAdmission"),
+        PluginStep(_label_binding, (CREATE,), ("pods/binding", "bindings"), gate="PodTopologyLabelsAdmission"),
+    ),
 )

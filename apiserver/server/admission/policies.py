@@ -12,8 +12,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property, partial
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
+from apiserver.objects import api
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, label_selector_of, split_api_version
 from apiserver.server.admission.chain import Attributes
@@ -26,7 +27,15 @@ VersionsOf = Callable[[Resource], Sequence[Resource]]
 Decisions = dict[object, Decision]
 """The results of the checks that the expressions about one request have made."""
 
-_EVERYTHING = {"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"]}
+
+Spec = TypeVar("Spec", api.MutatingAdmissionPolicySpec, api.ValidatingAdmissionPolicySpec)
+
+_EVERYTHING: api.NamedRuleWithOperations = {
+    "operations": ["*"],
+    "apiGroups": ["*"],
+    "apiVersions": ["*"],
+    "resources": ["*/*"],
+}
 
 
 class ConfigurationError(Exception):
@@ -34,12 +43,14 @@ class ConfigurationError(Exception):
 
 
 class Binding:
-    def __init__(self, source: Object) -> None:
+    """A binding of either kind. That of a mutating policy has the same fields, except validationActions."""
+
+    def __init__(self, source: api.ValidatingAdmissionPolicyBinding) -> None:
         spec = source["spec"]
         self.name: str = source["metadata"]["name"]
         self.policy_name: str = spec.get("policyName") or ""
         self.actions: list[str] = spec.get("validationActions") or []
-        self.reference: Object | None = spec.get("paramRef")
+        self.reference: api.ParamRef | None = spec.get("paramRef")
         match = spec.get("matchResources")
         self.matcher = (
             None
@@ -48,15 +59,15 @@ class Binding:
         )
 
 
-class AdmissionPolicy:
+class AdmissionPolicy(Generic[Spec]):
     """A policy and its bindings. Each expression is compiled when it is first needed."""
 
-    def __init__(self, source: Object, bindings: Iterable[Binding]) -> None:
-        self.spec: Object = source["spec"]
-        self.name: str = source["metadata"]["name"]
-        self.matcher = AdmissionMatcher(self.spec.get("matchConstraints") or {})
+    def __init__(self, name: str, spec: Spec, bindings: Iterable[Binding]) -> None:
+        self.spec: Spec = spec
+        self.name = name
+        self.matcher: AdmissionMatcher = AdmissionMatcher(self.spec.get("matchConstraints") or {})
         self.ignores_failures = self.spec.get("failurePolicy") == "Ignore"
-        self.parameter_kind: Object | None = self.spec.get("paramKind")
+        self.parameter_kind: api.ParamKind | None = self.spec.get("paramKind")
         self.conditions = Conditions(self.spec.get("matchConditions"), has_params=self.parameter_kind is not None)
         self._compiled: dict[str, Any] = {}
         self.bindings = tuple(binding for binding in bindings if binding.policy_name == self.name)
@@ -75,7 +86,7 @@ class AdmissionPolicy:
         return compiled
 
 
-class PolicyInvocation(NamedTuple):
+class PolicyInvocation(NamedTuple, Generic[Spec]):
     """One evaluation of a policy for a request.
 
     Attributes:
@@ -86,14 +97,14 @@ class PolicyInvocation(NamedTuple):
         error: The reason why the evaluation is impossible, or "".
     """
 
-    policy: AdmissionPolicy
+    policy: AdmissionPolicy[Spec]
     version: Resource
     binding: Binding | None
     params: Object | None = None
     error: str = ""
 
 
-class Policies:
+class Policies(Generic[Spec]):
     """The policies of one kind, in the order of their names."""
 
     def __init__(self, versions_of: VersionsOf, decide: Decide) -> None:
@@ -102,28 +113,30 @@ class Policies:
         self._decide = decide
         self._sources: list[Object] = []
         self._bindings: list[Binding] = []
-        self._policies: tuple[AdmissionPolicy, ...] = ()
+        self._policies: tuple[AdmissionPolicy[Spec], ...] = ()
 
     def configure(self, policies: Iterable[Object]) -> None:
         """Replaces all policies. Call `Chain.clear` afterward."""
         self._sources = sorted(policies, key=lambda policy: str(policy["metadata"]["name"]))
         self._combine()
 
-    def configure_bindings(self, bindings: Iterable[Object]) -> None:
+    def configure_bindings(self, bindings: Iterable[api.ValidatingAdmissionPolicyBinding]) -> None:
         """Replaces all bindings. Call `Chain.clear` afterward."""
         self._bindings = sorted(map(Binding, bindings), key=lambda binding: binding.name)
         self._combine()
 
     def _combine(self) -> None:
-        policies = (AdmissionPolicy(source, self._bindings) for source in self._sources)
+        policies = (
+            AdmissionPolicy(source["metadata"]["name"], source["spec"], self._bindings) for source in self._sources
+        )
         self._policies = tuple(policy for policy in policies if policy.bindings)
 
     def may_apply(self, operation: str, resource: Resource, subresource: str) -> bool:
         versions = self._versions_of(resource)
         return any(policy.matcher.may_match(operation, versions, subresource) for policy in self._policies)
 
-    async def find_invocations(self, attributes: Attributes) -> list[PolicyInvocation]:
-        invocations: list[PolicyInvocation] = []
+    async def find_invocations(self, attributes: Attributes) -> list[PolicyInvocation[Spec]]:
+        invocations: list[PolicyInvocation[Spec]] = []
         for policy in self._policies:
             version = await policy.matcher.find_version(attributes)
             if version is None:
@@ -258,7 +271,7 @@ async def _find_namespace(attributes: Attributes) -> Object | None:
     namespace = await attributes.find_namespace()
     if namespace is None:
         return None
-    metadata = {("UID" if key == "uid" else key): value for key, value in namespace["metadata"].items()}
+    metadata: Object = {("UID" if key == "uid" else key): value for key, value in namespace["metadata"].items()}
     for field in ("creationTimestamp", "deletionTimestamp"):
         if metadata.get(field):
             metadata[field] = parse_timestamp(metadata[field])

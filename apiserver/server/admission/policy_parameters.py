@@ -13,6 +13,7 @@ from __future__ import annotations
 from functools import partial
 
 from apiserver.errors import StatusError, invalid
+from apiserver.objects import api
 from apiserver.objects.meta import Object, forbidden, split_api_version
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep
 from apiserver.server.auth import AuthorizationRequest, Decide, User, is_superuser
@@ -33,7 +34,9 @@ def build_plugin(decide: Decide) -> Plugin:
     )
 
 
-async def _check_policy(decide: Decide, attributes: Attributes) -> None:
+async def _check_policy(
+    decide: Decide, attributes: Attributes[api.ValidatingAdmissionPolicy | api.MutatingAdmissionPolicy]
+) -> None:
     user, kind = attributes.options.user, _parameter_kind_of(attributes.obj)
     if kind is None or kind == _parameter_kind_of(attributes.old) or is_superuser(user):
         return
@@ -48,7 +51,9 @@ async def _check_policy(decide: Decide, attributes: Attributes) -> None:
         raise _reject(attributes, "spec.paramKind", message)
 
 
-async def _check_binding(decide: Decide, attributes: Attributes) -> None:
+async def _check_binding(
+    decide: Decide, attributes: Attributes[api.ValidatingAdmissionPolicyBinding | api.MutatingAdmissionPolicyBinding]
+) -> None:
     spec = attributes.obj["spec"]
     reference = spec.get("paramRef")
     if reference is None or is_superuser(attributes.options.user):
@@ -90,12 +95,14 @@ async def _find_policy(attributes: Attributes, name: str) -> Object | None:
     return next((policy for policy in policies if policy["metadata"]["name"] == name), None)
 
 
-def _parameter_kind_of(policy: Object | None) -> Object | None:
+def _parameter_kind_of(
+    policy: api.ValidatingAdmissionPolicy | api.MutatingAdmissionPolicy | Object | None,
+) -> api.ParamKind | None:
     return None if policy is None else policy["spec"].get("paramKind")
 
 
 def _build_request(
-    attributes: Attributes, verb: str, kind: Object | None, namespace: str, name: str
+    attributes: Attributes, verb: str, kind: api.ParamKind | None, namespace: str, name: str
 ) -> AuthorizationRequest:
     group = version = plural = "*"
     if kind is not None:

@@ -9,6 +9,7 @@ Upstream: apiserver/pkg/admission/plugin/resourcequota.
 
 from __future__ import annotations
 
+from apiserver.objects import api
 from apiserver.objects.meta import Object, format_quantity, parse_quantity, quantity_format
 from apiserver.objects.placement.quotas import (
     QUOTAS_IGNORE,
@@ -20,9 +21,17 @@ from apiserver.objects.placement.quotas import (
     missing_quantities,
     usage_of,
 )
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, RelatedUpdate, reject
+from apiserver.server.admission.chain import (
+    CREATE,
+    RESOURCE_QUOTAS,
+    UPDATE,
+    Attributes,
+    Plugin,
+    PluginStep,
+    RelatedUpdate,
+    reject,
+)
 
-QUOTAS = "resourcequotas"
 _CHARGED_ON_UPDATE = ("services", "persistentvolumeclaims", "persistentvolumeclaims/status", "pods/resize")
 """The resources whose usage can change in an update."""
 
@@ -31,35 +40,37 @@ async def _charge(attributes: Attributes) -> list[RelatedUpdate]:
     name = attributes.resource.full_name
     namespace = attributes.namespace
     objects = attributes.objects
-    if not namespace or name in QUOTAS_IGNORE or not await objects.list_cached(QUOTAS, namespace):
+    if not namespace or name in QUOTAS_IGNORE or not await objects.list_cached(RESOURCE_QUOTAS, namespace):
         return []
-    quotas = [quota for quota in await objects.list_newest(QUOTAS, namespace) if _applies_to(quota, name, attributes)]
+    quotas = [
+        quota for quota in await objects.list_newest(RESOURCE_QUOTAS, namespace) if _applies_to(quota, name, attributes)
+    ]
     usage, before = await _usages(name, attributes) if quotas else ({}, {})
     changed = []
     for quota in quotas:
         delta = _usage_increase(usage, before if _was_in_scope(quota, name, attributes) else {})
         new = _add_usage(attributes, quota, delta)
         if new is not quota:
-            changed.append(RelatedUpdate(QUOTAS, new))
+            changed.append(RelatedUpdate(RESOURCE_QUOTAS, dict(new)))
     return changed
 
 
-async def _charge_moved_pod(attributes: Attributes) -> list[RelatedUpdate]:
+async def _charge_moved_pod(attributes: Attributes[api.Pod]) -> list[RelatedUpdate]:
     """Charges a pod update that adds or removes activeDeadlineSeconds. No other update changes the quota scope."""
     had, has = ("activeDeadlineSeconds" in pod["spec"] for pod in (attributes.old or attributes.obj, attributes.obj))
     return await _charge(attributes) if has != had else []
 
 
-def _was_in_scope(quota: Object, name: str, attributes: Attributes) -> bool:
+def _was_in_scope(quota: api.ResourceQuota, name: str, attributes: Attributes) -> bool:
     return attributes.old is not None and is_in_scope(quota, name, attributes.old)
 
 
-def _hard_limits(quota: Object) -> Object:
+def _hard_limits(quota: api.ResourceQuota) -> dict[str, str]:
     """Returns the limits in the status. A quota has no effect until the controller has copied its limits there."""
     return (quota.get("status") or {}).get("hard") or {}
 
 
-def _applies_to(quota: Object, name: str, attributes: Attributes) -> bool:
+def _applies_to(quota: api.ResourceQuota, name: str, attributes: Attributes) -> bool:
     """Returns whether the quota limits the object.
 
     Raises Forbidden if the object omits a required quantity, or the quota's usage is unknown.
@@ -110,7 +121,7 @@ async def _devices(attributes: Attributes) -> DeviceObjects:
     return DeviceObjects(classes, pods, await known(RESOURCE_CLAIMS, namespace))
 
 
-def _add_usage(attributes: Attributes, quota: Object, delta: Object) -> Object:
+def _add_usage(attributes: Attributes, quota: api.ResourceQuota, delta: Object) -> api.ResourceQuota:
     """Returns the quota with the added usage, or the same object if nothing is added.
 
     Raises Forbidden if the quota is exceeded.
@@ -135,8 +146,8 @@ def _add_usage(attributes: Attributes, quota: Object, delta: Object) -> Object:
 RESOURCE_QUOTA = Plugin(
     "ResourceQuota",
     account=(
-        PluginStep(_charge, (CREATE,), only_if_exists=QUOTAS),
-        PluginStep(_charge, (UPDATE,), _CHARGED_ON_UPDATE, only_if_exists=QUOTAS),
-        PluginStep(_charge_moved_pod, (UPDATE,), ("pods",), only_if_exists=QUOTAS),
+        PluginStep(_charge, (CREATE,), only_if_exists=RESOURCE_QUOTAS),
+        PluginStep(_charge, (UPDATE,), _CHARGED_ON_UPDATE, only_if_exists=RESOURCE_QUOTAS),
+        PluginStep(_charge_moved_pod, (UPDATE,), ("pods",), only_if_exists=RESOURCE_QUOTAS),
     ),
 )

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from apiserver.errors import StatusError, bad_request, not_found
+from apiserver.objects import api
 from apiserver.objects.meta import go_quote
 from apiserver.server import auth  # loads the modules for RBAC on first use
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, changes_only_owners, reject
@@ -43,7 +44,8 @@ def build_plugin(
     rules_of: Callable[[User, str], ResolvedRules],
     find_rules: FindRules,
 ) -> Plugin:
-    async def check_role(attributes: Attributes) -> None:
+    async def check_role(attributes: Attributes[api.ClusterRole]) -> None:
+        """Also checks a Role, which has the fields of a ClusterRole except aggregationRule."""
         if is_superuser(attributes.options.user):
             return
         obj, old = attributes.obj, attributes.old or {}
@@ -61,7 +63,7 @@ def build_plugin(
         if message:
             raise reject(attributes, message)
 
-    async def check_binding(attributes: Attributes) -> None:
+    async def check_binding(attributes: Attributes[api.RoleBinding | api.ClusterRoleBinding]) -> None:
         if is_superuser(attributes.options.user) or changes_only_owners(attributes):
             return
         reference = attributes.obj.get("roleRef") or {}

@@ -8,34 +8,39 @@ Upstream: plugin/pkg/admission/storage.
 
 from __future__ import annotations
 
-from apiserver.objects.meta import find_field, parse_quantity
+from apiserver.objects import api
+from apiserver.objects.meta import parse_quantity
 from apiserver.objects.placement.volumes import storage_class_of
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import CREATE, STORAGE_CLASSES, UPDATE, Attributes, Plugin, PluginStep, reject
 
 FINALIZERS = {
     "persistentvolumes": "kubernetes.io/pv-protection",
     "persistentvolumeclaims": "kubernetes.io/pvc-protection",
     "volumeattributesclasses.storage.k8s.io": "kubernetes.io/vac-protection",
 }
-_SIZE = ("spec", "resources", "requests", "storage")
 
 
-async def _add_finalizer(attributes: Attributes) -> None:
+async def _add_finalizer(attributes: Attributes[api.PartialObjectMetadata]) -> None:
     finalizer = FINALIZERS[attributes.resource.full_name]
     finalizers = attributes.obj["metadata"].setdefault("finalizers", [])
     if finalizer not in finalizers:
         finalizers.append(finalizer)
 
 
-async def _check_resize(attributes: Attributes) -> None:
-    pvc, old = attributes.obj, attributes.old
-    size, before = find_field(pvc, _SIZE), find_field(old, _SIZE)
+def _requested_size(pvc: api.PersistentVolumeClaim) -> str | None:
+    resources = (pvc.get("spec") or {}).get("resources") or {}
+    return (resources.get("requests") or {}).get("storage")
+
+
+async def _check_resize(attributes: Attributes[api.PersistentVolumeClaim]) -> None:
+    pvc, old = attributes.obj, attributes.old or {}
+    size, before = _requested_size(pvc), _requested_size(old)
     if size is None or before is None or parse_quantity(size) <= parse_quantity(before):
         return
-    if find_field(old, "status.phase") != "Bound":
+    if (old.get("status") or {}).get("phase") != "Bound":
         raise reject(attributes, "Only bound persistent volume claims can be expanded")
     name = storage_class_of(pvc)
-    storage_class = await attributes.objects.find_cached("storageclasses.storage.k8s.io", "", name) if name else None
+    storage_class = await attributes.objects.find_cached(STORAGE_CLASSES, "", name) if name else None
     if storage_class is None or not storage_class.get("allowVolumeExpansion"):
         message = (
             "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support "

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import Attributes, reject
@@ -61,7 +62,7 @@ class PolicyResult(NamedTuple):
     audit_annotations: dict[str, str]
 
 
-class ValidatingPolicies(Policies):
+class ValidatingPolicies(Policies[api.ValidatingAdmissionPolicySpec]):
     async def validate(self, attributes: Attributes) -> None:
         """Evaluates all policies. Raises the first denial."""
         denials: list[tuple[str, str]] = []  # (message, reason)
@@ -104,7 +105,9 @@ class ValidatingPolicies(Policies):
             raise _denial(attributes, denials)
 
 
-async def _evaluate_invocation(invocation: PolicyInvocation, activation: Object) -> PolicyResult:
+async def _evaluate_invocation(
+    invocation: PolicyInvocation[api.ValidatingAdmissionPolicySpec], activation: Object
+) -> PolicyResult:
     """Evaluates one policy and binding. `activation` has the CEL variables that every expression can use."""
     policy = invocation.policy
     if invocation.error:
@@ -128,7 +131,9 @@ def _denial(attributes: Attributes, denials: list[tuple[str, str]]) -> StatusErr
     return error
 
 
-def evaluate_policy(policy: AdmissionPolicy, data: Object, budget: Any) -> PolicyResult:
+def evaluate_policy(
+    policy: AdmissionPolicy[api.ValidatingAdmissionPolicySpec], data: Object, budget: Any
+) -> PolicyResult:
     """Evaluates the validations and audit annotations of a policy. `data` has the CEL variables."""
     activation = with_variables(policy, data, budget)
     failures: list[ValidationFailure] = []
@@ -166,7 +171,7 @@ def _evaluate(policy: AdmissionPolicy, expression: str, data: Object, budget: An
         return None, f"expression '{expression}' resulted in error: {error}"
 
 
-def _message(policy: AdmissionPolicy, rule: Object, data: Object, budget: Any) -> str:
+def _message(policy: AdmissionPolicy, rule: api.Validation, data: Object, budget: Any) -> str:
     """Returns the value of the messageExpression, or "" if it is missing or not a valid message."""
     expression = rule.get("messageExpression") or ""
     result, _ = _evaluate(policy, expression, data, budget) if expression.strip() else ("", "")

@@ -19,8 +19,9 @@ from typing import Protocol
 from uuid import uuid4
 
 from apiserver.errors import StatusError, bad_request, forbidden, internal_error
+from apiserver.objects import api
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import DecodeError, Object, check_deadline, equal_json, remaining_s
+from apiserver.objects.meta import AnyObject, DecodeError, Object, check_deadline, equal_json, remaining_s
 from apiserver.server.admission.chain import Attributes, Reinvoke
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError
 from apiserver.server.admission.mutating import (
@@ -50,25 +51,42 @@ from kvcluster.support.concurrency.tasks import run_all
 class Call(Protocol):
     """Posts an AdmissionReview to the webhook with this clientConfig, and returns the response body. Raises CallError."""
 
-    async def __call__(self, client: Object, review: Object, timeout_s: float, *, may_fail: bool = False) -> object: ...
+    async def __call__(
+        self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False
+    ) -> object: ...
 
 
 class CallError(Exception):
     """A webhook could not be called. The message matches that of a Go client."""
 
 
-class Webhook:
-    """One webhook of a configuration. `key` identifies it among all webhooks."""
+def _match_resources(webhook: api.MutatingWebhook) -> api.MatchResources:
+    """Returns the rules and selectors of a webhook in the form that a policy has."""
+    return {
+        "resourceRules": [{**rule} for rule in webhook.get("rules") or ()],
+        "matchPolicy": webhook.get("matchPolicy", ""),
+        "namespaceSelector": webhook.get("namespaceSelector") or {},
+        "objectSelector": webhook.get("objectSelector") or {},
+    }
 
-    def __init__(self, configuration: Object, source: Object, decide: Decide) -> None:
+
+class Webhook:
+    """One webhook of a configuration. `key` identifies it among all webhooks.
+
+    A validating webhook has the fields of a mutating one, except reinvocationPolicy. So one type serves for both.
+    """
+
+    def __init__(
+        self, configuration: api.MutatingWebhookConfiguration, source: api.MutatingWebhook, decide: Decide
+    ) -> None:
         """Parses `source`, a defaulted item of `webhooks`. `decide` is the authorizer for matchConditions."""
         self.name: str = source["name"]
         self.key = (configuration["metadata"]["name"], self.name)
         self.is_reinvocable = source.get("reinvocationPolicy") == "IfNeeded"
-        self.matcher = AdmissionMatcher(source)
+        self.matcher = AdmissionMatcher(_match_resources(source))
         self._decide = decide
         self._conditions = Conditions(source["matchConditions"]) if source.get("matchConditions") else None
-        self._client: Object = source["clientConfig"]
+        self._client = source["clientConfig"]
         self._timeout_s = float(source.get("timeoutSeconds") or 10)
         self._may_fail = source.get("failurePolicy") == "Ignore"
         self._has_side_effects = source.get("sideEffects") not in ("None", "NoneOnDryRun")
@@ -140,7 +158,7 @@ class Webhooks:
         self._versions_of = versions_of
         self._webhooks: tuple[Webhook, ...] = ()
 
-    def configure(self, configurations: Iterable[Object]) -> None:
+    def configure(self, configurations: Iterable[api.MutatingWebhookConfiguration]) -> None:
         """Replaces all webhooks. Call `Chain.clear` afterward."""
         ordered = sorted(configurations, key=lambda configuration: str(configuration["metadata"]["name"]))
         self._webhooks = tuple(

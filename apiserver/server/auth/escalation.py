@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from apiserver.objects.meta import shown
+from apiserver.objects.meta import AnyObject, shown
 from apiserver.server.auth.authorization import AuthorizationRequest, ResolvedRules
 from apiserver.server.auth.rbac import Grants, PolicyRule, count_permissions
 from apiserver.server.auth.user import ANONYMOUS_USER, User
@@ -29,7 +29,7 @@ _FIELDS = (
 )
 
 
-def split_rule(rule: PolicyRule) -> list[PolicyRule]:
+def split_rule(rule: AnyObject) -> list[PolicyRule]:
     """Splits a rule into individual permissions."""
     single: list[PolicyRule] = []
     names = rule.get("resourceNames") or []
@@ -61,7 +61,7 @@ def _request(permission: PolicyRule) -> AuthorizationRequest:
     return AuthorizationRequest(ANONYMOUS_USER, verb, group, resource, name=name, subresource=subresource)
 
 
-def find_missing(held: Iterable[PolicyRule], wanted: Iterable[PolicyRule]) -> list[PolicyRule]:
+def find_missing(held: Iterable[PolicyRule], wanted: Iterable[AnyObject]) -> list[PolicyRule]:
     """Returns the individual permissions in `wanted` that are not in `held`."""
     grants = Grants(list(held))
     return [single for rule in wanted for single in split_rule(rule) if not grants.allows(_request(single))]
@@ -93,7 +93,7 @@ def _format_rule(rule: PolicyRule) -> str:
     return "{" + ", ".join(f"{label}:{_format_list(rule[field])}" for label, field in _FIELDS if rule.get(field)) + "}"
 
 
-def escalation_message(user: User, held: ResolvedRules, wanted: Iterable[PolicyRule]) -> str:
+def escalation_message(user: User, held: ResolvedRules, wanted: Iterable[AnyObject]) -> str:
     """Returns the reason why the user may not grant these rules, or "" if they may."""
     wanted = list(wanted)
     if sum(map(count_permissions, wanted)) > MAX_CHECKED:

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from apiserver.errors import aggregate
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import AnyObject, Object
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision, ResolvedRules, is_superuser
 from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User
 from kvcluster.support.caches import make_room
@@ -46,7 +46,7 @@ A rule is the product of its lists, so a larger one is kept as it is, and search
 NO_NAMES: frozenset[str] = frozenset()
 
 
-def count_permissions(rule: PolicyRule) -> int:
+def count_permissions(rule: AnyObject) -> int:
     """Returns the number of combinations of a verb with a resource, name or path that a rule allows."""
     verbs, groups, resources, names, urls = (
         len(rule.get(field) or ()) for field in ("verbs", "apiGroups", "resources", "resourceNames", "nonResourceURLs")

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import AnyObject, Object
 from apiserver.server import admission  # loads the modules of policies and webhooks on first use
 from apiserver.server.admission import CONNECT, CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep
 from apiserver.server.auth import Decide
@@ -76,7 +76,7 @@ class StoredWebhooks:
             validating.build_plugin("ValidatingAdmissionWebhook", (*_WRITES, CONNECT), sees_reviews=True),
         )
 
-    async def call(self, client: Object, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
+    async def call(self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
         """Posts a review to a webhook, and returns the decoded response. Raises CallError."""
         if self._calls is None:
             from apiserver.server.configuration.webhook_calls import WebhookClient  # noqa: PLC0415 - aiohttp is slow to load

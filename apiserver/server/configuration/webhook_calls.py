@@ -21,7 +21,7 @@ import aiohttp
 from yarl import URL
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import DEADLINE, Object, encode, go_quote, parse_json
+from apiserver.objects.meta import DEADLINE, AnyObject, Object, encode, go_quote, parse_json
 from apiserver.objects.meta.codec import decode_yaml
 from apiserver.objects.meta.offloading import offload, yaml_weight
 from apiserver.server.admission.webhooks import CallError
@@ -103,7 +103,7 @@ class WebhookClient:
         self._callees = Callees(serves_requests=True)
         self._idle: list[tuple[tuple[object, ...], aiohttp.ClientSession]] = []  # each with one connection
 
-    async def __call__(self, client: Object, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
+    async def __call__(self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
         """Posts a review, and returns the decoded response body. `client` is a `clientConfig`. Raises CallError.
 
         The call ends early if the deadline of the request is cancelled. With `may_fail`, as for failurePolicy Ignore, a

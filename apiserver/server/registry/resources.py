@@ -9,13 +9,14 @@ Upstream: apiserver/pkg/registry/generic/registry/storage_factory.go.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, overload
 
 from apiserver.errors import no_such_resource, not_found, service_unavailable
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, split_api_version
+from apiserver.server.admission.chain import FullName, Kind
 from apiserver.server.registry.conversion import Call, RecentEvents, convert_by_webhook
 from apiserver.server.registry.keys import check_key
 from apiserver.server.registry.stored_protobuf import convert_stored
@@ -45,6 +46,7 @@ from kvcluster.support.timing.clock import Clock
 
 Objects = list[Object]  # because in ServedResources, `list` is a method
 StoredObjects = list[Stored]
+ListOf = list[Kind]
 
 _TOUCHED = b"/registry/touched"
 """The key that `bump_revision` writes and deletes. It belongs to no object."""
@@ -336,7 +338,11 @@ class ServedResources:
             resource.versions[obj["apiVersion"]].prune(obj)
         return resource.to_hub(obj)
 
-    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Object | None:
+    @overload
+    async def find_cached(self, resource_name: FullName[Kind], namespace: str, name: str) -> Kind | None: ...
+    @overload
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Any | None: ...
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Any:
         """Returns an object, possibly without managedFields, or None. `resource_name` is a `Resource.full_name`."""
         resource = self._by_name.get(resource_name)
         if resource is None:
@@ -349,7 +355,11 @@ class ServedResources:
             stored = await (await self.cache(resource)).read(namespace, name)
         return None if stored is None else stored.content
 
-    async def list_cached(self, resource_name: str, namespace: str = "") -> Objects:
+    @overload
+    async def list_cached(self, resource_name: FullName[Kind], namespace: str = "") -> ListOf[Kind]: ...
+    @overload
+    async def list_cached(self, resource_name: str, namespace: str = "") -> ListOf[Any]: ...
+    async def list_cached(self, resource_name: str, namespace: str = "") -> Any:
         """Returns the objects of a resource or of one namespace from the watch cache, which may be slightly stale."""
         resource = self._by_name.get(resource_name)
         return [] if resource is None else (await self.cache(resource)).objects(namespace)
@@ -390,7 +400,11 @@ class ServedResources:
             return {**deep_copy(obj), "apiVersion": new.api_version}
         return (await self._convert(new.conversion, [obj], new.api_version))[0]
 
-    async def list_newest(self, resource_name: str, namespace: str) -> Objects:
+    @overload
+    async def list_newest(self, resource_name: FullName[Kind], namespace: str) -> ListOf[Kind]: ...
+    @overload
+    async def list_newest(self, resource_name: str, namespace: str) -> ListOf[Any]: ...
+    async def list_newest(self, resource_name: str, namespace: str) -> Any:
         """Returns the objects of a namespace, with a consistent read."""
         return [one.obj for one in (await self.list(self._by_name[resource_name], namespace)).items]
 

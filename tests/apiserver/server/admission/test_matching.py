@@ -79,7 +79,7 @@ def rule(resources: str = "pods", operations: str = "*", versions: str = "*", gr
     ],
 )
 async def test_rules(match_rule: Object, attributes: Attributes, is_match: bool):
-    assert (await AdmissionMatcher({"rules": [match_rule]}).find_version(attributes) is not None) is is_match
+    assert (await AdmissionMatcher({"resourceRules": [match_rule]}).find_version(attributes) is not None) is is_match
 
 
 async def test_excluded_resources_do_not_match():
@@ -90,10 +90,10 @@ async def test_excluded_resources_do_not_match():
 
 async def test_rules_match_other_versions_unless_the_match_policy_is_exact():
     scalers = request("autoscaling/v1 horizontalpodautoscalers")
-    match = {"rules": [rule("horizontalpodautoscalers", versions="v2")]}
+    match = {"resourceRules": [rule("horizontalpodautoscalers", versions="v2")]}
     assert await AdmissionMatcher(match).find_version(scalers) is find("autoscaling/v2 horizontalpodautoscalers")
     assert await AdmissionMatcher({**match, "matchPolicy": "Exact"}).find_version(scalers) is None
-    events = {"rules": [rule("events", groups="events.k8s.io")]}
+    events = {"resourceRules": [rule("events", groups="events.k8s.io")]}
     assert await AdmissionMatcher(events).find_version(request("v1 events")) is find("events.k8s.io/v1 events")
 
 
@@ -109,18 +109,18 @@ async def test_rules_match_other_versions_unless_the_match_policy_is_exact():
     ],
 )
 async def test_namespace_selector(attributes: Attributes, is_match: bool):
-    match = {"rules": [rule("*")], "namespaceSelector": {"matchLabels": {"tier": "prod"}}}
+    match = {"resourceRules": [rule("*")], "namespaceSelector": {"matchLabels": {"tier": "prod"}}}
     assert (await AdmissionMatcher(match).find_version(attributes) is not None) is is_match
 
 
 async def test_a_missing_namespace_is_an_error():
-    match = {"rules": [rule()], "namespaceSelector": {"matchLabels": {"tier": "prod"}}}
+    match = {"resourceRules": [rule()], "namespaceSelector": {"matchLabels": {"tier": "prod"}}}
     with pytest.raises(StatusError, match='namespaces "nowhere" not found'):
         await AdmissionMatcher(match).find_version(request(namespace="nowhere"))
 
 
 async def test_object_selector_matches_the_new_or_the_old_object():
-    matcher = AdmissionMatcher({"rules": [rule()], "objectSelector": {"matchLabels": {"app": "web"}}})
+    matcher = AdmissionMatcher({"resourceRules": [rule()], "objectSelector": {"matchLabels": {"app": "web"}}})
     web, other = {"metadata": {"labels": {"app": "web"}}}, {"metadata": {}}
     assert await matcher.find_version(request(operation=UPDATE, obj=other, old=web)) is not None
     assert await matcher.find_version(request(operation=UPDATE, obj=web, old=other)) is not None
@@ -128,7 +128,7 @@ async def test_object_selector_matches_the_new_or_the_old_object():
 
 
 def test_rules_never_match_the_configuration_of_admission():
-    matcher = AdmissionMatcher({"rules": [rule("*/*")]})
+    matcher = AdmissionMatcher({"resourceRules": [rule("*/*")]})
     assert matcher.may_match(CREATE, [find("v1 pods")], "status")
     assert not matcher.may_match(CREATE, [find("admissionregistration.k8s.io/v1 validatingwebhookconfigurations")], "")
 

@@ -128,7 +128,7 @@ _NUMBER_SHAPES = bytes.maketrans(b"123456789]}", b"000000000,,")
 """Maps every digit to 0, and `]` and `}` to commas. A regular expression would take ten times as long."""
 
 
-def shorten_floats(obj: dict[str, Any]) -> None:
+def shorten_floats(obj: Mapping[str, Any]) -> None:
     """Applies `go_float` to all floats in an object, in place, as for objects without a Go type: 1e+06 becomes 1000000."""
     _shorten_floats(obj, orjson.dumps(obj))
 

@@ -83,6 +83,7 @@ def is_condition_true(obj: api.PartialObjectMetadata | Object, type: str) -> boo
 
 def set_condition(
     status: Object
+    | api.CustomResourceDefinitionStatus
     | api.DeploymentStatus
     | api.HorizontalPodAutoscalerStatus
     | api.JobStatus

@@ -5,12 +5,14 @@ Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregis
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import check_all, check_each, choice, label_name, too_many, unique
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.meta import (
-    Object,
     check_path_segment,
     compile_failure,
     duplicate,
@@ -24,31 +26,32 @@ MATCH_POLICIES = enum("v1.MatchPolicyType")
 _OPERATIONS = enum("v1.OperationType")
 
 
-def default_match_fields(obj: Object, *rule_fields: str) -> None:
+def default_match_fields(
+    obj: api.MatchResources | api.ValidatingWebhook, rules: Iterable[api.RuleWithOperations]
+) -> None:
     obj.setdefault("matchPolicy", "Equivalent")
     obj.setdefault("namespaceSelector", {})
     obj.setdefault("objectSelector", {})
-    for field in rule_fields:
-        for rule in obj.get(field) or ():
-            rule.setdefault("scope", "*")
+    for rule in rules:
+        rule.setdefault("scope", "*")
 
 
-def default_constraints(spec: Object, field: str) -> None:
+def default_constraints(match: api.MatchResources | None) -> None:
     """Sets the defaults of a policy's matchConstraints or of its binding's matchResources."""
-    if spec.get(field) is not None:
-        default_match_fields(spec[field], "resourceRules", "excludeResourceRules")
+    if match is not None:
+        default_match_fields(match, [*(match.get("resourceRules") or ()), *(match.get("excludeResourceRules") or ())])
 
 
-def validate_constraints(match: Object, path: str) -> list[Cause]:
+def validate_constraints(match: api.MatchResources, path: str) -> list[Cause]:
     """Validates the matchConstraints of a policy or the matchResources of its binding."""
     causes = choice(match.get("matchPolicy"), f"{path}.matchPolicy", MATCH_POLICIES, nullable=True)
     causes += validate_selectors(match, path)
-    for field in ("resourceRules", "excludeResourceRules"):
-        causes += check_each(match.get(field), f"{path}.{field}", _validate_named_rule)
+    causes += check_each(match.get("resourceRules"), f"{path}.resourceRules", _validate_named_rule)
+    causes += check_each(match.get("excludeResourceRules"), f"{path}.excludeResourceRules", _validate_named_rule)
     return causes
 
 
-def _validate_named_rule(rule: Object, path: str) -> list[Cause]:
+def _validate_named_rule(rule: api.NamedRuleWithOperations, path: str) -> list[Cause]:
     """Validates a rule that may have resourceNames."""
     causes: list[Cause] = []
     names: set[str] = set()
@@ -58,12 +61,12 @@ def _validate_named_rule(rule: Object, path: str) -> list[Cause]:
     return causes + validate_rule(rule, path)
 
 
-def validate_selectors(match: Object, path: str) -> list[Cause]:
-    fields = ("namespaceSelector", "objectSelector")
-    return [cause for field in fields for cause in label_selector(match.get(field), f"{path}.{field}")]
+def validate_selectors(match: api.MatchResources | api.ValidatingWebhook, path: str) -> list[Cause]:
+    causes = label_selector(match.get("namespaceSelector"), f"{path}.namespaceSelector")
+    return causes + label_selector(match.get("objectSelector"), f"{path}.objectSelector")
 
 
-def validate_rule(rule: Object, path: str) -> list[Cause]:
+def validate_rule(rule: api.RuleWithOperations, path: str) -> list[Cause]:
     operations = rule.get("operations") or []
     causes = [] if operations else [missing(f"{path}.operations")]
     if len(operations) > 1 and "*" in operations:
@@ -72,8 +75,10 @@ def validate_rule(rule: Object, path: str) -> list[Cause]:
     for index, operation in enumerate(operations):
         if operation not in _OPERATIONS:
             causes.append(not_supported(f"{path}.operations[{index}]", operation, _OPERATIONS))
-    for field, what in (("apiGroups", "groups"), ("apiVersions", "versions")):
-        values = rule.get(field) or []
+    for field, values, what in (
+        ("apiGroups", rule.get("apiGroups") or [], "groups"),
+        ("apiVersions", rule.get("apiVersions") or [], "versions"),
+    ):
         if not values:
             causes.append(missing(f"{path}.{field}"))
         if len(values) > 1 and "*" in values:
@@ -108,7 +113,7 @@ def _validate_resources(resources: list[str], path: str) -> Causes:
         yield invalid(path, resources, "if '*' is present, must not specify other resources without subresources")
 
 
-def validate_conditions(conditions: list[Object], path: str, *, has_params: bool = False) -> list[Cause]:
+def validate_conditions(conditions: list[api.MatchCondition], path: str, *, has_params: bool = False) -> list[Cause]:
     """Validates matchConditions. They can use `params` if `has_params` is true."""
     if len(conditions) > 64:
         return [too_many(path, len(conditions), 64)]

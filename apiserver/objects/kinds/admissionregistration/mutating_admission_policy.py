@@ -5,7 +5,10 @@ Upstream: pkg/apis/admissionregistration/validation.
 
 from __future__ import annotations
 
+from typing import Literal
+
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.matching import is_blank
 from apiserver.objects.kinds.admissionregistration.validating_admission_policy import (
     default_policy,
@@ -15,13 +18,16 @@ from apiserver.objects.kinds.admissionregistration.validating_admission_policy i
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import invalid, missing
 
-PATCHES = {"ApplyConfiguration": ("applyConfiguration", "Object"), "JSONPatch": ("jsonPatch", "list(JSONPatch)")}
+PATCHES: dict[str, tuple[Literal["applyConfiguration", "jsonPatch"], str]] = {
+    "ApplyConfiguration": ("applyConfiguration", "Object"),
+    "JSONPatch": ("jsonPatch", "list(JSONPatch)"),
+}
 """For each patchType, the field that holds the expression and the expression's result type."""
 
 
-def _validate(policy: Object) -> list[Cause]:
+def _validate(policy: api.MutatingAdmissionPolicy) -> list[Cause]:
     from apiserver.objects.kinds.admissionregistration.policy_expressions import PolicyExpressions  # noqa: PLC0415 - CEL is slow to load
 
     spec = policy.get("spec") or {}
@@ -50,6 +56,7 @@ def _validate(policy: Object) -> list[Cause]:
 
 RESOURCE = declare(
     "admissionregistration.k8s.io/v1 mutatingadmissionpolicies",
+    api.MutatingAdmissionPolicy,
     table=policy_table(
         "Mutations", "mutations", "Mutation indicates the number of mutations rules defined in this configuration"
     ),

@@ -5,6 +5,7 @@ Upstream: pkg/apis/admissionregistration/validation.
 
 from __future__ import annotations
 
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.validating_admission_policy_binding import (
     TABLE,
     default_binding,
@@ -14,6 +15,7 @@ from apiserver.objects.kinds.declare import declare
 
 RESOURCE = declare(
     "admissionregistration.k8s.io/v1 mutatingadmissionpolicybindings",
+    api.MutatingAdmissionPolicyBinding,
     table=TABLE,
     tracks_generation=True,
     unconditional_update=False,

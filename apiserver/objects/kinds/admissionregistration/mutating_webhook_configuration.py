@@ -5,16 +5,16 @@ Upstream: pkg/apis/admissionregistration/validation.
 
 from __future__ import annotations
 
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.validating_webhook_configuration import (
     TABLE,
     default_webhooks,
     validate_webhooks,
 )
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.meta import Object
 
 
-def _default(configuration: Object) -> None:
+def _default(configuration: api.MutatingWebhookConfiguration) -> None:
     default_webhooks(configuration)
     for webhook in configuration.get("webhooks") or ():
         webhook.setdefault("reinvocationPolicy", "Never")
@@ -22,6 +22,7 @@ def _default(configuration: Object) -> None:
 
 RESOURCE = declare(
     "admissionregistration.k8s.io/v1 mutatingwebhookconfigurations",
+    api.MutatingWebhookConfiguration,
     table=TABLE,
     tracks_generation=True,
     unconditional_update=False,

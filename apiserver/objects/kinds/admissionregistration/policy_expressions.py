@@ -13,8 +13,9 @@ from functools import partial
 from typing import Any
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.expressions import compile_with_types, variable_types
-from apiserver.objects.meta import Object, compile_failure
+from apiserver.objects.meta import compile_failure
 from apiserver.objects.meta.cel import (
     DYN,
     LIST,
@@ -70,7 +71,7 @@ class PolicyExpressions:
         problems: The errors of the variables that do not compile.
     """
 
-    def __init__(self, spec: Object) -> None:
+    def __init__(self, spec: api.ValidatingAdmissionPolicySpec | api.MutatingAdmissionPolicySpec) -> None:
         self.variables: dict[str, Program] = {}
         self.problems: list[Cause] = []
         self._has_params = spec.get("paramKind") is not None

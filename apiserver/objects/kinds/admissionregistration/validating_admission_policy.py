@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.matching import (
     FAILURE_POLICIES,
     default_constraints,
@@ -19,8 +20,8 @@ from apiserver.objects.kinds.admissionregistration.matching import (
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, conditions, label_name, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, join_with_slashes, nested, table_of
-from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, join_with_slashes, table_of
+from apiserver.objects.meta import check_dns1035_label, check_dns1123_subdomain, invalid, missing
 
 _REASONS = ("Forbidden", "Invalid", "RequestEntityTooLarge")
 _MAX_ANNOTATIONS, _MAX_ANNOTATION_BYTES = 20, 5 * 1024
@@ -31,13 +32,13 @@ _RESERVED = (
 )  # fmt: skip
 
 
-def default_policy(policy: Object) -> None:
+def default_policy(policy: api.ValidatingAdmissionPolicy | api.MutatingAdmissionPolicy) -> None:
     spec = policy.setdefault("spec", {})
     spec.setdefault("failurePolicy", "Fail")
-    default_constraints(spec, "matchConstraints")
+    default_constraints(spec.get("matchConstraints"))
 
 
-def _validate(policy: Object) -> list[Cause]:
+def _validate(policy: api.ValidatingAdmissionPolicy) -> list[Cause]:
     spec = policy.get("spec") or {}
     validations, annotations = spec.get("validations") or [], spec.get("auditAnnotations") or []
     from apiserver.objects.kinds.admissionregistration.policy_expressions import PolicyExpressions  # noqa: PLC0415 - CEL is slow to load
@@ -64,7 +65,9 @@ def _validate(policy: Object) -> list[Cause]:
     return [*causes, *_validate_annotations(annotations, policy["metadata"].get("name", ""), expressions.check)]
 
 
-def _validate_annotations(annotations: list[Object], name: str, check: Callable[..., list[Cause]]) -> Causes:
+def _validate_annotations(
+    annotations: list[api.AuditAnnotation], name: str, check: Callable[..., list[Cause]]
+) -> Causes:
     """Validates the auditAnnotations of the policy with this name. `check` returns the errors of an expression."""
     if len(annotations) > _MAX_ANNOTATIONS:
         why = f"must not have more than {_MAX_ANNOTATIONS} auditAnnotations"
@@ -86,7 +89,7 @@ def _validate_annotations(annotations: list[Object], name: str, check: Callable[
         yield from unique(key, f"{where}.key", keys)
 
 
-def _validate_param_kind(param_kind: Object) -> Causes:
+def _validate_param_kind(param_kind: api.ParamKind) -> Causes:
     path, api_version, kind = "spec.paramKind.apiVersion", param_kind.get("apiVersion", ""), param_kind.get("kind", "")
     group, _, version = api_version.rpartition("/")
     if not api_version:
@@ -107,7 +110,7 @@ def _validate_param_kind(param_kind: Object) -> Causes:
         yield invalid("spec.paramKind.kind", kind, why)
 
 
-def validate_policy_spec(spec: Object) -> list[Cause]:
+def validate_policy_spec(spec: api.ValidatingAdmissionPolicySpec | api.MutatingAdmissionPolicySpec) -> list[Cause]:
     """Validates the fields that validating and mutating policies have in common."""
     kind, match = spec.get("paramKind"), spec.get("matchConstraints")
     causes = choice(spec.get("failurePolicy"), "spec.failurePolicy", FAILURE_POLICIES, nullable=True)
@@ -132,11 +135,11 @@ def validate_policy_spec(spec: Object) -> list[Cause]:
     return causes
 
 
-def _validate_status(policy: Object, old: Object) -> Causes:
+def _validate_status(policy: api.ValidatingAdmissionPolicy, old: api.ValidatingAdmissionPolicy) -> Causes:
     from apiserver.objects.meta.structural import PathError, compile_path  # noqa: PLC0415 - few servers need it
 
-    status = nested(policy, "status")
-    for index, warning in enumerate(nested(status, "typeChecking").get("expressionWarnings") or ()):
+    status = policy.get("status") or {}
+    for index, warning in enumerate((status.get("typeChecking") or {}).get("expressionWarnings") or ()):
         where, reference = f"status.typeChecking.expressionWarnings[{index}]", warning.get("fieldRef", "").strip()
         if not warning.get("warning"):
             yield missing(f"{where}.warning")
@@ -168,6 +171,7 @@ def policy_table(title: str, field: str, description: str) -> Table:
 
 RESOURCE = declare(
     "admissionregistration.k8s.io/v1 validatingadmissionpolicies",
+    api.ValidatingAdmissionPolicy,
     table=policy_table(
         "Validations", "validations",
         "Validations indicates the number of validation rules defined in this configuration",

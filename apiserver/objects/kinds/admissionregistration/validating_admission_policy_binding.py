@@ -6,13 +6,13 @@ Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregis
 from __future__ import annotations
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.matching import default_constraints, validate_constraints
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, optional, required_string, unique
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, nested, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, table_of
 from apiserver.objects.meta import (
-    Object,
     check_dns1123_subdomain,
     check_path_segment,
     forbidden,
@@ -26,11 +26,11 @@ _ACTIONS = ("Audit", "Deny", "Warn")
 _EXCLUSIVE = "name and selector are mutually exclusive"
 
 
-def default_binding(binding: Object) -> None:
-    default_constraints(binding.setdefault("spec", {}), "matchResources")
+def default_binding(binding: api.ValidatingAdmissionPolicyBinding | api.MutatingAdmissionPolicyBinding) -> None:
+    default_constraints(binding.setdefault("spec", {}).get("matchResources"))
 
 
-def validate_binding(binding: Object) -> Causes:
+def validate_binding(binding: api.ValidatingAdmissionPolicyBinding | api.MutatingAdmissionPolicyBinding) -> Causes:
     """Validates the fields that bindings of validating and mutating policies have in common."""
     spec = binding.get("spec") or {}
     yield from required_string(spec.get("policyName", ""), "spec.policyName", check_dns1123_subdomain)
@@ -51,8 +51,8 @@ def validate_binding(binding: Object) -> Causes:
         yield from validate_constraints(spec["matchResources"], "spec.matchResources")
 
 
-def _validate(binding: Object) -> Causes:
-    actions, path = nested(binding, "spec").get("validationActions") or [], "spec.validationActions"
+def _validate(binding: api.ValidatingAdmissionPolicyBinding) -> Causes:
+    actions, path = (binding.get("spec") or {}).get("validationActions") or [], "spec.validationActions"
     yield from validate_binding(binding)
     if not actions:
         yield missing(path, "at least one validation action is required")
@@ -70,7 +70,7 @@ def _validate(binding: Object) -> Causes:
         yield invalid(path, actions, why)
 
 
-def _format_param_ref(reference: Object) -> str:
+def _format_param_ref(reference: api.ParamRef) -> str:
     if reference.get("name"):
         return f"{reference.get('namespace') or '*'}/{reference['name']}"
     return UNSET if reference.get("selector") is None else format_label_selector(reference["selector"])
@@ -82,6 +82,7 @@ TABLE = table_of(
 
 RESOURCE = declare(
     "admissionregistration.k8s.io/v1 validatingadmissionpolicybindings",
+    api.ValidatingAdmissionPolicyBinding,
     table=TABLE,
     tracks_generation=True,
     unconditional_update=False,

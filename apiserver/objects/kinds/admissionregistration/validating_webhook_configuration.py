@@ -6,6 +6,7 @@ Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregis
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.matching import (
     FAILURE_POLICIES,
     MATCH_POLICIES,
@@ -18,15 +19,22 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import check_each, choice, service_port, unique
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing, not_supported
+from apiserver.objects.meta import (
+    check_dns1035_label,
+    check_dns1123_subdomain,
+    find_field,
+    invalid,
+    missing,
+    not_supported,
+)
 from apiserver.objects.meta.values.urls import parse_url
 
 _SIDE_EFFECTS = ("None", "NoneOnDryRun")
 
 
-def default_webhooks(configuration: Object) -> None:
+def default_webhooks(configuration: api.ValidatingWebhookConfiguration | api.MutatingWebhookConfiguration) -> None:
     for webhook in configuration.get("webhooks") or ():
-        default_match_fields(webhook, "rules")
+        default_match_fields(webhook, webhook.get("rules") or ())
         service = webhook.setdefault("clientConfig", {}).get("service")
         if service is not None:
             service.setdefault("port", 443)
@@ -34,7 +42,7 @@ def default_webhooks(configuration: Object) -> None:
         webhook.setdefault("timeoutSeconds", 10)
 
 
-def validate_webhooks(configuration: Object) -> Causes:
+def validate_webhooks(configuration: api.ValidatingWebhookConfiguration | api.MutatingWebhookConfiguration) -> Causes:
     """Validates the webhooks of a validating or mutating configuration. Only mutating ones have a reinvocationPolicy."""
     names: set[str] = set()
     for index, webhook in enumerate(configuration.get("webhooks") or ()):
@@ -44,7 +52,7 @@ def validate_webhooks(configuration: Object) -> Causes:
             yield from unique(name, f"{where}.name", names)
 
 
-def _validate_webhook(webhook: Object, path: str) -> list[Cause]:
+def _validate_webhook(webhook: api.ValidatingWebhook, path: str) -> list[Cause]:
     effects, seconds = webhook.get("sideEffects"), webhook.get("timeoutSeconds")
     causes = _validate_name(webhook.get("name", ""), f"{path}.name")
     causes += check_each(webhook.get("rules"), f"{path}.rules", validate_rule)
@@ -57,7 +65,7 @@ def _validate_webhook(webhook: Object, path: str) -> list[Cause]:
     if seconds is not None and not 1 <= seconds <= 30:
         causes.append(invalid(f"{path}.timeoutSeconds", seconds, "the timeout value must be between 1 and 30 seconds"))
     causes += validate_selectors(webhook, path)
-    policy = webhook.get("reinvocationPolicy")
+    policy = find_field(webhook, ("reinvocationPolicy",))  # the type of a validating webhook lacks it
     causes += choice(policy, f"{path}.reinvocationPolicy", enum("v1.ReinvocationPolicyType"), nullable=True)
     causes += validate_client(webhook.get("clientConfig") or {}, f"{path}.clientConfig")
     causes += validate_conditions(webhook.get("matchConditions") or [], f"{path}.matchConditions")
@@ -74,7 +82,7 @@ def _validate_name(name: str, path: str) -> list[Cause]:
     return [] if name.count(".") >= 2 else [invalid(path, name, why)]
 
 
-def validate_client(client: Object, path: str) -> list[Cause]:
+def validate_client(client: api.AdmissionregistrationV1WebhookClientConfig, path: str) -> list[Cause]:
     """Validates the `clientConfig` of an admission or conversion webhook."""
     url, service = client.get("url"), client.get("service")
     if (url is None) == (service is None):
@@ -100,7 +108,7 @@ def validate_client(client: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_service(service: Object, path: str) -> Causes:
+def _validate_service(service: api.AdmissionregistrationV1ServiceReference, path: str) -> Causes:
     for field, other in (("name", "namespace"), ("namespace", "name")):
         if not service.get(other):  # upstream swaps the two
             yield missing(f"{path}.{field}")
@@ -143,6 +151,7 @@ TABLE = table_of(NAME, column("Webhooks", "webhooks", type="integer", show=len, 
 
 RESOURCE = declare(
     "admissionregistration.k8s.io/v1 validatingwebhookconfigurations",
+    api.ValidatingWebhookConfiguration,
     table=TABLE,
     tracks_generation=True,
     unconditional_update=False,

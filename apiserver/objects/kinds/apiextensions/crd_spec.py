@@ -8,6 +8,7 @@ from __future__ import annotations
 from itertools import takewhile
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.validating_webhook_configuration import (
     validate_client,
     validate_review_versions,
@@ -42,7 +43,7 @@ MAX_SELECTABLE_FIELDS = 8
 MAX_DEPRECATION_WARNING = 256
 
 
-def validate_spec(spec: Object) -> list[Cause]:
+def validate_spec(spec: api.CustomResourceDefinitionSpec) -> list[Cause]:
     causes = _validate_group(spec.get("group", ""))
     causes += choice(spec.get("scope"), "spec.scope", SCOPES)
     causes += _validate_versions(spec.get("versions") or [])
@@ -57,7 +58,7 @@ def validate_spec(spec: Object) -> list[Cause]:
     return causes
 
 
-def _reject_preserve_unknown_fields(spec: Object) -> Causes:
+def _reject_preserve_unknown_fields(spec: api.CustomResourceDefinitionSpec) -> Causes:
     """Rejects spec.preserveUnknownFields, and the features that conflict with it."""
     schemas = [find_field(version, "schema.openAPIV3Schema") for version in spec.get("versions") or ()]
     if any("default" in node for schema in schemas for node in walk(schema)):
@@ -68,7 +69,7 @@ def _reject_preserve_unknown_fields(spec: Object) -> Causes:
     yield invalid("spec.preserveUnknownFields", True, why)
 
 
-def _validate_conversion(conversion: Object) -> list[Cause]:
+def _validate_conversion(conversion: api.CustomResourceConversion) -> list[Cause]:
     strategy, webhook = conversion.get("strategy"), conversion.get("webhook") or {}
     client_path, versions_path = "spec.conversion.webhookClientConfig", "spec.conversion.conversionReviewVersions"
     client, versions = webhook.get("clientConfig"), webhook.get("conversionReviewVersions")
@@ -83,7 +84,9 @@ def _validate_conversion(conversion: Object) -> list[Cause]:
     return causes + (validate_review_versions(versions, versions_path) if versions else [missing(versions_path)])
 
 
-def validate_spec_update(spec: Object, old: Object, *, is_established: bool) -> list[Cause]:
+def validate_spec_update(
+    spec: api.CustomResourceDefinitionSpec, old: api.CustomResourceDefinitionSpec, *, is_established: bool
+) -> list[Cause]:
     """Rejects changes of immutable fields."""
     immutable_paths = (*(("scope", "names.kind") if is_established else ()), "group", "names.plural")
     return [
@@ -108,17 +111,17 @@ def _validate_label(name: str, path: str) -> Causes:
         yield invalid(path, name, ",".join(errors))
 
 
-def validate_names(names: Object, path: str) -> Causes:
-    for field in ("plural", "singular"):
-        if names.get(field):
-            yield from _validate_label(names[field], child(path, field))
-    for field in ("kind", "listKind"):
-        errors = check_dns1035_label(names[field].lower()) if names.get(field) else []
+def validate_names(names: api.CustomResourceDefinitionNames, path: str) -> Causes:
+    for field, name in (("plural", names.get("plural")), ("singular", names.get("singular"))):
+        if name:
+            yield from _validate_label(name, child(path, field))
+    for field, kind in (("kind", names.get("kind")), ("listKind", names.get("listKind"))):
+        errors = check_dns1035_label(kind.lower()) if kind else []
         if errors:
             why = f"may have mixed case, but should otherwise match: {','.join(errors)}"
-            yield invalid(child(path, field), names[field], why)
-    for field in ("shortNames", "categories"):
-        for index, name in enumerate(names.get(field) or ()):
+            yield invalid(child(path, field), kind, why)
+    for field, listed in (("shortNames", names.get("shortNames")), ("categories", names.get("categories"))):
+        for index, name in enumerate(listed or ()):
             yield from _validate_label(name, at(child(path, field), index))
     if names.get("kind") and names.get("kind") == names.get("listKind"):
         yield invalid(child(path, "listKind"), names["listKind"], "kind and listKind may not be the same")
@@ -131,7 +134,7 @@ _SHAREABLE = ("schema", "subresources", "additionalPrinterColumns", "selectableF
 """Kubernetes moves these fields to the spec if they are equal in all versions, and validates them there."""
 
 
-def _validate_versions(versions: list[Object]) -> Causes:
+def _validate_versions(versions: list[api.CustomResourceDefinitionVersion]) -> Causes:
     path = "spec.versions"
     seen = [version.get("name", "") for version in versions]
     shared = {
@@ -160,7 +163,7 @@ def _validate_versions(versions: list[Object]) -> Causes:
         yield from _validate_version(shared, "spec", "validation", has_status=has_status)
 
 
-def _validate_deprecation(version: Object, path: str) -> Causes:
+def _validate_deprecation(version: api.CustomResourceDefinitionVersion, path: str) -> Causes:
     warning = version.get("deprecationWarning")
     if warning is None:
         return
@@ -197,12 +200,16 @@ def _validate_version(version: Object, path: str, schema_name: str, *, has_statu
         yield invalid(where, "", f"may only be set when {needed} included")
 
 
-def _validate_subresources(subresources: Object, path: str) -> Causes:
+def _validate_subresources(subresources: api.CustomResourceSubresources, path: str) -> Causes:
     scale = subresources.get("scale")
     if scale is None:
         return
-    for field, parent in (("specReplicasPath", ".spec"), ("statusReplicasPath", ".status"), ("labelSelectorPath", "")):
-        where, json_path = child(child(path, "scale"), field), scale.get(field, "")
+    for field, json_path, parent in (
+        ("specReplicasPath", scale.get("specReplicasPath"), ".spec"),
+        ("statusReplicasPath", scale.get("statusReplicasPath"), ".status"),
+        ("labelSelectorPath", scale.get("labelSelectorPath"), ""),
+    ):
+        where = child(child(path, "scale"), field)
         if not json_path:
             if parent:
                 yield missing(where)
@@ -215,7 +222,7 @@ def _validate_subresources(subresources: Object, path: str) -> Causes:
             yield invalid(where, json_path, "should be a json path under either .spec or .status")
 
 
-def _validate_column(column: Object, path: str) -> Causes:
+def _validate_column(column: api.CustomResourceColumnDefinition, path: str) -> Causes:
     if not column.get("name"):
         yield missing(child(path, "name"))
     choices = f"must be one of {','.join(COLUMN_TYPES)}"
@@ -234,7 +241,7 @@ def _validate_column(column: Object, path: str) -> Causes:
         yield invalid(child(path, "JSONPath"), json_path, "must be a simple json path starting with .")
 
 
-def _validate_selectable_fields(fields: list[Object], schema: Schema, path: str) -> Causes:
+def _validate_selectable_fields(fields: list[api.SelectableField], schema: Schema, path: str) -> Causes:
     seen: set[tuple[str, ...]] = set()
     for index, field in enumerate(fields):
         where, json_path = child(at(path, index), "jsonPath"), field.get("jsonPath", "")

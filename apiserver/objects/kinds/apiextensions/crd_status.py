@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.meta import Object, deep_copy, find_field, is_condition_true, set_condition
 from apiserver.objects.meta.values.urls import parse_request_uri
 
@@ -127,7 +128,7 @@ def has_usual_status(crd: Object) -> bool:
     )
 
 
-def has_invalid_ca(crd: Object) -> bool:
+def has_invalid_ca(crd: api.CustomResourceDefinition | Object) -> bool:
     """Returns whether the conversion webhook has a caBundle without a certificate, such as the placeholder "Cg=="."""
     bundle = find_field(crd, CA_BUNDLE)
     if not bundle:
@@ -158,7 +159,7 @@ def structural_condition(crd: Object) -> Object | None:
     return _condition("NonStructuralSchema", "True", "Violations", format_causes(causes))
 
 
-def approval_condition(crd: Object) -> Object | None:
+def approval_condition(crd: api.CustomResourceDefinition | Object) -> Object | None:
     """Returns the KubernetesAPIApprovalPolicyConformant condition, or None if the group needs no approval."""
     group = f".{crd['spec'].get('group', '')}"
     if not group.endswith((".k8s.io", ".kubernetes.io")):

@@ -11,12 +11,14 @@ Upstream: apiextensions-apiserver/pkg/{apis/apiextensions,registry/customresourc
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from copy import copy
 from dataclasses import replace
 from functools import cache
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.apiextensions.crd_status import (
     APPROVAL,
     CA_BUNDLE,
@@ -81,7 +83,7 @@ def _decode(obj: Object) -> list[str]:
     return unknown
 
 
-def _schemas(crd: Object) -> list[Object]:
+def _schemas(crd: api.CustomResourceDefinition) -> list[Object]:
     schemas = (find_field(version, "schema.openAPIV3Schema") for version in find_field(crd, "spec.versions", ()))
     return [schema for schema in schemas if schema is not None]
 
@@ -118,7 +120,7 @@ def _decode_raw(schema: Object, never_empty: frozenset[str], *, is_root: bool = 
         _decode_raw(inner, _NEVER_EMPTY_IN_INT_OR_STRING if "type" in inner else _NEVER_EMPTY)
 
 
-def _default(crd: Object) -> None:
+def _default(crd: api.CustomResourceDefinition) -> None:
     spec = crd.setdefault("spec", {})
     names = spec.get("names") or {}
     kind = names.get("kind", "")
@@ -136,18 +138,18 @@ def _default(crd: Object) -> None:
     _default_stored_versions(crd)
 
 
-def _default_stored(crd: Object) -> None:
+def _default_stored(crd: api.CustomResourceDefinition) -> None:
     _drop_empty_webhook(crd)
     _default_stored_versions(crd)
 
 
-def _default_stored_versions(crd: Object) -> None:
+def _default_stored_versions(crd: api.CustomResourceDefinition) -> None:
     status = crd.get("status") or {}
     if not status.get("storedVersions") and (stored := _storage_versions(crd)):
         crd["status"] = {**status, "storedVersions": stored}
 
 
-def _drop_empty_webhook(crd: Object) -> None:
+def _drop_empty_webhook(crd: api.CustomResourceDefinition) -> None:
     """Removes a conversion webhook without settings, for which the version that Kubernetes stores has no field."""
     conversion = crd["spec"].get("conversion") or {}
     webhook = conversion.get("webhook")
@@ -155,35 +157,35 @@ def _drop_empty_webhook(crd: Object) -> None:
         crd["spec"] = {**crd["spec"], "conversion": {"strategy": conversion["strategy"]}}
 
 
-def _generation_changed(crd: Object, old: Object) -> bool:
-    stored = dict(crd)
+def _generation_changed(crd: api.CustomResourceDefinition, old: api.CustomResourceDefinition) -> bool:
+    stored = crd.copy()
     _drop_empty_webhook(stored)
     return spec_changed(stored, old)
 
 
-def _prepare_create(crd: Object) -> None:
+def _prepare_create(crd: api.CustomResourceDefinition) -> None:
     crd["status"] = {"storedVersions": _storage_versions(crd)}
 
 
-def _prepare_update(crd: Object, old: Object) -> None:
-    status = dict(old.get("status") or {})
+def _prepare_update(crd: api.CustomResourceDefinition, old: api.CustomResourceDefinition) -> None:
+    status = (old.get("status") or {}).copy()
     stored = list(status.get("storedVersions") or [])
     status["storedVersions"] = stored + [name for name in _storage_versions(crd) if name not in stored]
     crd["status"] = status
 
 
-def _prepare_delete(crd: Object, now: str) -> None:
+def _prepare_delete(crd: api.CustomResourceDefinition, now: str) -> None:
     finalizers = crd["metadata"].setdefault("finalizers", [])
     if FINALIZER not in finalizers:
         finalizers.append(FINALIZER)
     set_condition(crd.setdefault("status", {}), DELETION_PENDING, now)
 
 
-def _storage_versions(crd: Object) -> list[str]:
+def _storage_versions(crd: api.CustomResourceDefinition) -> list[str]:
     return [version.get("name", "") for version in crd["spec"].get("versions") or () if version.get("storage")][:1]
 
 
-def _validate(crd: Object) -> list[Cause]:
+def _validate(crd: api.CustomResourceDefinition) -> list[Cause]:
     from apiserver.objects.kinds.apiextensions.crd_spec import validate_spec
 
     causes = validate_metadata(crd["metadata"], _check_name(crd), namespaced=False)
@@ -193,7 +195,7 @@ def _validate(crd: Object) -> list[Cause]:
     return causes
 
 
-def _check_name(crd: Object) -> Any:
+def _check_name(crd: api.CustomResourceDefinition) -> Any:
     names, group = crd["spec"].get("names") or {}, crd["spec"].get("group", "")
 
     def check(name: str) -> list[str]:
@@ -205,7 +207,7 @@ def _check_name(crd: Object) -> Any:
     return check
 
 
-def _validate_change(crd: Object, old: Object) -> Causes:
+def _validate_change(crd: api.CustomResourceDefinition, old: api.CustomResourceDefinition) -> Causes:
     from apiserver.objects.kinds.apiextensions.crd_spec import validate_names, validate_spec, validate_spec_update
 
     yield from validate_metadata(crd["metadata"], check_path_segment, namespaced=False)
@@ -230,7 +232,9 @@ def _validate_change(crd: Object, old: Object) -> Causes:
         yield from _validate_stored_versions(spec, status)
 
 
-def _validate_stored_versions(spec: Object, status: Object) -> Causes:
+def _validate_stored_versions(
+    spec: api.CustomResourceDefinitionSpec, status: api.CustomResourceDefinitionStatus
+) -> Causes:
     where = "status.storedVersions"
     stored = status.get("storedVersions") or []
     if not stored:
@@ -253,7 +257,7 @@ def _validate_stored_versions(spec: Object, status: Object) -> Causes:
         unmatched.discard(name)
 
 
-def _validate_approval(crd: Object) -> list[Cause]:
+def _validate_approval(crd: api.CustomResourceDefinition) -> list[Cause]:
     condition, where = approval_condition(crd), at("metadata.annotations", APPROVAL)
     if condition is not None and condition["reason"] == "MissingAnnotation":
         return [missing(where, condition["message"])]
@@ -262,18 +266,18 @@ def _validate_approval(crd: Object) -> list[Cause]:
     return []
 
 
-def _approval(crd: Object) -> str | None:
+def _approval(crd: api.CustomResourceDefinition) -> str | None:
     annotations: dict[str, str] = crd["metadata"].get("annotations") or {}
     return annotations.get(APPROVAL)
 
 
-def _warn(crd: Object, old: Object | None) -> list[str]:
+def _warn(crd: api.CustomResourceDefinition, old: api.CustomResourceDefinition | None) -> list[str]:
     """Returns the schema warnings, except those that already applied to the old CRD."""
     known = () if old is None else _schema_warnings(old)
     return [warning for warning in _schema_warnings(crd) if warning not in known]
 
 
-def _schema_warnings(crd: Object) -> dict[str, None]:
+def _schema_warnings(crd: api.CustomResourceDefinition) -> dict[str, None]:
     from apiserver.objects.meta.structural import is_known_format, walk  # noqa: PLC0415 - only CRDs need it
 
     warnings: dict[str, None] = {}
@@ -287,7 +291,7 @@ def _schema_warnings(crd: Object) -> dict[str, None]:
     return warnings
 
 
-def _canonicalize(crd: Object) -> None:
+def _canonicalize(crd: api.CustomResourceDefinition) -> None:
     from apiserver.objects.kinds.apiextensions.crd_schema import canonicalize_defaults
 
     shorten_floats(crd)  # in defaults, enums and examples
@@ -297,6 +301,7 @@ def _canonicalize(crd: Object) -> None:
 
 _declared = declare(
     "apiextensions.k8s.io/v1 customresourcedefinitions",
+    api.CustomResourceDefinition,
     subresources_without_table=("status",),
     is_deleted_by_uid=True,
     table=table_of(
@@ -325,13 +330,11 @@ _declared = declare(
     validate_change=_validate_change,
     validation_cost=lambda crd: len(encode(crd)),  # in a small CRD, costly rules for its defaults raise TooSlowError
     canonicalize=_canonicalize,
-    warn=_warn,
-)
-# Replaces the rules that `declare` adds for metadata, because the name depends on the spec.
-RESOURCE = replace(
-    _declared,
-    validate=_validate,
     default_stored=_default_stored,
     generation_changed=_generation_changed,
     is_stored_as_json=True,
+    warn=_warn,
 )
+# Replaces the rules that `declare` adds for metadata, because the name depends on the spec.
+_validate_hook: Callable[[Any], list[Cause]] = _validate
+RESOURCE = replace(_declared, validate=_validate_hook)

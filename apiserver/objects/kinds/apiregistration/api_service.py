@@ -6,12 +6,12 @@ Upstream: kube-aggregator/pkg/{apis/apiregistration,registry/apiservice}.
 from __future__ import annotations
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, service_port
 from apiserver.objects.kinds.strategy import USER_METADATA, replace_status, restore
 from apiserver.objects.kinds.tables import AGE, NAME, column, join_with_slashes, table_of
 from apiserver.objects.meta import (
-    Object,
     check_dns1035_label,
     check_path_segment,
     find_condition,
@@ -21,44 +21,49 @@ from apiserver.objects.meta import (
 )
 
 
-def _default(service: Object) -> None:
+def _default(service: api.APIService) -> None:
     reference = service.setdefault("spec", {}).get("service")
     if reference is not None:
         reference.setdefault("port", 443)
 
 
-def _prepare_create(service: Object) -> None:
+def _prepare_create(service: api.APIService) -> None:
     """Resets the status. A local APIService, which this server serves itself, is available immediately."""
     service["status"] = {}
     if service["spec"].get("service") is None:
         message = "Local APIServices are always available"
-        condition = {"type": "Available", "status": "True", "reason": "Local", "message": message}
+        condition: api.APIServiceCondition = {
+            "type": "Available",
+            "status": "True",
+            "reason": "Local",
+            "message": message,
+        }
         service["status"]["conditions"] = [condition]
 
 
-def _prepare_status_update(service: Object, old: Object) -> None:
+def _prepare_status_update(service: api.APIService, old: api.APIService) -> None:
     replace_status(service, old)
     restore(service["metadata"], old["metadata"], *USER_METADATA)
 
 
-def _set_timestamps(service: Object, old: Object | None, now: str) -> None:
+def _set_timestamps(service: api.APIService, old: api.APIService | None, now: str) -> None:
     """Sets the time of the condition that a new local APIService gets."""
     if old is None:
         for condition in service["status"].get("conditions") or ():
             condition["lastTransitionTime"] = now
 
 
-def _validate_names(api_service: Object) -> Causes:
+def _validate_names(api_service: api.APIService) -> Causes:
     """Compares the name with the spec. Upstream applies the same rule to generateName."""
     spec = api_service.get("spec") or {}
     expected = f"{spec.get('version', '')}.{spec.get('group', '')}"
-    for field in ("generateName", "name"):
-        name = api_service["metadata"].get(field)
+    metadata = api_service["metadata"]
+    for field, name in (("generateName", metadata.get("generateName")), ("name", metadata.get("name"))):
         if name and name != expected and not check_path_segment(name):
             yield invalid(f"metadata.{field}", name, f'must be `spec.version+"."+spec.group`: "{expected}"')
 
 
-def _validate(api_service: Object) -> Causes:
+def _validate(api_service: api.APIService) -> Causes:
     spec = api_service.get("spec") or {}
     group, version, service = spec.get("group", ""), spec.get("version", ""), spec.get("service")
     yield from _validate_names(api_service)
@@ -67,8 +72,10 @@ def _validate(api_service: Object) -> Causes:
     elif version != "v1":
         yield missing("spec.group", "only v1 may have an empty group and it better be legacy kube")
     yield from (invalid("spec.version", version, why) for why in check_dns1035_label(version))
-    for field, limit in (("groupPriorityMinimum", 20000), ("versionPriority", 1000)):
-        priority = spec.get(field, 0)
+    for field, priority, limit in (
+        ("groupPriorityMinimum", spec.get("groupPriorityMinimum", 0), 20000),
+        ("versionPriority", spec.get("versionPriority", 0), 1000),
+    ):
         if not 0 < priority <= limit:
             yield invalid(f"spec.{field}", priority, f"must be positive and less than {limit}")
     if service is None:
@@ -83,7 +90,7 @@ def _validate(api_service: Object) -> Causes:
         yield invalid("spec.insecureSkipTLSVerify", True, "may not be true if caBundle is present")
 
 
-def _validate_status(service: Object, old: Object) -> Causes:
+def _validate_status(service: api.APIService, old: api.APIService) -> Causes:
     for index, condition in enumerate((service.get("status") or {}).get("conditions") or ()):
         state, states = condition.get("status", ""), ("True", "False", "Unknown")
         if state not in states:
@@ -93,7 +100,7 @@ def _validate_status(service: Object, old: Object) -> Causes:
 _SERVICE = "The reference to the service that hosts this API endpoint."
 
 
-def _availability(api_service: Object) -> str:
+def _availability(api_service: api.APIService) -> str:
     available = find_condition(api_service, "Available")
     if available is None:
         return "Unknown"
@@ -106,6 +113,7 @@ def _availability(api_service: Object) -> str:
 
 RESOURCE = declare(
     "apiregistration.k8s.io/v1 apiservices",
+    api.APIService,
     subresources_without_table=("status",),
     table=table_of(
         NAME,

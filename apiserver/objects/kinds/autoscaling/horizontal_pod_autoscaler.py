@@ -5,10 +5,11 @@ Upstream: pkg/apis/autoscaling/v2/defaults.go, pkg/apis/autoscaling/validation, 
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Literal
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import POSITIVE, check_each, dns_label, required_string
 from apiserver.objects.kinds.resource_lists import container_resource_name
@@ -22,13 +23,11 @@ from apiserver.objects.kinds.tables import (
     UNSET,
     column,
     join_with_slashes,
-    nested,
     table_of,
     truncated_list,
 )
 from apiserver.objects.kinds.workloads import status_counts_validator
 from apiserver.objects.meta import (
-    Object,
     Type,
     check_path_segment,
     forbidden,
@@ -38,7 +37,8 @@ from apiserver.objects.meta import (
     parse_quantity,
 )
 
-_METRICS = {
+_SourceField = Literal["object", "external", "pods", "resource", "containerResource"]
+_METRICS: dict[str, _SourceField] = {
     "Object": "object",
     "External": "external",
     "Pods": "pods",
@@ -53,13 +53,13 @@ _SHOWN_METRICS = 2
 """The metrics in the column TARGETS, as in upstream's printers. Further ones are counted."""
 
 
-def cpu_metric(percent: int | None = None) -> Object:
+def cpu_metric(percent: int | None = None) -> api.MetricSpec:
     """Returns the metric for a target of CPU utilization, which is 80% by default."""
-    target = {"type": "Utilization", "averageUtilization": 80 if percent is None else percent}
+    target: api.MetricTarget = {"type": "Utilization", "averageUtilization": 80 if percent is None else percent}
     return {"type": "Resource", "resource": {"name": "cpu", "target": target}}
 
 
-def _default(hpa: Object) -> None:
+def _default(hpa: api.HorizontalPodAutoscaler) -> None:
     spec = hpa.setdefault("spec", {})
     spec.setdefault("minReplicas", 1)
     if not spec.get("metrics"):
@@ -72,7 +72,7 @@ def _default(hpa: Object) -> None:
         _default_rules(behavior.setdefault("scaleDown", {}), ("Percent", 100, 15))
 
 
-def _default_rules(rules: Object, *policies: tuple[str, int, int]) -> None:
+def _default_rules(rules: api.HPAScalingRules, *policies: tuple[str, int, int]) -> None:
     rules.setdefault("selectPolicy", "Max")
     if rules.get("policies") is None:
         rules["policies"] = [
@@ -80,7 +80,7 @@ def _default_rules(rules: Object, *policies: tuple[str, int, int]) -> None:
         ]
 
 
-def _validate(hpa: Object) -> Causes:
+def _validate(hpa: api.HorizontalPodAutoscaler) -> Causes:
     spec = hpa.get("spec") or {}
     min_replicas, max_replicas = spec.get("minReplicas"), spec.get("maxReplicas", 0)
     lowest = 0 if is_enabled("HPAScaleToZero") else 1
@@ -105,12 +105,12 @@ def _validate(hpa: Object) -> Causes:
         why = "must specify at least one Object or External metric to support scaling to zero replicas"
         yield forbidden("spec.metrics", why)
     behavior = spec.get("behavior") or {}
-    for direction in ("scaleUp", "scaleDown"):
-        if behavior.get(direction) is not None:
-            yield from _validate_rules(behavior[direction], f"spec.behavior.{direction}")
+    for direction, rules in (("scaleUp", behavior.get("scaleUp")), ("scaleDown", behavior.get("scaleDown"))):
+        if rules is not None:
+            yield from _validate_rules(rules, f"spec.behavior.{direction}")
 
 
-def _validate_reference(reference: Object, path: str, *, needs_group: bool = False) -> Causes:
+def _validate_reference(reference: api.CrossVersionObjectReference, path: str, *, needs_group: bool = False) -> Causes:
     """Validates a CrossVersionObjectReference. With `needs_group`, the core group is rejected."""
     yield from required_string(reference.get("kind", ""), f"{path}.kind", check_path_segment)
     yield from required_string(reference.get("name", ""), f"{path}.name", check_path_segment)
@@ -121,7 +121,7 @@ def _validate_reference(reference: Object, path: str, *, needs_group: bool = Fal
         yield invalid(f"{path}.apiVersion", version, "apiVersion must specify API group")
 
 
-def _validate_metric(metric: Object, path: str) -> list[Cause]:
+def _validate_metric(metric: api.MetricSpec, path: str) -> list[Cause]:
     type_ = metric.get("type", "")
     causes = [] if type_ else [missing(f"{path}.type", "must specify a metric source type")]
     if type_ not in _METRICS:  # reported twice, as in Kubernetes
@@ -129,7 +129,7 @@ def _validate_metric(metric: Object, path: str) -> list[Cause]:
     expected = _METRICS.get(type_)
     present = [field for field in _METRICS.values() if metric.get(field) is not None]
     if present:
-        causes += _validate_source(metric[present[0]], f"{path}.{present[0]}", present[0])
+        causes += _validate_source(metric, f"{path}.{present[0]}", present[0])
     if expected and expected not in present:
         causes.append(missing(f"{path}.{expected}", "must populate information for the given metric source"))
     if len(present) > 1:
@@ -138,27 +138,30 @@ def _validate_metric(metric: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_source(source: Object, path: str, field: str) -> Causes:
-    if field in _RESOURCE_SOURCES:
-        if not source.get("name"):
+def _validate_source(metric: api.MetricSpec, path: str, field: _SourceField) -> Causes:
+    """Validates the source in `field` of a metric."""
+    if field in ("resource", "containerResource"):
+        name = metric[field].get("name")
+        if not name:
             yield missing(f"{path}.name", "must specify a resource name")
         elif field == "containerResource":
-            yield from container_resource_name(source["name"], f"{path}.name")
-        if field == "containerResource" and not source.get("container"):
-            yield missing(f"{path}.container", "must specify a container")
-        elif field == "containerResource":
-            yield from dns_label(source["container"], f"{path}.container")
+            yield from container_resource_name(name, f"{path}.name")
     else:
-        metric = source.get("metric") or {}
+        identifier = metric[field].get("metric") or {}
         if field == "object":
-            yield from _validate_reference(source.get("describedObject") or {}, f"{path}.describedObject")
-        yield from required_string(metric.get("name", ""), f"{path}.metric.name", check_path_segment)
-    yield from _validate_target(source.get("target") or {}, f"{path}.target", field)
+            yield from _validate_reference(metric[field].get("describedObject") or {}, f"{path}.describedObject")
+        yield from required_string(identifier.get("name", ""), f"{path}.metric.name", check_path_segment)
+    if field == "containerResource":
+        if container := metric[field].get("container"):
+            yield from dns_label(container, f"{path}.container")
+        else:
+            yield missing(f"{path}.container", "must specify a container")
+    yield from _validate_target(metric[field].get("target") or {}, f"{path}.target", field)
 
 
-def _validate_target(target: Object, path: str, field: str) -> Causes:
+def _validate_target(target: api.MetricTarget, path: str, field: str) -> Causes:
     type_ = target.get("type", "")
-    value, average, utilization = (target.get(name) for name in ("value", "averageValue", "averageUtilization"))
+    value, average, utilization = target.get("value"), target.get("averageValue"), target.get("averageUtilization")
     if not type_:
         yield missing(f"{path}.type", "must specify a metric target type")
     if type_ not in ("AverageValue", "Utilization", "Value"):
@@ -185,7 +188,7 @@ def _validate_target(target: Object, path: str, field: str) -> Causes:
         yield forbidden(f"{path}.value", "may not set both a target value for metric and a per-pod target")
 
 
-def _validate_rules(rules: Object, path: str) -> Causes:
+def _validate_rules(rules: api.HPAScalingRules, path: str) -> Causes:
     window, policies, chosen = rules.get("stabilizationWindowSeconds"), rules.get("policies"), rules.get("selectPolicy")
     if window is not None and window < 0:
         yield invalid(f"{path}.stabilizationWindowSeconds", window, "must be greater than or equal to zero")
@@ -207,25 +210,25 @@ def _validate_rules(rules: Object, path: str) -> Causes:
             yield invalid(f"{where}.periodSeconds", period, f"must be less than or equal to {_MAX_PERIOD_S}")
 
 
-def _format_metrics(hpa: Object) -> str:
-    observed = nested(hpa, "status").get("currentMetrics") or []
+def _format_metrics(hpa: api.HorizontalPodAutoscaler) -> str:
+    observed = (hpa.get("status") or {}).get("currentMetrics") or []
     metrics = [
         _format_metric(metric, observed[index] if index < len(observed) else {})
-        for index, metric in enumerate(nested(hpa, "spec").get("metrics") or ())
+        for index, metric in enumerate((hpa.get("spec") or {}).get("metrics") or ())
     ]
     return truncated_list(metrics, NONE, _SHOWN_METRICS, ", ")
 
 
-def _format_metric(metric: Object, observed: Object) -> str:
+def _format_metric(metric: api.MetricSpec, observed: api.MetricStatus) -> str:
     """Formats the current value and the target of a metric, such as "cpu: 50%/80%"."""
     field = _METRICS.get(metric.get("type", ""))
     if field is None:
         return "<unknown type>"
-    wanted, seen = nested(metric, field), nested(nested(observed, field), "current")
-    target = nested(wanted, "target")
+    target = (metric[field].get("target") if field in metric else None) or {}
+    seen = (observed[field].get("current") if field in observed else None) or {}
     average = target.get("averageValue")
-    if field in _RESOURCE_SOURCES:
-        name = wanted.get("name", "")
+    if field in ("resource", "containerResource"):
+        name = metric[field].get("name", "") if field in metric else ""
         if average is not None:
             return f"{name}: {_format_quantity(seen.get('averageValue'))}/{average}"
         used, goal = seen.get("averageUtilization"), target.get("averageUtilization")
@@ -237,7 +240,7 @@ def _format_metric(metric: Object, observed: Object) -> str:
     return f"{_format_quantity(seen.get('value'))}/{target.get('value', 0)}"
 
 
-def _format_quantity(quantity: Any) -> str:
+def _format_quantity(quantity: str | None) -> str:
     return UNKNOWN if quantity is None else str(quantity)
 
 
@@ -249,6 +252,7 @@ def _hpa_type(version: str) -> Type:
 
 RESOURCE = declare(
     "autoscaling/v2 horizontalpodautoscalers",
+    api.HorizontalPodAutoscaler,
     tracks_generation=True,
     table=table_of(
         NAME,

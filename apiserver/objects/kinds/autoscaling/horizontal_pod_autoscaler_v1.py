@@ -13,6 +13,7 @@ from typing import Any
 import orjson
 
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.autoscaling.horizontal_pod_autoscaler import RESOURCE as V2
 from apiserver.objects.kinds.autoscaling.horizontal_pod_autoscaler import cpu_metric
 from apiserver.objects.kinds.declare import declare
@@ -270,6 +271,7 @@ def _from_internal(value: Any, fields: Object | None) -> Any:
 
 RESOURCE = declare(
     "autoscaling/v1 horizontalpodautoscalers",
+    api.AutoscalingV1HorizontalPodAutoscaler,
     hub=HubConversion(V2, _to_v2, _from_v2),
     field_annotations=(_METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR),
 )

@@ -11,15 +11,15 @@ from base64 import b64decode
 from collections import Counter
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.certificates.signers import validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, unique
 from apiserver.objects.kinds.metadata import is_new, update_validator
 from apiserver.objects.kinds.resource import SubresourceStrategy, field_reader
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_status
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
 from apiserver.objects.meta import (
-    Object,
     check_path_segment,
     forbidden,
     human_duration,
@@ -38,16 +38,16 @@ _APPROVED, _DENIED, _FAILED = "Approved", "Denied", "Failed"
 _MIN_EXPIRATION_S = 600
 
 
-def _conditions(request: Object) -> list[Object]:
-    return nested(request, "status").get("conditions") or []
+def _conditions(request: api.CertificateSigningRequest) -> list[api.CertificateSigningRequestCondition]:
+    return (request.get("status") or {}).get("conditions") or []
 
 
-def _prepare_update(request: Object, old: Object) -> None:
+def _prepare_update(request: api.CertificateSigningRequest, old: api.CertificateSigningRequest) -> None:
     keep_status(request, old)
     request["spec"] = old.get("spec") or {}
 
 
-def _prepare_status_update(request: Object, old: Object) -> None:
+def _prepare_status_update(request: api.CertificateSigningRequest, old: api.CertificateSigningRequest) -> None:
     """Prepares a write to /status, which signers use. It cannot change the Approved and Denied conditions.
 
     Validation rejects a write that adds or removes either condition.
@@ -57,23 +57,25 @@ def _prepare_status_update(request: Object, old: Object) -> None:
     decisions = {
         condition["type"]: condition for condition in _conditions(old) if condition.get("type") in (_APPROVED, _DENIED)
     }
-    for kind, count in Counter(condition.get("type") for condition in _conditions(request)).items():
+    for kind, count in Counter(condition.get("type", "") for condition in _conditions(request)).items():
         if count > 1:  # validation rejects the conditions as they were sent
             decisions.pop(kind, None)
     if status.get("conditions"):
-        status["conditions"] = [decisions.get(condition.get("type"), condition) for condition in status["conditions"]]
+        status["conditions"] = [
+            decisions.get(condition.get("type", ""), condition) for condition in status["conditions"]
+        ]
 
 
-def _prepare_approval(request: Object, old: Object) -> None:
+def _prepare_approval(request: api.CertificateSigningRequest, old: api.CertificateSigningRequest) -> None:
     """Prepares a write to the `approval` subresource, which changes only the conditions."""
     replace_status(request, old)
-    status = dict(old.get("status") or {})
+    status = (old.get("status") or {}).copy()
     status.pop("conditions", None)
     conditions = _conditions(request)
     request["status"] = {**status, "conditions": conditions} if conditions else status
 
 
-def _validate(request: Object) -> Causes:
+def _validate(request: api.CertificateSigningRequest) -> Causes:
     spec = request.get("spec") or {}
     usages, signer, seconds = spec.get("usages") or [], spec.get("signerName", ""), spec.get("expirationSeconds")
     if problem := _request_error(b64decode(spec.get("request") or "").decode(errors="replace")):
@@ -109,7 +111,7 @@ def _request_error(pem: str) -> str:
     return "" if request.is_signature_valid else "x509: signature verification failure"
 
 
-def _validate_conditions(conditions: list[Object]) -> Causes:
+def _validate_conditions(conditions: list[api.CertificateSigningRequestCondition]) -> Causes:
     """Validates the conditions. Approved and Denied are mutually exclusive, and can only be True."""
     seen: set[str] = set()
     for index, condition in enumerate(conditions):
@@ -123,15 +125,15 @@ def _validate_conditions(conditions: list[Object]) -> Causes:
         yield from unique(kind, f"{where}.type", seen)
 
 
-def _validate_status(request: Object, old: Object) -> Causes:
+def _validate_status(request: api.CertificateSigningRequest, old: api.CertificateSigningRequest) -> Causes:
     yield from _validate_conditions(_conditions(request))
     added = Counter(condition.get("type") for condition in _conditions(request))
     added -= Counter(condition.get("type") for condition in _conditions(old))
     for kind in (_APPROVED, _DENIED):
         if kind in added:
             yield forbidden("status.conditions", f'updates may not add a condition of type "{kind}"')
-    certificate = nested(request, "status").get("certificate")
-    if certificate and certificate != nested(old, "status").get("certificate"):
+    certificate = (request.get("status") or {}).get("certificate")
+    if certificate and certificate != (old.get("status") or {}).get("certificate"):
         problem = _certificate_error(b64decode(certificate).decode(errors="replace"))
         if problem:
             yield invalid("status.certificate", "<certificate data>", problem)
@@ -152,18 +154,18 @@ def _certificate_error(pem: str) -> str:
     return "" if blocks else "must contain at least one CERTIFICATE PEM block"
 
 
-def _validate_update(request: Object, old: Object) -> Causes:
+def _validate_update(request: api.CertificateSigningRequest, old: api.CertificateSigningRequest) -> Causes:
     """Rejects an update that removes an Approved, Denied or Failed condition, or changes an issued certificate."""
     now, certificate = (
         [condition.get("type") for condition in _conditions(request)],
-        nested(old, "status").get("certificate"),
+        (old.get("status") or {}).get("certificate"),
     )
     yield from (
         forbidden("status.conditions", f'updates may not remove a condition of type "{kind}"')
         for kind in (condition.get("type") for condition in _conditions(old))
         if kind in (_APPROVED, _DENIED, _FAILED) and kind not in now
     )
-    if certificate and nested(request, "status").get("certificate") != certificate:
+    if certificate and (request.get("status") or {}).get("certificate") != certificate:
         yield forbidden("status.certificate", "updates may not modify existing certificate content")
 
 
@@ -171,16 +173,17 @@ def _format_duration(seconds: int | None) -> str:
     return NONE if seconds is None else human_duration(seconds)
 
 
-def _format_conditions(request: Object) -> str:
+def _format_conditions(request: api.CertificateSigningRequest) -> str:
     types = {condition.get("type") for condition in _conditions(request)}
     words = [_DENIED if _DENIED in types else _APPROVED if _APPROVED in types else "Pending"]
     words += [_FAILED] if _FAILED in types else []
-    words += ["Issued"] if nested(request, "status").get("certificate") else []
+    words += ["Issued"] if (request.get("status") or {}).get("certificate") else []
     return ",".join(words)
 
 
 RESOURCE = declare(
     "certificates.k8s.io/v1 certificatesigningrequests",
+    api.CertificateSigningRequest,
     subresources_without_table=("approval",),
     table=table_of(
         NAME,

@@ -6,12 +6,13 @@ Upstream: pkg/apis/certificates/validation.
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.certificates.signers import check_bundle_name, validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import immutable_fields
 from apiserver.objects.kinds.resource import field_reader
-from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
-from apiserver.objects.meta import Object, invalid, too_long
+from apiserver.objects.kinds.tables import NAME, NONE, column, table_of
+from apiserver.objects.meta import invalid, too_long
 
 _MAX_BYTES = 1024 * 1024
 
@@ -42,8 +43,8 @@ def _validate_certificates(pem: str) -> list[Cause]:
     return [invalid("spec.trustBundle", "<value omitted>", why) for why in problems]
 
 
-def _validate(bundle: Object) -> list[Cause]:
-    spec, name = nested(bundle, "spec"), bundle["metadata"].get("name", "")
+def _validate(bundle: api.ClusterTrustBundle) -> list[Cause]:
+    spec, name = bundle.get("spec") or {}, bundle["metadata"].get("name", "")
     signer = spec.get("signerName", "")
     causes = [invalid("metadata.name", name, why) for why in check_bundle_name(name, signer)] if name else []
     causes += validate_signer(signer, "spec.signerName") if signer else []
@@ -52,6 +53,7 @@ def _validate(bundle: Object) -> list[Cause]:
 
 RESOURCE = declare(
     "certificates.k8s.io/v1 clustertrustbundles",
+    api.ClusterTrustBundle,
     table=table_of(NAME, column("SignerName", "spec.signerName", NONE)),
     field_labels={"spec.signerName": field_reader("spec", "signerName")},
     unconditional_update=False,

@@ -10,14 +10,14 @@ from __future__ import annotations
 from base64 import b64decode
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.certificates.signers import max_expiration_s, validate_signer, validate_user_annotations
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, conditions, immutable_fields
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import default_fields, empty_status, replace_only_status
-from apiserver.objects.kinds.tables import NAME, column, format_labels, nested, table_of
+from apiserver.objects.kinds.tables import NAME, column, format_labels, table_of
 from apiserver.objects.meta import (
-    Object,
     check_dns1123_subdomain,
     invalid,
     invalid_without_value,
@@ -36,14 +36,18 @@ _REFRESH_MARGIN_S = 600
 _CURVES, _RSA_BITS = ("secp256r1", "secp384r1", "secp521r1"), ("3072", "4096")
 
 
-def _validate(request: Object) -> list[Cause]:
-    spec = nested(request, "spec")
+def _validate(request: api.PodCertificateRequest) -> list[Cause]:
+    spec = request.get("spec") or {}
     signer, seconds = spec.get("signerName", ""), spec.get("maxExpirationSeconds", 0)
     causes = validate_signer(signer, "spec.signerName")
     causes += validate_user_annotations(spec.get("unverifiedUserAnnotations"), "spec.unverifiedUserAnnotations")
-    for owner in ("pod", "serviceAccount", "node"):
-        causes += check_all(spec.get(f"{owner}Name", ""), f"spec.{owner}Name", check_dns1123_subdomain)
-        path, uid = f"spec.{owner}UID", spec.get(f"{owner}UID", "")
+    for owner, name, uid in (
+        ("pod", spec.get("podName", ""), spec.get("podUID", "")),
+        ("serviceAccount", spec.get("serviceAccountName", ""), spec.get("serviceAccountUID", "")),
+        ("node", spec.get("nodeName", ""), spec.get("nodeUID", "")),
+    ):
+        causes += check_all(name, f"spec.{owner}Name", check_dns1123_subdomain)
+        path = f"spec.{owner}UID"
         if not uid:
             causes.append(invalid(path, uid, "must not be empty"))
         elif len(uid) > _MAX_UID:
@@ -78,17 +82,17 @@ def _validate_request(content: bytes) -> list[Cause]:
     return [] if request.is_signature_valid else [invalid_without_value(path, "invalid signature")]
 
 
-def _decisions(request: Object) -> list[str]:
-    types = [condition.get("type", "") for condition in nested(request, "status").get("conditions") or ()]
+def _decisions(request: api.PodCertificateRequest) -> list[str]:
+    types = [condition.get("type", "") for condition in (request.get("status") or {}).get("conditions") or ()]
     return [type_ for type_ in types if type_ in _DECISIONS]
 
 
-def _validate_status(request: Object, old: Object) -> Causes:
+def _validate_status(request: api.PodCertificateRequest, old: api.PodCertificateRequest) -> Causes:
     """Validates the status. It has at most one Issued, Denied or Failed condition, and is immutable once that is set.
 
     Only an issued request has status fields other than conditions.
     """
-    status, causes, path = nested(request, "status"), [], "status.conditions"
+    status, causes, path = request.get("status") or {}, [], "status.conditions"
     for index, condition in enumerate(status.get("conditions") or ()):
         type_, value = condition.get("type", ""), condition.get("status", "")
         if type_ not in _DECISIONS:
@@ -103,17 +107,17 @@ def _validate_status(request: Object, old: Object) -> Causes:
         return causes
     if _decisions(old):
         why = "immutable after PodCertificateRequest is issued, denied, or failed"
-        return [] if status == nested(old, "status") else [invalid_without_value("status", why)]
+        return [] if status == (old.get("status") or {}) else [invalid_without_value("status", why)]
     if _decisions(request) == ["Issued"]:
         return _validate_chain(request)
     if _decisions(request):
         why = "non-condition status fields must be empty when denying or failing the PodCertificateRequest"
         return [] if status.keys() == {"conditions"} else [invalid_without_value("status", why)]
     why = 'status is immutable unless transitioning to "Issued", "Denied", or "Failed"'
-    return [] if status == nested(old, "status") else [invalid_without_value("status", why)]
+    return [] if status == (old.get("status") or {}) else [invalid_without_value("status", why)]
 
 
-def _validate_chain(request: Object) -> Causes:
+def _validate_chain(request: api.PodCertificateRequest) -> Causes:
     """Validates the leaf certificate, which is the first of the chain, and that the intermediates parse."""
     from apiserver.objects.kinds.certificates import x509  # noqa: PLC0415 - cryptography is slow to load
 
@@ -144,14 +148,17 @@ def _validate_chain(request: Object) -> Causes:
     return _validate_times(status, begin_s, end_s)
 
 
-def _validate_times(status: Object, begin_s: float, end_s: float) -> Causes:
+def _validate_times(status: api.PodCertificateRequestStatus, begin_s: float, end_s: float) -> Causes:
     """Validates that the status matches the certificate's validity, `begin_s` to `end_s` (seconds since the epoch)."""
-    for field, expected in ("notBefore", begin_s), ("notAfter", end_s):
-        if field not in status:
+    for field, time, expected in (
+        ("notBefore", status.get("notBefore"), begin_s),
+        ("notAfter", status.get("notAfter"), end_s),
+    ):
+        if time is None:
             yield missing(f"status.{field}", "must be present and consistent with the issued certificate")
-        elif parse_time(status[field]) != expected:
+        elif parse_time(time) != expected:
             why = f"must be set to the {field[0].upper()}{field[1:]} time encoded in the leaf certificate"
-            yield invalid(f"status.{field}", status[field], why)
+            yield invalid(f"status.{field}", time, why)
     refresh, path = status.get("beginRefreshAt"), "status.beginRefreshAt"
     if refresh is None:
         yield missing(path, "must be present and in the range [notbefore+10min, notafter-10min]")
@@ -163,6 +170,7 @@ def _validate_times(status: Object, begin_s: float, end_s: float) -> Causes:
 
 RESOURCE = declare(
     "certificates.k8s.io/v1 podcertificaterequests",
+    api.PodCertificateRequest,
     table=table_of(
         NAME,
         column("PodName", "spec.podName"),

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from apiserver.errors import Cause
 from apiserver.objects.kinds.fields import label_name
 from apiserver.objects.meta import (
-    Object,
     check_dns1123_label,
     check_dns1123_subdomain,
     invalid,
@@ -66,7 +65,7 @@ def max_expiration_s(signer: str) -> int:
     return _DAY_S if domain == "kubernetes.io" or domain.endswith(".kubernetes.io") else 91 * _DAY_S
 
 
-def validate_user_annotations(annotations: Object | None, path: str) -> list[Cause]:
+def validate_user_annotations(annotations: dict[str, str] | None, path: str) -> list[Cause]:
     """Validates the annotations that the author of a pod passes to a signer. Each key needs a domain."""
     causes = []
     for key in map(str.lower, annotations or ()):

@@ -6,13 +6,14 @@ Upstream: pkg/apis/coordination/validation, pkg/registry/coordination/lease.
 from __future__ import annotations
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import not_negative
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, invalid
+from apiserver.objects.meta import invalid
 
 
-def _validate(lease: Object) -> Causes:
+def _validate(lease: api.Lease) -> Causes:
     spec = lease.get("spec") or {}
     seconds = spec.get("leaseDurationSeconds")
     if seconds is not None and seconds <= 0:
@@ -22,6 +23,7 @@ def _validate(lease: Object) -> Causes:
 
 RESOURCE = declare(
     "coordination.k8s.io/v1 leases",
+    api.Lease,
     table=table_of(NAME, column("Holder", "spec.holderIdentity"), AGE),
     unconditional_update=False,
     create_on_update=True,

@@ -5,10 +5,11 @@ Upstream: pkg/apis/resource/v1/defaults.go, pkg/apis/resource/validation.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.devices.rules import (
     COMPILE_WEIGHT,
     MAX_CONFIGURATIONS,
@@ -23,7 +24,7 @@ from apiserver.objects.kinds.devices.rules import (
     toleration,
 )
 from apiserver.objects.kinds.fields import POSITIVE, check_each, dns_label, required_string
-from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported, too_long
+from apiserver.objects.meta import check_dns1123_subdomain, invalid, missing, not_supported, too_long
 
 MAX_REQUESTS = 32
 MAX_ALTERNATIVES = 8
@@ -32,11 +33,12 @@ MAX_CONSTRAINTS = 32
 _ONE_OF = "exactly one of `exactly` or `firstAvailable` is required"
 _NO_REQUEST = "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'"
 
+_Configuration = api.DeviceClaimConfiguration | api.DeviceAllocationConfiguration
 RequestNames = dict[str, set[str]]
 """The request names of a ResourceClaim, each with the names of its subrequests."""
 
 
-def _device_requests(spec: Object) -> Iterator[Object]:
+def _device_requests(spec: api.ResourceClaimSpec) -> Iterator[api.ExactDeviceRequest | api.DeviceSubRequest]:
     """Yields each exact request (`exactly`) and each subrequest (`firstAvailable`)."""
     for request in (spec.get("devices") or {}).get("requests") or ():
         if request.get("exactly") is not None:
@@ -44,7 +46,7 @@ def _device_requests(spec: Object) -> Iterator[Object]:
         yield from request.get("firstAvailable") or ()
 
 
-def default_claim(spec: Object) -> None:
+def default_claim(spec: api.ResourceClaimSpec) -> None:
     for device_request in _device_requests(spec):
         if not device_request.get("allocationMode"):
             device_request["allocationMode"] = "ExactCount"
@@ -53,26 +55,29 @@ def default_claim(spec: Object) -> None:
         default_tolerations(device_request)
 
 
-def claim_validation_cost(spec: Object) -> int:
+def claim_validation_cost(spec: api.ResourceClaimSpec) -> int:
     """Estimates the cost of compiling the claim's selectors, for `Resource.validation_cost`."""
     return COMPILE_WEIGHT * selectors_size(_device_requests(spec))
 
 
-def request_names(spec: Object) -> RequestNames:
+def request_names(spec: api.ResourceClaimSpec) -> RequestNames:
     return {
         request.get("name", ""): {alternative.get("name", "") for alternative in request.get("firstAvailable") or ()}
         for request in (spec.get("devices") or {}).get("requests") or ()
     }
 
 
-def validate_claim(spec: Object, path: str) -> list[Cause]:
+def validate_claim(spec: api.ResourceClaimSpec, path: str) -> list[Cause]:
     devices, where, names = spec.get("devices") or {}, f"{path}.devices", request_names(spec)
 
-    def constraint(item: Object, location: str) -> Causes:
+    def constraint(item: api.DeviceConstraint, location: str) -> Causes:
         yield from references(item.get("requests"), f"{location}.requests", names)
-        for field in ("matchAttribute", "distinctAttribute"):
-            if item.get(field) is not None:
-                yield from full_name(item[field], f"{location}.{field}")
+        for field, name in (
+            ("matchAttribute", item.get("matchAttribute")),
+            ("distinctAttribute", item.get("distinctAttribute")),
+        ):
+            if name is not None:
+                yield from full_name(name, f"{location}.{field}")
                 return
         why = 'exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set'
         yield missing(location, why) if is_enabled("DRAConsumableCapacity") else missing(f"{location}.matchAttribute")
@@ -84,10 +89,10 @@ def validate_claim(spec: Object, path: str) -> list[Cause]:
     return causes + configurations(devices.get("config"), f"{where}.config", names, MAX_CONFIGURATIONS)
 
 
-def configurations(items: list[Object] | None, path: str, names: RequestNames, limit: int) -> list[Cause]:
+def configurations(items: Sequence[_Configuration] | None, path: str, names: RequestNames, limit: int) -> list[Cause]:
     """Validates device configurations, which may refer to requests."""
 
-    def check(item: Object, location: str) -> list[Cause]:
+    def check(item: _Configuration, location: str) -> list[Cause]:
         return references(item.get("requests"), f"{location}.requests", names) + configuration(item, location)
 
     return bounded(items, path, limit, check)
@@ -109,12 +114,11 @@ def reference(name: str, path: str, names: RequestNames) -> list[Cause]:
     return causes
 
 
-def _name(request: Object) -> str:
-    name: str = request.get("name", "")
-    return name
+def _name(request: api.DeviceRequest | api.DeviceSubRequest) -> str:
+    return request.get("name", "")
 
 
-def _validate_request(request: Object, path: str) -> list[Cause]:
+def _validate_request(request: api.DeviceRequest, path: str) -> list[Cause]:
     causes = dns_label(_name(request), f"{path}.name")
     exactly, alternatives = request.get("exactly"), request.get("firstAvailable")
     if exactly is None and not alternatives:
@@ -126,11 +130,11 @@ def _validate_request(request: Object, path: str) -> list[Cause]:
     return [*causes, invalid(path, None, f"{_ONE_OF}, but multiple fields are set")] if has_both else causes
 
 
-def _validate_subrequest(device_request: Object, path: str) -> list[Cause]:
+def _validate_subrequest(device_request: api.DeviceSubRequest, path: str) -> list[Cause]:
     return dns_label(_name(device_request), f"{path}.name") + _validate_device_request(device_request, path)
 
 
-def _validate_device_request(device_request: Object, path: str) -> list[Cause]:
+def _validate_device_request(device_request: api.ExactDeviceRequest | api.DeviceSubRequest, path: str) -> list[Cause]:
     causes = required_string(
         device_request.get("deviceClassName", ""), f"{path}.deviceClassName", check_dns1123_subdomain
     )
@@ -148,5 +152,5 @@ def _validate_device_request(device_request: Object, path: str) -> list[Cause]:
     return causes + capacity_names((device_request.get("capacity") or {}).get("requests"), f"{path}.capacity.requests")
 
 
-def capacity_names(quantities: Object | None, path: str) -> list[Cause]:
+def capacity_names(quantities: dict[str, str] | None, path: str) -> list[Cause]:
     return [cause for name in quantities or () for cause in qualified_name(name, path)]

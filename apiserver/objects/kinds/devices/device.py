@@ -9,10 +9,10 @@ Upstream: pkg/apis/resource/validation.
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.devices.rules import (
     binding_conditions,
     bounded,
@@ -24,7 +24,6 @@ from apiserver.objects.kinds.devices.rules import (
 from apiserver.objects.kinds.fields import NOT_NEGATIVE, POSITIVE, dns_label, too_many
 from apiserver.objects.meta import (
     SEMVER,
-    Object,
     forbidden,
     format_quantity,
     invalid,
@@ -47,16 +46,16 @@ _MAX_INT64 = 2**63 - 1
 _TWO_POLICIES = 'exactly one policy can be specified, cannot specify "validValues" and "validRange" at the same time'
 
 
-def validate_device(device: Object, path: str) -> Causes:
+def validate_device(device: api.Device, path: str) -> Causes:
     attributes, capacity = device.get("attributes") or {}, device.get("capacity") or {}
     yield from dns_label(device.get("name", ""), f"{path}.name")
     count = len(attributes) + len(capacity)
     if count > MAX_ATTRIBUTES:
         yield invalid(path, count, f"the total number of attributes and capacities must not exceed {MAX_ATTRIBUTES}")
         return
-    for name, value in attributes.items():
+    for name, attribute in attributes.items():
         yield from qualified_name(name, key_path(f"{path}.attributes", name))
-        yield from _validate_attribute(value, f"{path}.attributes[{name}]")
+        yield from _validate_attribute(attribute, f"{path}.attributes[{name}]")
     for name, value in capacity.items():
         yield from qualified_name(name, key_path(f"{path}.capacity", name))
         policy, where = value.get("requestPolicy"), f"{path}.capacity[{name}].requestPolicy"
@@ -77,12 +76,12 @@ def validate_device(device: Object, path: str) -> Causes:
     yield from binding_conditions(device, path)
 
 
-def _validate_attribute(attribute: Object, path: str) -> Causes:
+def _validate_attribute(attribute: api.DeviceAttribute, path: str) -> Causes:
     version = attribute.get("version")
     if version is not None and not SEMVER.fullmatch(version):
         yield invalid(f"{path}.version", version, "must be a string compatible with semver.org spec 2.0.0")
-    for kind in ("string", "version"):
-        if len(attribute.get(kind, "").encode()) > MAX_VALUE_CHARS:
+    for kind, value in (("string", attribute.get("string", "")), ("version", attribute.get("version", ""))):
+        if len(value.encode()) > MAX_VALUE_CHARS:
             yield too_long(f"{path}.{kind}", MAX_VALUE_CHARS)
     why = "exactly one value must be specified"
     if not attribute and not is_enabled("DeviceErrorsReworded"):
@@ -91,13 +90,13 @@ def _validate_attribute(attribute: Object, path: str) -> Causes:
         yield invalid(path, attribute or "", why)
 
 
-def _validate_consumption(consumption: Object, path: str) -> list[Cause]:
+def _validate_consumption(consumption: api.DeviceCounterConsumption, path: str) -> list[Cause]:
     name, where = consumption.get("counterSet"), f"{path}.counterSet"
     causes = dns_label(name, where) if name else [missing(where)]
     return causes + counters(consumption.get("counters"), f"{path}.counters")
 
 
-def counters(by_name: Object | None, path: str) -> list[Cause]:
+def counters(by_name: dict[str, api.Counter] | None, path: str) -> list[Cause]:
     if not by_name:
         return [missing(path)]
     if len(by_name) > MAX_COUNTERS:
@@ -108,7 +107,9 @@ def counters(by_name: Object | None, path: str) -> list[Cause]:
 # Request policies -----------------------------------------------------------------------------------------------------
 
 
-def _validate_request_policy(policy: Object, capacity: Decimal, capacity_text: str, path: str) -> list[Cause]:
+def _validate_request_policy(
+    policy: api.CapacityRequestPolicy, capacity: Decimal, capacity_text: str, path: str
+) -> list[Cause]:
     """Validates a request policy. `capacity` is the device's capacity as a number, `capacity_text` as a string."""
     values, limits, default = policy.get("validValues"), policy.get("validRange"), policy.get("default")
     if not values and limits is None:
@@ -118,11 +119,13 @@ def _validate_request_policy(policy: Object, capacity: Decimal, capacity_text: s
     if default is None:
         return [missing(f"{path}.default", f"required when {'validValues' if values else 'validRange'} is defined")]
     if limits is None:
-        return _validate_valid_values(values, default, capacity, capacity_text, f"{path}.validValues")
+        return _validate_valid_values(policy["validValues"], default, capacity, capacity_text, f"{path}.validValues")
     return _validate_range(limits, default, capacity, capacity_text, f"{path}.validRange")
 
 
-def _validate_valid_values(values: Any, default: str, capacity: Decimal, capacity_text: str, path: str) -> list[Cause]:
+def _validate_valid_values(
+    values: list[str], default: str, capacity: Decimal, capacity_text: str, path: str
+) -> list[Cause]:
     quantities = [parse_quantity(value) for value in values]
     causes = [
         invalid(f"{path}[{index}]", values[index], "values must be sorted in ascending order")
@@ -142,12 +145,13 @@ def _validate_valid_values(values: Any, default: str, capacity: Decimal, capacit
     return causes
 
 
-def _validate_range(limits: Object, default: str, capacity: Decimal, capacity_text: str, path: str) -> list[Cause]:
+def _validate_range(
+    limits: api.CapacityRequestPolicyRange, default: str, capacity: Decimal, capacity_text: str, path: str
+) -> list[Cause]:
     if limits.get("min") is None:
         return [missing(f"{path}.min", "required when validRange is defined")]
-    strings = {"default": default} | {
-        name: limits[name] for name in ("min", "max", "step") if limits.get(name) is not None
-    }
+    given = {"default": default, "min": limits["min"], "max": limits.get("max"), "step": limits.get("step")}
+    strings = {name: string for name, string in given.items() if string is not None}
     quantities = {name: parse_quantity(string) for name, string in strings.items()}
     minimum, maximum, step = quantities["min"], quantities.get("max"), quantities.get("step")
     checks = [

@@ -6,52 +6,54 @@ Upstream: pkg/apis/resource/validation, pkg/registry/resource/devicetaintrule.
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.rules import pool_name, taint
 from apiserver.objects.kinds.fields import conditions, csi_driver, dns_label, too_many
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of
-from apiserver.objects.meta import Column, Object, age, find_field
+from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, table_of
+from apiserver.objects.meta import Column, age
 
 MAX_CONDITIONS = 8
 
-_SELECTED = (("driver", csi_driver), ("pool", pool_name), ("device", dns_label))
+
+def _validate(rule: api.DeviceTaintRule) -> list[Cause]:
+    spec = rule.get("spec") or {}
+    selector = spec.get("deviceSelector") or {}
+    causes: list[Cause] = []
+    for field, name, check in (
+        ("driver", selector.get("driver"), csi_driver),
+        ("pool", selector.get("pool"), pool_name),
+        ("device", selector.get("device"), dns_label),
+    ):
+        if name is not None:
+            causes += check(name, f"spec.deviceSelector.{field}")
+    return causes + taint(spec.get("taint") or {}, "spec.taint")
 
 
-def _validate(rule: Object) -> list[Cause]:
-    spec = nested(rule, "spec")
-    selector = nested(spec, "deviceSelector")
-    causes = [
-        cause
-        for field, check in _SELECTED
-        if selector.get(field) is not None
-        for cause in check(selector[field], f"spec.deviceSelector.{field}")
-    ]
-    return causes + taint(nested(spec, "taint"), "spec.taint")
-
-
-def _validate_status(rule: Object, old: Object) -> Causes:
-    reported = nested(rule, "status").get("conditions") or []
+def _validate_status(rule: api.DeviceTaintRule, old: api.DeviceTaintRule) -> Causes:
+    reported = (rule.get("status") or {}).get("conditions") or []
     yield from conditions(reported, "status.conditions")
     if len(reported) > MAX_CONDITIONS:
         yield too_many("status.conditions", len(reported), MAX_CONDITIONS)
 
 
-def _set_timestamps(rule: Object, old: Object | None, now: str) -> None:
+def _set_timestamps(rule: api.DeviceTaintRule, old: api.DeviceTaintRule | None, now: str) -> None:
     """Sets timeAdded when the taint's effect changes, unless the client has set it."""
-    added, before = rule["spec"]["taint"], nested(nested(old or {}, "spec"), "taint")
+    added, before = rule["spec"]["taint"], ((old or {}).get("spec") or {}).get("taint") or {}
     is_changed = added.get("effect") != before.get("effect")
     if "timeAdded" not in added or (is_changed and added["timeAdded"] == before.get("timeAdded")):
         added["timeAdded"] = now
 
 
-def _time_added(rule: Object, now: float) -> str:
-    time = find_field(rule, "spec.taint.timeAdded")
+def _time_added(rule: api.DeviceTaintRule, now: float) -> str:
+    time = ((rule.get("spec") or {}).get("taint") or {}).get("timeAdded")
     return age(time, now) if time else ""
 
 
 RESOURCE = declare(
     "resource.k8s.io/v1 devicetaintrules",
+    api.DeviceTaintRule,
     table=table_of(
         NAME,
         column("Key", "spec.taint.key"),

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.claim_spec import (
     RequestNames,
@@ -42,8 +43,8 @@ from apiserver.objects.kinds.fields import (
 from apiserver.objects.kinds.resource import RawField
 from apiserver.objects.kinds.selectors import node_selector
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import AnyObject, Object, forbidden, invalid, missing, parse_cidr, too_long
+from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
+from apiserver.objects.meta import forbidden, invalid, missing, parse_cidr, too_long
 from apiserver.objects.placement.resource_claims import claim_devices
 
 MAX_RESERVATIONS = 256
@@ -54,26 +55,32 @@ MAX_INTERFACE_NAME = 256
 MAX_HARDWARE_ADDRESS = 128
 MAX_IPS = 16
 
+_AllocatedDevice = api.DeviceRequestAllocationResult | api.AllocatedDeviceStatus
+
 _UID = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _ANY_UID = re.compile(r"(urn:uuid:)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{32}", re.IGNORECASE)
 
 
-def _default(claim: Object) -> None:
+def _default(claim: api.ResourceClaim) -> None:
     default_claim(claim.setdefault("spec", {}))
     for result in claim_devices(claim):
         default_tolerations(result)
 
 
-def device_id(device: AnyObject) -> str:
+def _validation_cost(claim: api.ResourceClaim) -> int:
+    return claim_validation_cost(claim.get("spec") or {})
+
+
+def device_id(device: _AllocatedDevice) -> str:
     """Returns the ID of an allocated device or device share: "DRIVER/POOL/DEVICE[/SHARE]"."""
-    segments = [device.get(field, "") for field in ("driver", "pool", "device")]
+    segments = [device.get("driver", ""), device.get("pool", ""), device.get("device", "")]
     return "/".join([*segments, device["shareID"]] if device.get("shareID") else segments)
 
 
-def _prepare_status_update(claim: Object, old: Object) -> None:
+def _prepare_status_update(claim: api.ResourceClaim, old: api.ResourceClaim) -> None:
     """Prepares a status update, and drops the status of deallocated devices so that the scheduler does not have to."""
     replace_only_status(claim, old)
-    status = nested(claim, "status")
+    status = claim.get("status") or {}
     if status.get("devices"):
         freed = set(map(device_id, claim_devices(old))).difference(map(device_id, claim_devices(claim)))
         status["devices"] = [device for device in status["devices"] if device_id(device) not in freed]
@@ -84,8 +91,8 @@ def _prepare_status_update(claim: Object, old: Object) -> None:
 # Status ---------------------------------------------------------------------------------------------------------------
 
 
-def _validate_status(claim: Object, old: Object) -> list[Cause]:
-    status, before = nested(claim, "status"), nested(old, "status")
+def _validate_status(claim: api.ResourceClaim, old: api.ResourceClaim) -> list[Cause]:
+    status, before = claim.get("status") or {}, old.get("status") or {}
     allocation, reserved = status.get("allocation"), status.get("reservedFor") or []
     path = "status.reservedFor"
     causes = bounded(
@@ -108,17 +115,17 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
         return causes
     if before.get("allocation") is not None:
         return causes + unchanged(allocation, "status.allocation", before["allocation"])
-    return causes + _validate_allocation(allocation, "status.allocation", request_names(nested(claim, "spec")))
+    return causes + _validate_allocation(allocation, "status.allocation", request_names(claim.get("spec") or {}))
 
 
-def _validate_consumer(consumer: Object, path: str) -> list[Cause]:
+def _validate_consumer(consumer: api.ResourceClaimConsumerReference, path: str) -> list[Cause]:
     return [missing(f"{path}.{field}") for field in ("resource", "name", "uid") if not consumer.get(field)]
 
 
-def _validate_allocation(allocation: Object, path: str, names: RequestNames) -> list[Cause]:
-    devices = nested(allocation, "devices")
+def _validate_allocation(allocation: api.AllocationResult, path: str, names: RequestNames) -> list[Cause]:
+    devices = allocation.get("devices") or {}
 
-    def result(item: Object, location: str) -> Causes:
+    def result(item: api.DeviceRequestAllocationResult, location: str) -> Causes:
         yield from reference(item.get("request", ""), f"{location}.request", names)
         yield from _validate_device_names(item, location)
         yield from binding_conditions(item, location)
@@ -134,12 +141,12 @@ def _validate_allocation(allocation: Object, path: str, names: RequestNames) -> 
     return causes
 
 
-def _validate_device_names(device: Object, path: str) -> list[Cause]:
+def _validate_device_names(device: _AllocatedDevice, path: str) -> list[Cause]:
     causes = csi_driver(device.get("driver", ""), f"{path}.driver") + pool_name(device.get("pool", ""), f"{path}.pool")
     return causes + dns_label(device.get("device", ""), f"{path}.device")
 
 
-def _validate_share_id(device: Object, path: str) -> list[Cause]:
+def _validate_share_id(device: _AllocatedDevice, path: str) -> list[Cause]:
     uid, where = device.get("shareID"), f"{path}.shareID"
     if uid is None or _UID.fullmatch(uid):
         return []
@@ -155,7 +162,7 @@ def _validate_share_id(device: Object, path: str) -> list[Cause]:
     return [invalid(where, uid, why)]
 
 
-def _validate_device_status(device: Object, path: str, allocated: set[str]) -> list[Cause]:
+def _validate_device_status(device: api.AllocatedDeviceStatus, path: str, allocated: set[str]) -> list[Cause]:
     causes = _validate_device_names(device, path) + _validate_share_id(device, path)
     if device_id(device) not in allocated:
         causes.append(invalid(path, device_id(device), "must be an allocated device in the claim"))
@@ -168,11 +175,12 @@ def _validate_device_status(device: Object, path: str, allocated: set[str]) -> l
     return causes + _validate_network(device.get("networkData") or {}, f"{path}.networkData")
 
 
-def _validate_network(data: Object, path: str) -> list[Cause]:
-    limits = (("interfaceName", MAX_INTERFACE_NAME), ("hardwareAddress", MAX_HARDWARE_ADDRESS))
-    causes = [
-        too_long(f"{path}.{field}", limit) for field, limit in limits if len(data.get(field, "").encode()) > limit
-    ]
+def _validate_network(data: api.NetworkDeviceData, path: str) -> list[Cause]:
+    causes = []
+    if len(data.get("interfaceName", "").encode()) > MAX_INTERFACE_NAME:
+        causes.append(too_long(f"{path}.interfaceName", MAX_INTERFACE_NAME))
+    if len(data.get("hardwareAddress", "").encode()) > MAX_HARDWARE_ADDRESS:
+        causes.append(too_long(f"{path}.hardwareAddress", MAX_HARDWARE_ADDRESS))
     return causes + bounded(
         data.get("ips"), f"{path}.ips", MAX_IPS, _validate_interface_address, lambda address: address
     )
@@ -190,8 +198,8 @@ def _validate_interface_address(value: str, path: str) -> list[Cause]:
 # Table ----------------------------------------------------------------------------------------------------------------
 
 
-def _state(claim: Object) -> str:
-    status, is_deleted = nested(claim, "status"), bool(claim["metadata"].get("deletionTimestamp"))
+def _state(claim: api.ResourceClaim) -> str:
+    status, is_deleted = claim.get("status") or {}, bool(claim["metadata"].get("deletionTimestamp"))
     states = ["deleted"] if is_deleted else []
     if status.get("allocation") is not None:
         states += ["allocated", "reserved"] if status.get("reservedFor") else ["allocated"]
@@ -202,18 +210,19 @@ def _state(claim: Object) -> str:
 
 RESOURCE = declare(
     "resource.k8s.io/v1 resourceclaims",
+    api.ResourceClaim,
     subresources_without_table=("status",),
     table=table_of(NAME, column("State", _state), AGE),
     defaults=_default,
     prepare_create=empty_status,
     prepare_status_update=_prepare_status_update,
     returns_deleted=True,
-    validate=lambda claim: validate_claim(nested(claim, "spec"), "spec"),
+    validate=lambda claim: validate_claim(claim.get("spec") or {}, "spec"),
     validate_update=immutable_fields("spec"),
     raw_fields=(
         RawField("spec.devices.config.*.opaque.parameters", immutable="spec"),
         RawField("status.allocation.devices.config.*.opaque.parameters", immutable="status.allocation"),
     ),
     validate_status=_validate_status,
-    validation_cost=lambda claim: claim_validation_cost(nested(claim, "spec")),
+    validation_cost=_validation_cost,
 )

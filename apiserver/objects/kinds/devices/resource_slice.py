@@ -10,14 +10,15 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.device import counters, validate_device
 from apiserver.objects.kinds.devices.rules import bounded, pool_name
 from apiserver.objects.kinds.fields import POSITIVE, csi_driver, dns_label, dns_subdomain, immutable_fields
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import node_selector
-from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
+from apiserver.objects.meta import AnyObject, invalid, missing
 
 MAX_DEVICES = 128
 MAX_COMPLEX_DEVICES = 64
@@ -36,9 +37,9 @@ _NOT_OF_DEVICE = (
 )
 
 
-def _validate(resource_slice: Object) -> list[Cause]:
-    spec = nested(resource_slice, "spec")
-    causes = csi_driver(spec.get("driver", ""), "spec.driver") + _validate_pool(nested(spec, "pool"), "spec.pool")
+def _validate(resource_slice: api.ResourceSlice) -> list[Cause]:
+    spec = resource_slice.get("spec") or {}
+    causes = csi_driver(spec.get("driver", ""), "spec.driver") + _validate_pool(spec.get("pool") or {}, "spec.pool")
     causes += _validate_nodes(
         spec, "spec", (*_FIELDS, "perDeviceNodeSelection"), _ONE_OF, f"{_ONE_OF}, but multiple fields are set"
     )
@@ -64,7 +65,7 @@ def _validate(resource_slice: Object) -> list[Cause]:
     return causes + sets
 
 
-def _validate_pool(pool: Object, path: str) -> list[Cause]:
+def _validate_pool(pool: api.ResourcePool, path: str) -> list[Cause]:
     causes, count = pool_name(pool.get("name", ""), f"{path}.name"), pool.get("resourceSliceCount", 0)
     if count <= 0:
         causes.append(invalid(f"{path}.resourceSliceCount", count, POSITIVE))
@@ -73,13 +74,15 @@ def _validate_pool(pool: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_counter_set(counter_set: Object, path: str) -> list[Cause]:
+def _validate_counter_set(counter_set: api.CounterSet, path: str) -> list[Cause]:
     name = counter_set.get("name")
     causes = dns_label(name, f"{path}.name") if name else [missing(f"{path}.name")]
     return causes + counters(counter_set.get("counters"), f"{path}.counters")
 
 
-def _validate_nodes(holder: Object, path: str, fields: tuple[str, ...], none_message: str, many_message: str) -> Causes:
+def _validate_nodes(
+    holder: AnyObject, path: str, fields: tuple[str, ...], none_message: str, many_message: str
+) -> Causes:
     """Validates that exactly one of the node selection `fields` is set.
 
     `none_message` and `many_message` are the errors for no field and for several fields.
@@ -110,21 +113,21 @@ def _validate_nodes(holder: Object, path: str, fields: tuple[str, ...], none_mes
         yield invalid(path, f"{{{', '.join(given)}}}", many_message)
 
 
-def _validate_nodes_of_device(device: Object, path: str, per_device: bool | None) -> Causes:
+def _validate_nodes_of_device(device: api.Device, path: str, per_device: bool | None) -> Causes:
     if per_device:
         return _validate_nodes(device, path, _FIELDS, _ONE_OF_DEVICE, _ONE_OF_DEVICE)
     return [invalid(path, None, _NOT_OF_DEVICE)] if any(device.get(field) is not None for field in _FIELDS) else []
 
 
-def _set_timestamps(resource_slice: Object, old: Object | None, now: str) -> None:
+def _set_timestamps(resource_slice: api.ResourceSlice, old: api.ResourceSlice | None, now: str) -> None:
     """Sets timeAdded on new taints."""
-    for device in nested(resource_slice, "spec").get("devices") or ():
+    for device in (resource_slice.get("spec") or {}).get("devices") or ():
         for taint in device.get("taints") or ():
             taint.setdefault("timeAdded", now)
 
 
-def _warn(resource_slice: Object, old: Object | None) -> list[str]:
-    driver = nested(resource_slice, "spec").get("driver", "")
+def _warn(resource_slice: api.ResourceSlice, old: api.ResourceSlice | None) -> list[str]:
+    driver = (resource_slice.get("spec") or {}).get("driver", "")
     if driver == driver.lower() or not is_enabled("DriverCaseWarning"):
         return []
     return [f'spec.driver: driver names should be lowercase; "{driver}" contains uppercase characters']
@@ -132,6 +135,7 @@ def _warn(resource_slice: Object, old: Object | None) -> list[str]:
 
 RESOURCE = declare(
     "resource.k8s.io/v1 resourceslices",
+    api.ResourceSlice,
     table=table_of(
         NAME,
         column("Node", "spec.nodeName"),

@@ -6,8 +6,8 @@ Upstream: pkg/apis/resource/validation.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Hashable, Iterable
-from typing import Any
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from typing import Any, TypeVar
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
@@ -21,7 +21,7 @@ from apiserver.objects.kinds.fields import (
     label_value,
     too_many,
 )
-from apiserver.objects.meta import Object, compile_failure, duplicate, encode, forbidden, invalid, missing, too_long
+from apiserver.objects.meta import compile_failure, duplicate, encode, forbidden, invalid, missing, too_long
 from apiserver.objects.placement.devices import MAX_SELECTOR_COST, device_selector
 
 MAX_SELECTORS = 32
@@ -40,6 +40,8 @@ MAX_POOL_NAME = 253
 MAX_IDENTIFIER = 32
 MAX_BINDING_CONDITIONS = 4
 
+_Item = TypeVar("_Item")
+
 _EFFECTS = ("NoExecute", "NoSchedule")
 _OPERATORS = ("Equal", "Exists")
 
@@ -51,11 +53,11 @@ _IDENTIFIER_MESSAGE = (
 
 
 def bounded(
-    items: list[Any] | None,
+    items: Sequence[_Item] | None,
     path: str,
     limit: int,
-    check: Callable[[Any, str], Causes],
-    key: Callable[[Any], Hashable] | None = None,
+    check: Callable[[_Item, str], Causes],
+    key: Callable[[_Item], Hashable] | None = None,
     key_field: str = "",
 ) -> list[Cause]:
     """Validates a list of at most `limit` items. `key` returns the value that must be unique, and `key_field` names it."""
@@ -125,11 +127,11 @@ def _validate_identifier(name: str, path: str) -> list[Cause]:
 # Selectors and configuration ------------------------------------------------------------------------------------------
 
 
-def selectors(items: list[Object] | None, path: str) -> list[Cause]:
+def selectors(items: list[api.DeviceSelector] | None, path: str) -> list[Cause]:
     return bounded(items, path, MAX_SELECTORS, _validate_selector)
 
 
-def _validate_selector(selector: Object, path: str) -> list[Cause]:
+def _validate_selector(selector: api.DeviceSelector, path: str) -> list[Cause]:
     cel = selector.get("cel")
     if cel is None:
         return [missing(f"{path}.cel")]
@@ -143,13 +145,13 @@ def _validate_selector(selector: Object, path: str) -> list[Cause]:
     return [forbidden(where, "too complex, exceeds cost limit")] if compiled.cost > MAX_SELECTOR_COST else []
 
 
-def selectors_size(items: Iterable[Object]) -> int:
+def selectors_size(items: Iterable[api.ExactDeviceRequest | api.DeviceSubRequest | api.DeviceClassSpec]) -> int:
     """Returns the total number of characters in the selectors of device requests or DeviceClasses."""
     chosen = (selector.get("cel") or {} for item in items for selector in item.get("selectors") or ())
     return sum(len(cel.get("expression") or "") for cel in chosen)
 
 
-def configuration(config: Object, path: str) -> list[Cause]:
+def configuration(config: api.DeviceClassConfiguration, path: str) -> list[Cause]:
     """Validates opaque parameters for a driver."""
     opaque = config.get("opaque")
     if opaque is None:
@@ -174,12 +176,12 @@ def _effects() -> tuple[str, ...]:
     return (*_EFFECTS, "None") if is_enabled("DeviceTaintEffectNone") else _EFFECTS
 
 
-def taint(item: Object, path: str) -> list[Cause]:
+def taint(item: api.DeviceTaint, path: str) -> list[Cause]:
     causes = label_name(item.get("key", ""), f"{path}.key") + label_value(item.get("value", ""), f"{path}.value")
     return causes + choice(item.get("effect"), f"{path}.effect", _effects())
 
 
-def toleration(item: Object, path: str) -> list[Cause]:
+def toleration(item: api.DeviceToleration, path: str) -> list[Cause]:
     key, operator, value = item.get("key", ""), item.get("operator", ""), item.get("value", "")
     causes = label_name(key, f"{path}.key") if key else []
     if operator == "Exists":
@@ -192,17 +194,18 @@ def toleration(item: Object, path: str) -> list[Cause]:
     return causes + choice(item.get("effect"), f"{path}.effect", _effects(), optional=True)
 
 
-def default_tolerations(holder: api.DeviceRequestAllocationResult | Object) -> None:
+def default_tolerations(
+    holder: api.DeviceRequestAllocationResult | api.ExactDeviceRequest | api.DeviceSubRequest,
+) -> None:
     for item in holder.get("tolerations") or ():
         item.setdefault("operator", "Equal")
 
 
-def binding_conditions(device: Object, path: str) -> Causes:
+def binding_conditions(device: api.Device | api.DeviceRequestAllocationResult, path: str) -> Causes:
     """Validates bindingConditions and bindingFailureConditions. Neither may be set without the other."""
-    for field in ("bindingConditions", "bindingFailureConditions"):
-        where = f"{path}.{field}"
-        yield from bounded(device.get(field), where, MAX_BINDING_CONDITIONS, lambda name, at: label_name(name, at))
     wanted, failures = device.get("bindingConditions") or (), device.get("bindingFailureConditions") or ()
+    yield from bounded(wanted, f"{path}.bindingConditions", MAX_BINDING_CONDITIONS, label_name)
+    yield from bounded(failures, f"{path}.bindingFailureConditions", MAX_BINDING_CONDITIONS, label_name)
     yield from no_duplicates(wanted, f"{path}.bindingConditions")
     yield from no_duplicates(failures, f"{path}.bindingFailureConditions")
     for index, name in enumerate(failures):

@@ -6,6 +6,7 @@ Upstream: pkg/apis/discovery/v1/defaults.go, pkg/apis/discovery/validation, pkg/
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import PROTOCOLS, enum
 from apiserver.objects.kinds.fields import (
@@ -25,7 +26,6 @@ from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import spec_changed
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, table_of, truncated_list
 from apiserver.objects.meta import (
-    Object,
     check_dns1123_label,
     check_dns1123_subdomain,
     deep_copy,
@@ -38,31 +38,31 @@ _ADDRESS_TYPES = enum("v1.AddressType")
 _MAX_ENDPOINTS, _MAX_ADDRESSES, _MAX_PORTS, _MAX_HINTS = 1000, 100, 20000, 8
 
 
-def _default(endpoint_slice: Object) -> None:
+def _default(endpoint_slice: api.EndpointSlice) -> None:
     for port in endpoint_slice.get("ports") or ():
         port.setdefault("name", "")
         port.setdefault("protocol", "TCP")
 
 
-def _drop_topology(endpoint_slice: Object) -> None:
+def _drop_topology(endpoint_slice: api.EndpointSlice) -> None:
     """Removes a field that only older API versions can write. As in Kubernetes, sending it raises the generation."""
     for endpoint in endpoint_slice.get("endpoints") or ():
         endpoint.pop("deprecatedTopology", None)
 
 
-def _generation_changed(endpoint_slice: Object, old: Object) -> bool:
+def _generation_changed(endpoint_slice: api.EndpointSlice, old: api.EndpointSlice) -> bool:
     """Returns whether the content or the labels changed. Labels count because they name the slice's Service."""
     labels, before = (version["metadata"].get("labels") for version in (endpoint_slice, old))
     return spec_changed(endpoint_slice, old) or labels != before
 
 
-def is_api_server_endpoints(obj: Object) -> bool:
+def is_api_server_endpoints(obj: api.PartialObjectMetadata) -> bool:
     """Returns whether the object holds the API server's own endpoints, which may be loopback addresses."""
     metadata = obj["metadata"]
     return metadata.get("name") == "kubernetes" and metadata.get("namespace") == "default"
 
 
-def _validate(endpoint_slice: Object) -> list[Cause]:
+def _validate(endpoint_slice: api.EndpointSlice) -> list[Cause]:
     address_type, ports = endpoint_slice.get("addressType", ""), endpoint_slice.get("ports") or []
     causes = choice(address_type, "addressType", _ADDRESS_TYPES)
     if is_new(endpoint_slice):
@@ -80,15 +80,15 @@ def _validate(endpoint_slice: Object) -> list[Cause]:
     return causes
 
 
-def _validate_update(endpoint_slice: Object, old: Object) -> list[Cause]:
+def _validate_update(endpoint_slice: api.EndpointSlice, old: api.EndpointSlice) -> list[Cause]:
     """Validates an update. Unchanged endpoints stay valid."""
-    stored = {"endpoints": deep_copy(endpoint_slice.get("endpoints"))}
-    _drop_topology(stored)
-    causes = [] if stored["endpoints"] == old.get("endpoints") else [*_validate_endpoints(endpoint_slice)]
+    stored = deep_copy(endpoint_slice.get("endpoints"))
+    _drop_topology({"endpoints": stored or []})
+    causes = [] if stored == old.get("endpoints") else [*_validate_endpoints(endpoint_slice)]
     return causes + unchanged(endpoint_slice.get("addressType"), "addressType", old.get("addressType"))
 
 
-def _validate_endpoints(endpoint_slice: Object) -> Causes:
+def _validate_endpoints(endpoint_slice: api.EndpointSlice) -> Causes:
     address_type, endpoints = endpoint_slice.get("addressType", ""), endpoint_slice.get("endpoints") or []
     if len(endpoints) > _MAX_ENDPOINTS:
         yield too_many("endpoints", len(endpoints), _MAX_ENDPOINTS)
@@ -113,7 +113,7 @@ def _validate_fqdn(name: str, path: str) -> list[Cause]:
     return []
 
 
-def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_server: bool) -> Causes:
+def _validate_endpoint(endpoint: api.Endpoint, path: str, address_type: str, is_api_server: bool) -> Causes:
     addresses = endpoint.get("addresses") or []
     if not addresses:
         yield missing(f"{path}.addresses", "must contain at least 1 address")
@@ -132,8 +132,12 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
         yield from dns_subdomain(endpoint["nodeName"], f"{path}.nodeName")
     if endpoint.get("hostname") is not None:
         yield from dns_label(endpoint["hostname"], f"{path}.hostname")
-    for field, check in (("forZones", label_value), ("forNodes", dns_subdomain)):
-        hints, where = (endpoint.get("hints") or {}).get(field) or [], f"{path}.hints.{field}"
+    all_hints = endpoint.get("hints") or {}
+    for field, hints, check in (
+        ("forZones", all_hints.get("forZones") or [], label_value),
+        ("forNodes", all_hints.get("forNodes") or [], dns_subdomain),
+    ):
+        where = f"{path}.hints.{field}"
         if len(hints) > _MAX_HINTS:
             yield too_many(where, len(hints), _MAX_HINTS)
             continue
@@ -144,7 +148,7 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
             yield from check(name, f"{where}[{index}].name")
 
 
-def _warn(endpoint_slice: Object, old: Object | None) -> list[str]:
+def _warn(endpoint_slice: api.EndpointSlice, old: api.EndpointSlice | None) -> list[str]:
     is_deprecated = old is None and endpoint_slice.get("addressType") == "FQDN"
     warnings = ["spec.addressType: FQDN endpoints are deprecated"] if is_deprecated else []
     manager = (endpoint_slice["metadata"].get("labels") or {}).get("endpointslice.kubernetes.io/managed-by")
@@ -158,18 +162,19 @@ def _warn(endpoint_slice: Object, old: Object | None) -> list[str]:
     ]
 
 
-def _format_ports(ports: list[Object]) -> str:
+def _format_ports(ports: list[api.DiscoveryV1EndpointPort]) -> str:
     return truncated_list(
         [str(port["port"]) if port.get("port") is not None else port.get("name", "*") for port in ports], UNSET
     )
 
 
-def _format_addresses(endpoints: list[Object]) -> str:
+def _format_addresses(endpoints: list[api.Endpoint]) -> str:
     return truncated_list([address for endpoint in endpoints for address in endpoint.get("addresses") or ()], UNSET)
 
 
 RESOURCE = declare(
     "discovery.k8s.io/v1 endpointslices",
+    api.EndpointSlice,
     table=table_of(
         NAME,
         column("AddressType", "addressType"),

@@ -7,7 +7,10 @@ Upstream: pkg/apis/events.
 
 from __future__ import annotations
 
+from typing import cast
+
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.core.event import RESOURCE as CORE_EVENTS
 from apiserver.objects.kinds.core.event import validate_common_event_fields, without_zero_times
 from apiserver.objects.kinds.declare import declare
@@ -48,9 +51,13 @@ def _from_core(event: Object) -> Object:
     return event | {"apiVersion": "events.k8s.io/v1"}
 
 
-def _validate(event: Object) -> Causes:
+def _core_copy(event: api.EventsV1Event) -> api.Event:
+    return cast(api.Event, _to_core(dict(event)))
+
+
+def _validate(sent: api.EventsV1Event) -> Causes:
     """Validates a new event, which must have eventTime. As in Kubernetes, errors name the core group's fields."""
-    event = _to_core(dict(event))
+    event = _core_copy(sent)
     event_type = event.get("type", "")
     yield from validate_common_event_fields(event, "reportingController")
     yield from _validate_series(event.get("series"))
@@ -63,7 +70,7 @@ def _validate(event: Object) -> Causes:
     yield from (invalid(field, "", "needs to be unset") for field in deprecated)
 
 
-def _validate_series(series: Object | None) -> Causes:
+def _validate_series(series: api.EventSeries | None) -> Causes:
     if series is not None:
         if series.get("count", 0) < 2:
             yield invalid("series.count", "", "should be at least 2")
@@ -74,12 +81,12 @@ def _validate_series(series: Object | None) -> Causes:
 _METADATA = Validator(no_causes, check_path_segment, namespaced=True)
 
 
-def _validate_change(event: Object, old: Object) -> Causes:
+def _validate_change(sent: api.EventsV1Event, stored: api.EventsV1Event) -> Causes:
     """Validates an update, which may change only metadata and series (upstream: ValidateEventUpdate).
 
     The event need not have eventTime, because it may have been created in the core group.
     """
-    event, old = _to_core(dict(event)), _to_core(dict(old))
+    event, old = _core_copy(sent), _core_copy(stored)
     yield from _METADATA.metadata(event)
     yield from validate_common_event_fields(event, "reportingController")
     yield from validate_metadata_update(event["metadata"], old["metadata"])
@@ -94,6 +101,7 @@ def _validate_change(event: Object, old: Object) -> Causes:
 
 RESOURCE = declare(
     "events.k8s.io/v1 events",
+    api.EventsV1Event,
     create_on_update=True,
     is_garbage_collected=False,
     hub=HubConversion(CORE_EVENTS, _to_core, _from_core, has_own_strategy=True),

@@ -8,11 +8,14 @@ from __future__ import annotations
 from math import ceil, log2
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.flowcontrol.flow_schema import CATCH_ALL, EXEMPT, validate_fixed_spec, validate_status
 from apiserver.objects.kinds.strategy import empty_status, replace_status_keeping_metadata, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
-from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
+from apiserver.objects.meta import forbidden, invalid, missing, not_supported
+
+_Shares = api.ExemptPriorityLevelConfiguration | api.LimitedPriorityLevelConfiguration
 
 MAX_QUEUES = 10_000_000
 MAX_HASH_BITS = 60
@@ -22,31 +25,31 @@ _CATCH_ALL_LIMITS = {"nominalConcurrencyShares": 5, "lendablePercent": 0, "limit
 _QUEUING = {"handSize": 8, "queues": 64, "queueLengthLimit": 50}
 
 
-def _default(level: Object) -> None:
+def _default(level: api.PriorityLevelConfiguration) -> None:
     spec = level.setdefault("spec", {})
-    for type_, shares in (("exempt", 0), ("limited", 30)):
-        if spec.get(type_) is not None:
-            if spec[type_].get("nominalConcurrencyShares") is None:
-                spec[type_]["nominalConcurrencyShares"] = shares
-            spec[type_].setdefault("lendablePercent", 0)
-    queuing = nested(nested(nested(level, "spec"), "limited"), "limitResponse").get("queuing")
+    for holder, shares in ((spec.get("exempt"), 0), (spec.get("limited"), 30)):
+        if holder is not None:
+            if holder.get("nominalConcurrencyShares") is None:
+                holder["nominalConcurrencyShares"] = shares
+            holder.setdefault("lendablePercent", 0)
+    queuing = ((spec.get("limited") or {}).get("limitResponse") or {}).get("queuing")
     if queuing is not None:
         for field, value in _QUEUING.items():
             set_missing(queuing, field, value)
 
 
-def _validate(level: Object) -> Causes:
-    if _ROUND_TRIP in nested(level["metadata"], "annotations"):
+def _validate(level: api.PriorityLevelConfiguration) -> Causes:
+    if _ROUND_TRIP in (level["metadata"].get("annotations") or {}):
         yield forbidden("metadata.annotations", f"annotation '{_ROUND_TRIP}' is forbidden")
     yield from _validate_spec(level)
-    spec = nested(level, "spec")
+    spec = level.get("spec") or {}
     if level["metadata"].get("name") == EXEMPT and (spec.get("type") != "Exempt" or "limited" in spec):
         yield invalid("spec", spec, "spec of 'exempt' except the 'spec.exempt' field must equal the fixed value")
     yield from validate_fixed_spec(level, {CATCH_ALL: {"type": "Limited", "limited": _CATCH_ALL_LIMITS}})
 
 
-def _validate_spec(level: Object) -> Causes:
-    spec = nested(level, "spec")
+def _validate_spec(level: api.PriorityLevelConfiguration) -> Causes:
+    spec = level.get("spec") or {}
     type_, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
     if (level["metadata"].get("name") == EXEMPT) != (type_ == "Exempt"):
         yield invalid("spec.type", type_, "must be 'Exempt' if and only if `name` is 'exempt'")
@@ -66,7 +69,7 @@ def _validate_spec(level: Object) -> Causes:
     yield from _validate_limited(limited, "spec.limited")
 
 
-def _validate_shares(holder: Object, path: str) -> list[Cause]:
+def _validate_shares(holder: _Shares, path: str) -> list[Cause]:
     shares, percent = holder.get("nominalConcurrencyShares", 0), holder.get("lendablePercent", 0)
     causes = []
     if shares < 0:
@@ -76,12 +79,12 @@ def _validate_shares(holder: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_limited(limited: Object, path: str) -> list[Cause]:
+def _validate_limited(limited: api.LimitedPriorityLevelConfiguration, path: str) -> list[Cause]:
     causes, borrowed = _validate_shares(limited, path), limited.get("borrowingLimitPercent")
     if borrowed is not None and borrowed < 0:
         why = "if specified, must be a non-negative integer"
         causes.append(invalid(f"{path}.borrowingLimitPercent", borrowed, why))
-    response, where = nested(limited, "limitResponse"), f"{path}.limitResponse"
+    response, where = limited.get("limitResponse") or {}, f"{path}.limitResponse"
     type_, queuing = response.get("type", ""), response.get("queuing")
     if type_ not in ("Queue", "Reject"):
         causes.append(not_supported(f"{where}.type", type_, ("Queue", "Reject")))
@@ -95,14 +98,12 @@ def _validate_limited(limited: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_queuing(queuing: Object, path: str) -> Causes:
+def _validate_queuing(queuing: api.QueuingConfiguration, path: str) -> Causes:
     """Validates shuffle sharding: a hash of a request's flow chooses `handSize` candidates from all queues."""
     queues, hand = queuing["queues"], queuing["handSize"]
-    yield from (
-        invalid(f"{path}.{field}", queuing[field], "must be positive")
-        for field in ("queueLengthLimit", "queues", "handSize")
-        if queuing[field] <= 0
-    )
+    for field, value in (("queueLengthLimit", queuing["queueLengthLimit"]), ("queues", queues), ("handSize", hand)):
+        if value <= 0:
+            yield invalid(f"{path}.{field}", value, "must be positive")
     if queues > MAX_QUEUES:
         yield invalid(f"{path}.queues", queues, f"must not be greater than {MAX_QUEUES}")
     if hand > queues:
@@ -115,6 +116,7 @@ def _validate_queuing(queuing: Object, path: str) -> Causes:
 _LIMITED = "spec.limited"
 RESOURCE = declare(
     "flowcontrol.apiserver.k8s.io/v1 prioritylevelconfigurations",
+    api.PriorityLevelConfiguration,
     table=table_of(
         NAME,
         column("Type", "spec.type"),

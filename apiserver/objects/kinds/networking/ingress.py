@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -31,7 +32,7 @@ from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.networking.ingress_class import validate_typed_reference
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, SHOWN, column, table_of
-from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported
+from apiserver.objects.meta import check_dns1123_subdomain, invalid, missing, not_supported
 
 _CLASS = "kubernetes.io/ingress.class"
 """The deprecated annotation that spec.ingressClassName replaces."""
@@ -46,7 +47,7 @@ _WILDCARD_MESSAGE = (
 )
 
 
-def _validate(ingress: Object) -> Causes:
+def _validate(ingress: api.Ingress) -> Causes:
     spec = ingress.get("spec") or {}
     rules = spec.get("rules") or ()
     if not rules and spec.get("defaultBackend") is None:
@@ -86,7 +87,7 @@ def _validate_host(host: str, path: str) -> list[Cause]:
     return no_ip(host, path) + check_all(host, path, _check_host)
 
 
-def _validate_path(given: Object, path: str) -> list[Cause]:
+def _validate_path(given: api.HTTPIngressPath, path: str) -> list[Cause]:
     path_type, url_path = given.get("pathType"), given.get("path", "")
     if path_type is None:
         return [missing(f"{path}.pathType", "pathType must be specified")]
@@ -109,7 +110,7 @@ def _validate_path(given: Object, path: str) -> list[Cause]:
     return causes + _validate_backend(given.get("backend") or {}, f"{path}.backend")
 
 
-def _validate_backend(backend: Object, path: str) -> list[Cause]:
+def _validate_backend(backend: api.IngressBackend, path: str) -> list[Cause]:
     resource, service = backend.get("resource"), backend.get("service")
     if resource is not None and service is not None:
         return [invalid(path, "", "cannot set both resource and service backends")]
@@ -131,18 +132,18 @@ def _validate_backend(backend: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_status(ingress: Object, old: Object) -> list[Cause]:
+def _validate_status(ingress: api.Ingress, old: api.Ingress) -> list[Cause]:
     return check_each(load_balancer_entries(ingress), "status.loadBalancer.ingress", validate_load_balancer_entry)
 
 
-def _warn(ingress: Object, old: Object | None) -> list[str]:
+def _warn(ingress: api.Ingress, old: api.Ingress | None) -> list[str]:
     has_class = (ingress.get("spec") or {}).get("ingressClassName") is not None
     if old is not None or has_class or _CLASS not in (ingress["metadata"].get("annotations") or {}):
         return []
     return ["annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' instead"]
 
 
-def _format_hosts(rules: list[Object]) -> str:
+def _format_hosts(rules: list[api.IngressRule]) -> str:
     """Formats the first three hosts and, as in Kubernetes, the number of further rules (not hosts)."""
     hosts = [rule["host"] for rule in rules if rule.get("host")]
     shown = ",".join(hosts[:SHOWN]) or "*"
@@ -151,6 +152,7 @@ def _format_hosts(rules: list[Object]) -> str:
 
 RESOURCE = declare(
     "networking.k8s.io/v1 ingresses",
+    api.Ingress,
     table=table_of(
         NAME,
         column(

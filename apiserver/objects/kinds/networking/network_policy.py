@@ -5,7 +5,10 @@ Upstream: pkg/apis/networking/v1/defaults.go, pkg/apis/networking/validation.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -20,30 +23,38 @@ from apiserver.objects.kinds.fields import (
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, format_selector, table_of
-from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported
+from apiserver.objects.meta import forbidden, invalid, missing, not_supported
 
 _PROTOCOLS = ("TCP", "UDP", "SCTP")
 _TYPES = enum("v1.PolicyType")
 
 
-def _default(policy: Object) -> None:
+def _default(policy: api.NetworkPolicy) -> None:
     """Sets defaults. A policy applies to ingress traffic, and also to egress traffic if it has egress rules."""
     spec = policy.setdefault("spec", {})
     spec.setdefault("podSelector", {})
-    for rule in (*(spec.get("ingress") or ()), *(spec.get("egress") or ())):
-        for entry in rule.get("ports") or ():
+    for _, ports, _, _ in _rules(spec):
+        for entry in ports:
             entry.setdefault("protocol", "TCP")
     set_missing(spec, "policyTypes", ["Ingress", "Egress"] if spec.get("egress") else ["Ingress"])
 
 
-def _validate(policy: Object) -> Causes:
+def _rules(
+    spec: api.NetworkPolicySpec,
+) -> Iterator[tuple[str, list[api.NetworkPolicyPort], str, list[api.NetworkPolicyPeer]]]:
+    """Yields (field path, ports, the name of the field with the peers, peers) for each rule."""
+    for index, ingress in enumerate(spec.get("ingress") or ()):
+        yield f"spec.ingress[{index}]", ingress.get("ports") or [], "from", ingress.get("from") or []
+    for index, egress in enumerate(spec.get("egress") or ()):
+        yield f"spec.egress[{index}]", egress.get("ports") or [], "to", egress.get("to") or []
+
+
+def _validate(policy: api.NetworkPolicy) -> Causes:
     spec = policy.get("spec") or {}
     yield from label_selector(spec.get("podSelector"), "spec.podSelector")
-    for direction, peers in (("ingress", "from"), ("egress", "to")):
-        for index, rule in enumerate(spec.get(direction) or ()):
-            where = f"spec.{direction}[{index}]"
-            yield from check_each(rule.get("ports"), f"{where}.ports", _validate_port)
-            yield from check_each(rule.get(peers), f"{where}.{peers}", _validate_peer)
+    for where, ports, field, peers in _rules(spec):
+        yield from check_each(ports, f"{where}.ports", _validate_port)
+        yield from check_each(peers, f"{where}.{field}", _validate_peer)
     types = spec.get("policyTypes") or []
     if len(types) > 2:
         yield invalid("spec.policyTypes", types, "may not specify more than two policyTypes")
@@ -52,7 +63,7 @@ def _validate(policy: Object) -> Causes:
     yield from (not_supported(f"spec.policyTypes[{index}]", policy_type, _TYPES) for index, policy_type in unsupported)
 
 
-def _validate_port(entry: Object, path: str) -> Causes:
+def _validate_port(entry: api.NetworkPolicyPort, path: str) -> Causes:
     protocol, number, end = entry.get("protocol"), entry.get("port"), entry.get("endPort")
     yield from choice(protocol, f"{path}.protocol", _PROTOCOLS, nullable=True)
     if number is not None:
@@ -69,18 +80,20 @@ def _validate_port(entry: Object, path: str) -> Causes:
         yield from port_number(end, f"{path}.endPort")
 
 
-def _validate_peer(peer: Object, path: str) -> Causes:
-    block, selectors = peer.get("ipBlock"), [f for f in ("podSelector", "namespaceSelector") if peer.get(f) is not None]
-    yield from (cause for field in selectors for cause in label_selector(peer[field], f"{path}.{field}"))
+def _validate_peer(peer: api.NetworkPolicyPeer, path: str) -> Causes:
+    block, pods, namespaces = peer.get("ipBlock"), peer.get("podSelector"), peer.get("namespaceSelector")
+    has_selector = pods is not None or namespaces is not None
+    yield from label_selector(pods, f"{path}.podSelector")
+    yield from label_selector(namespaces, f"{path}.namespaceSelector")
     if block is not None:
         yield from _validate_block(block, f"{path}.ipBlock")
-        if selectors:
+        if has_selector:
             yield forbidden(path, "may not specify both ipBlock and another peer")
-    elif not selectors:
+    elif not has_selector:
         yield missing(path, "must specify a peer")
 
 
-def _validate_block(block: Object, path: str) -> list[Cause]:
+def _validate_block(block: api.IPBlock, path: str) -> list[Cause]:
     value = block.get("cidr", "")
     if not value:
         return [missing(f"{path}.cidr")]
@@ -99,20 +112,20 @@ def _validate_block(block: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _warn(policy: Object, old: Object | None) -> list[str]:
+def _warn(policy: api.NetworkPolicy, old: api.NetworkPolicy | None) -> list[str]:
     warnings = []
-    for direction, peers in (("ingress", "from"), ("egress", "to")):
-        for index, rule in enumerate((policy.get("spec") or {}).get(direction) or ()):
-            for position, peer in enumerate(rule.get(peers) or ()):
-                path, block = f"spec.{direction}[{index}].{peers}[{position}].ipBlock", peer.get("ipBlock") or {}
-                warnings += warnings_for_cidr(block.get("cidr", ""), f"{path}.cidr")
-                for number, excluded in enumerate(block.get("except") or ()):
-                    warnings += warnings_for_cidr(excluded, f"{path}.except[{number}]")
+    for where, _, field, peers in _rules(policy.get("spec") or {}):
+        for position, peer in enumerate(peers):
+            path, block = f"{where}.{field}[{position}].ipBlock", peer.get("ipBlock") or {}
+            warnings += warnings_for_cidr(block.get("cidr", ""), f"{path}.cidr")
+            for number, excluded in enumerate(block.get("except") or ()):
+                warnings += warnings_for_cidr(excluded, f"{path}.except[{number}]")
     return warnings
 
 
 RESOURCE = declare(
     "networking.k8s.io/v1 networkpolicies",
+    api.NetworkPolicy,
     table=table_of(NAME, column("Pod-Selector", "spec.podSelector", None, show=format_selector), AGE),
     tracks_generation=True,
     defaults=_default,

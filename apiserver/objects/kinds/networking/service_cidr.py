@@ -7,26 +7,27 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import parse_network_or_none, unchanged
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import Object, cidr_error, invalid, missing
+from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
+from apiserver.objects.meta import cidr_error, invalid, missing
 
 
-def _prepare_create(service_cidr: Object) -> None:
+def _prepare_create(service_cidr: api.ServiceCIDR) -> None:
     if is_enabled("ServiceCIDRStatusFieldWiping"):
         empty_status(service_cidr)
 
 
-def _prepare_update(service_cidr: Object, old: Object) -> None:
+def _prepare_update(service_cidr: api.ServiceCIDR, old: api.ServiceCIDR) -> None:
     if is_enabled("ServiceCIDRStatusFieldWiping"):
         keep_status(service_cidr, old)
 
 
-def _validate(service_cidr: Object) -> list[Cause]:
-    return _validate_cidrs(nested(service_cidr, "spec").get("cidrs") or []) if is_new(service_cidr) else []
+def _validate(service_cidr: api.ServiceCIDR) -> list[Cause]:
+    return _validate_cidrs((service_cidr.get("spec") or {}).get("cidrs") or []) if is_new(service_cidr) else []
 
 
 def _validate_cidrs(cidrs: list[str]) -> list[Cause]:
@@ -45,8 +46,8 @@ def _validate_cidrs(cidrs: list[str]) -> list[Cause]:
     return causes
 
 
-def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
-    cidrs, before = nested(service_cidr, "spec").get("cidrs") or [], nested(old, "spec").get("cidrs") or []
+def _validate_update(service_cidr: api.ServiceCIDR, old: api.ServiceCIDR) -> list[Cause]:
+    cidrs, before = (service_cidr.get("spec") or {}).get("cidrs") or [], (old.get("spec") or {}).get("cidrs") or []
     is_upgrade = (len(before), len(cidrs)) == (1, 2)  # from single to dual stack
     if len(cidrs) != len(before) and not is_upgrade:
         return [invalid("spec.cidrs", cidrs, "field is immutable")]
@@ -58,6 +59,7 @@ def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
 
 RESOURCE = declare(
     "networking.k8s.io/v1 servicecidrs",
+    api.ServiceCIDR,
     table=table_of(NAME, column("CIDRs", "spec.cidrs", show=",".join), AGE),
     reset_fields_gate="ServiceCIDRStatusFieldWiping",
     prepare_create=_prepare_create,

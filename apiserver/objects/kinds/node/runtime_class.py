@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, immutable_fields, required_string
 from apiserver.objects.kinds.metadata import validate_labels
@@ -14,14 +15,14 @@ from apiserver.objects.kinds.pod_template.placement import validate_tolerations
 from apiserver.objects.kinds.pod_template.resources import validate_resources
 from apiserver.objects.kinds.selectors import deprecated_label_warning
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, check_dns1123_label, duplicate
+from apiserver.objects.meta import check_dns1123_label, duplicate
 
 
-def _validate(runtime_class: Object) -> Causes:
+def _validate(runtime_class: api.RuntimeClass) -> Causes:
     scheduling = runtime_class.get("scheduling") or {}
     check = required_string if is_enabled("ZeroValuesOnlyRequired") else check_all
     yield from check(runtime_class.get("handler", ""), "handler", check_dns1123_label)
-    yield from validate_resources({"limits": (runtime_class.get("overhead") or {}).get("podFixed")}, "overhead")
+    yield from validate_resources({"limits": (runtime_class.get("overhead") or {}).get("podFixed") or {}}, "overhead")
     yield from validate_labels(scheduling.get("nodeSelector") or {}, "scheduling.nodeSelector")
     tolerations = scheduling.get("tolerations") or []
     yield from validate_tolerations(tolerations, "scheduling.tolerations.tolerations")  # upstream's path
@@ -33,7 +34,7 @@ def _validate(runtime_class: Object) -> Causes:
         seen.add(identity)
 
 
-def _warn(runtime_class: Object, old: Object | None) -> list[str]:
+def _warn(runtime_class: api.RuntimeClass, old: api.RuntimeClass | None) -> list[str]:
     selector = (runtime_class.get("scheduling") or {}).get("nodeSelector") or {}
     return [
         f"scheduling.nodeSelector: {deprecated_label_warning(key)}" for key in selector if deprecated_label_warning(key)
@@ -42,6 +43,7 @@ def _warn(runtime_class: Object, old: Object | None) -> list[str]:
 
 RESOURCE = declare(
     "node.k8s.io/v1 runtimeclasses",
+    api.RuntimeClass,
     table=table_of(NAME, column("Handler", "handler"), AGE),
     unconditional_update=False,
     create_on_update=True,

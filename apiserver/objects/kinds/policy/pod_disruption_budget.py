@@ -6,6 +6,7 @@ Upstream: pkg/apis/policy/validation.
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import as_go_struct, at_most_100_percent, choice, conditions, int_or_percent
@@ -13,18 +14,23 @@ from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.kinds.workloads import status_counts_validator
-from apiserver.objects.meta import Object, check_path_segment, invalid
+from apiserver.objects.meta import check_path_segment, invalid
 
-_COUNTS = ("disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods")
-_validate_counts = status_counts_validator(*_COUNTS)
+_ZERO_COUNTS: api.PodDisruptionBudgetStatus = {
+    "disruptionsAllowed": 0,
+    "currentHealthy": 0,
+    "desiredHealthy": 0,
+    "expectedPods": 0,
+}
+_validate_counts = status_counts_validator(*_ZERO_COUNTS)
 
 
-def _default(pdb: Object) -> None:
+def _default(pdb: api.PodDisruptionBudget) -> None:
     pdb.setdefault("spec", {})
-    pdb["status"] = {**dict.fromkeys(_COUNTS, 0), **(pdb.get("status") or {})}
+    pdb["status"] = {**_ZERO_COUNTS, **(pdb.get("status") or {})}
 
 
-def _validate(pdb: Object) -> list[Cause]:
+def _validate(pdb: api.PodDisruptionBudget) -> list[Cause]:
     spec = pdb.get("spec") or {}
     min_available, max_unavailable = spec.get("minAvailable"), spec.get("maxUnavailable")
     causes: list[Cause] = []
@@ -40,12 +46,13 @@ def _validate(pdb: Object) -> list[Cause]:
     return causes + choice(policy, "spec.unhealthyPodEvictionPolicy", policies, nullable=True)
 
 
-def _validate_status(pdb: Object, old: Object) -> list[Cause]:
+def _validate_status(pdb: api.PodDisruptionBudget, old: api.PodDisruptionBudget) -> list[Cause]:
     return [*conditions(pdb["status"].get("conditions"), "status.conditions"), *_validate_counts(pdb, old)]
 
 
 RESOURCE = declare(
     "policy/v1 poddisruptionbudgets",
+    api.PodDisruptionBudget,
     table=table_of(
         NAME,
         column(

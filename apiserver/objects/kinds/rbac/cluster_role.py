@@ -6,13 +6,14 @@ Upstream: pkg/apis/rbac/validation, pkg/registry/rbac/clusterrole.
 from __future__ import annotations
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.rbac.role import validate_rules
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.meta import Object, check_path_segment, invalid, missing
+from apiserver.objects.meta import check_path_segment, invalid, missing
 
 
-def _validate(role: Object) -> Causes:
+def _validate(role: api.ClusterRole) -> Causes:
     yield from validate_rules(role, namespaced=False)
     aggregation, path = role.get("aggregationRule"), "aggregationRule.clusterRoleSelectors"
     if aggregation is None:
@@ -27,6 +28,7 @@ def _validate(role: Object) -> Causes:
 
 RESOURCE = declare(
     "rbac.authorization.k8s.io/v1 clusterroles",
+    api.ClusterRole,
     check_name=check_path_segment,
     create_on_update=True,
     validate=_validate,

@@ -6,11 +6,12 @@ Upstream: pkg/apis/rbac/validation, pkg/registry/rbac/role.
 from __future__ import annotations
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.meta import Object, check_path_segment, invalid, missing
+from apiserver.objects.meta import check_path_segment, invalid, missing
 
 
-def validate_rules(role: Object, *, namespaced: bool) -> Causes:
+def validate_rules(role: api.Role | api.ClusterRole, *, namespaced: bool) -> Causes:
     for index, rule in enumerate(role.get("rules") or ()):
         path, urls = f"rules[{index}]", rule.get("nonResourceURLs")
         if not rule.get("verbs"):
@@ -30,6 +31,7 @@ def validate_rules(role: Object, *, namespaced: bool) -> Causes:
 
 RESOURCE = declare(
     "rbac.authorization.k8s.io/v1 roles",
+    api.Role,
     check_name=check_path_segment,
     create_on_update=True,
     validate=lambda role: validate_rules(role, namespaced=True),

@@ -8,23 +8,26 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, required_string
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, join_with_slashes, table_of, wide
-from apiserver.objects.meta import Object, check_path_segment, invalid, missing, not_supported
+from apiserver.objects.meta import check_path_segment, invalid, missing, not_supported
+
+AnyBinding = api.RoleBinding | api.ClusterRoleBinding
 
 _GROUP = "rbac.authorization.k8s.io"
 
 
-def default_binding(binding: Object) -> None:
+def default_binding(binding: AnyBinding) -> None:
     set_missing(binding.setdefault("roleRef", {}), "apiGroup", _GROUP)
     for subject in binding.get("subjects") or ():
         if subject.get("kind") in ("User", "Group"):
             set_missing(subject, "apiGroup", _GROUP)
 
 
-def validate_binding(binding: Object, kinds: tuple[str, ...], *, namespaced: bool) -> Causes:
+def validate_binding(binding: AnyBinding, kinds: tuple[str, ...], *, namespaced: bool) -> Causes:
     """Validates a RoleBinding or ClusterRoleBinding. `kinds` lists the kinds that roleRef may have."""
     role = binding.get("roleRef") or {}
     if role.get("apiGroup", "") != _GROUP:
@@ -36,7 +39,7 @@ def validate_binding(binding: Object, kinds: tuple[str, ...], *, namespaced: boo
         yield from _validate_subject(subject, f"subjects[{index}]", namespaced)
 
 
-def _validate_subject(subject: Object, path: str, namespaced: bool) -> list[Cause]:
+def _validate_subject(subject: api.Subject, path: str, namespaced: bool) -> list[Cause]:
     name, kind, group = subject.get("name", ""), subject.get("kind", ""), subject.get("apiGroup", "")
     causes = [] if name else [missing(f"{path}.name")]
     if kind == "ServiceAccount":
@@ -54,19 +57,17 @@ def _validate_subject(subject: Object, path: str, namespaced: bool) -> list[Caus
     return causes
 
 
-def validate_binding_update(binding: Object, old: Object) -> list[Cause]:
+def validate_binding_update(binding: AnyBinding, old: AnyBinding) -> list[Cause]:
     """Rejects a change of roleRef."""
     role = binding.get("roleRef") or {}
     if role == (old.get("roleRef") or {}):
         return []
-    shown = {
-        name: role.get(field, "") for name, field in (("APIGroup", "apiGroup"), ("Kind", "kind"), ("Name", "name"))
-    }
+    shown = {"APIGroup": role.get("apiGroup", ""), "Kind": role.get("kind", ""), "Name": role.get("name", "")}
     return [invalid("roleRef", shown, "cannot change roleRef")]
 
 
-def _names_of(kind: str) -> Callable[[list[Object]], str]:
-    def show(subjects: list[Object]) -> str:
+def _names_of(kind: str) -> Callable[[list[api.Subject]], str]:
+    def show(subjects: list[api.Subject]) -> str:
         of_kind = [subject for subject in subjects if subject.get("kind") == kind]
         fields = ("namespace", "name") if kind == "ServiceAccount" else ("name",)
         return ", ".join(map(join_with_slashes(*fields), of_kind))
@@ -86,6 +87,7 @@ TABLE = table_of(
 
 RESOURCE = declare(
     "rbac.authorization.k8s.io/v1 rolebindings",
+    api.RoleBinding,
     table=TABLE,
     check_name=check_path_segment,
     create_on_update=True,

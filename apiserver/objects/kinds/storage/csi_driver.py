@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, unchanged, unique
 from apiserver.objects.kinds.strategy import default_fields, spec_changed
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNSET, column, joined, table_of
-from apiserver.objects.meta import Object, invalid, missing, not_supported
+from apiserver.objects.meta import invalid, missing, not_supported
 
 _MODES = ("Persistent", "Ephemeral")
 _default_fields = default_fields(
@@ -27,19 +28,19 @@ _default_fields = default_fields(
 )
 
 
-def _default(driver: Object) -> None:
+def _default(driver: api.CSIDriver) -> None:
     _default_fields(driver)
     if is_enabled("VolumeLimitScaling"):
         driver["spec"].setdefault("preventPodSchedulingIfMissing", False)
 
 
-def _prepare_update(driver: Object, old: Object) -> None:
+def _prepare_update(driver: api.CSIDriver, old: api.CSIDriver) -> None:
     """Counts the changes of the spec. Unlike other kinds, a new CSIDriver has no generation."""
     if spec_changed(driver, old):
         driver["metadata"]["generation"] = old["metadata"].get("generation", 0) + 1
 
 
-def _validate(driver: Object) -> Causes:
+def _validate(driver: api.CSIDriver) -> Causes:
     spec = driver.get("spec") or {}
     needed = ("attachRequired", "podInfoOnMount", "storageCapacity")
     yield from (missing(f"spec.{field}") for field in needed if spec.get(field) is None)
@@ -64,14 +65,14 @@ def _validate(driver: Object) -> Causes:
         yield invalid("spec.nodeAllocatableUpdatePeriodSeconds", period, "must be greater than or equal to 10 seconds")
 
 
-def _validate_update(driver: Object, old: Object) -> Causes:
+def _validate_update(driver: api.CSIDriver, old: api.CSIDriver) -> Causes:
     spec, before = driver["spec"], old["spec"]
     yield from unchanged(spec.get("attachRequired"), "spec.attachedRequired", before.get("attachRequired"))  # sic
     modes = spec.get("volumeLifecycleModes")
     yield from unchanged(modes, "spec.volumeLifecycleModes", before.get("volumeLifecycleModes"))
 
 
-def _warn(driver: Object, old: Object | None) -> list[str]:
+def _warn(driver: api.CSIDriver, old: api.CSIDriver | None) -> list[str]:
     spec = driver.get("spec") or {}
     if not is_enabled("CSIServiceAccountTokenSecrets"):
         return []
@@ -81,12 +82,13 @@ def _warn(driver: Object, old: Object | None) -> list[str]:
     return [f"spec.serviceAccountTokenInSecrets is unset; {message}"]
 
 
-def _audiences(requests: list[Object] | None) -> str:
+def _audiences(requests: list[api.StorageV1TokenRequest] | None) -> str:
     return UNSET if requests is None else joined("audience")(requests)
 
 
 RESOURCE = declare(
     "storage.k8s.io/v1 csidrivers",
+    api.CSIDriver,
     table=table_of(
         NAME,
         column("AttachRequired", "spec.attachRequired", True, "boolean"),

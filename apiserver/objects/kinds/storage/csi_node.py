@@ -7,19 +7,20 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import csi_driver, label_name, not_negative, unique
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import invalid, missing
 
 
-def _prepare_create(node: Object) -> None:
+def _prepare_create(node: api.CSINode) -> None:
     if is_enabled("CSINodeStatus"):
         empty_status(node)
 
 
-def _validate(node: Object) -> list[Cause]:
+def _validate(node: api.CSINode) -> list[Cause]:
     causes: list[Cause] = []
     names: set[str] = set()
     for index, driver in enumerate((node.get("spec") or {}).get("drivers") or ()):
@@ -38,18 +39,19 @@ def _validate(node: Object) -> list[Cause]:
     return causes
 
 
-def _validate_update(node: Object, old: Object) -> Causes:
+def _validate_update(node: api.CSINode, old: api.CSINode) -> Causes:
     """Rejects changes of a registered driver, except for `allocatable` if its feature gate is enabled."""
     ignored = {"allocatable": None} if is_enabled("MutableCSINodeAllocatableCount") else {}
     before = {driver.get("name"): driver for driver in (old.get("spec") or {}).get("drivers") or ()}
     for driver in (node.get("spec") or {}).get("drivers") or ():
         previous = before.get(driver.get("name"))
-        if previous is not None and driver | ignored != previous | ignored:
+        if previous is not None and {**driver, **ignored} != {**previous, **ignored}:
             yield invalid("spec.drivers", driver, "field is immutable")
 
 
 RESOURCE = declare(
     "storage.k8s.io/v1 csinodes",
+    api.CSINode,
     table=table_of(NAME, column("Drivers", "spec.drivers", type="integer", show=len), AGE),
     unconditional_update=False,
     returns_deleted=True,

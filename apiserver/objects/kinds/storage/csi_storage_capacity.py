@@ -6,20 +6,20 @@ Upstream: pkg/apis/storage/validation.
 from __future__ import annotations
 
 from apiserver.errors import Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, immutable_fields, quantity
 from apiserver.objects.kinds.selectors import deprecated_label_warning, label_selector
-from apiserver.objects.meta import Object
 
 
-def _validate(capacity: Object) -> Causes:
+def _validate(capacity: api.CSIStorageCapacity) -> Causes:
     yield from label_selector(capacity.get("nodeTopology"), "nodeTopology")
     yield from dns_subdomain(capacity.get("storageClassName", ""), "storageClassName")
     if capacity.get("capacity") is not None:  # upstream accepts any maximumVolumeSize
         yield from quantity(capacity["capacity"], "capacity")
 
 
-def _warn(capacity: Object, old: Object | None) -> list[str]:
+def _warn(capacity: api.CSIStorageCapacity, old: api.CSIStorageCapacity | None) -> list[str]:
     topology, warnings = capacity.get("nodeTopology") or {}, []
     for index, expression in enumerate(topology.get("matchExpressions") or ()):
         if why := deprecated_label_warning(expression.get("key", "")):
@@ -32,6 +32,7 @@ def _warn(capacity: Object, old: Object | None) -> list[str]:
 
 RESOURCE = declare(
     "storage.k8s.io/v1 csistoragecapacities",
+    api.CSIStorageCapacity,
     unconditional_update=False,
     validate=_validate,
     validate_update=immutable_fields("nodeTopology", "storageClassName"),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, forbid_change, label_name, unchanged, unique
@@ -19,7 +20,7 @@ _MAX_PARAMETERS = 512
 _MAX_PARAMETERS_BYTES = 256 * 1024
 
 
-def _validate(storage_class: Object) -> list[Cause]:
+def _validate(storage_class: api.StorageClass) -> list[Cause]:
     provisioner = storage_class.get("provisioner", "")
     causes = label_name(provisioner.lower(), "provisioner") if provisioner else [missing("provisioner")]
     causes += validate_parameters(storage_class.get("parameters") or {})
@@ -45,7 +46,7 @@ def _validate(storage_class: Object) -> list[Cause]:
     return causes
 
 
-def _topology(term: Object) -> dict[str, set[str]]:
+def _topology(term: api.TopologySelectorTerm) -> dict[str, set[str]]:
     """Returns the set of values for each key in a topology term."""
     return {
         expression.get("key", ""): set(expression.get("values") or ())
@@ -53,7 +54,7 @@ def _topology(term: Object) -> dict[str, set[str]]:
     }
 
 
-def validate_parameters(given: Object) -> list[Cause]:
+def validate_parameters(given: dict[str, str]) -> list[Cause]:
     """Validates the `parameters` of a StorageClass or VolumeAttributesClass."""
     path = "parameters"
     if len(given) > _MAX_PARAMETERS:
@@ -64,14 +65,14 @@ def validate_parameters(given: Object) -> list[Cause]:
     return causes
 
 
-def _validate_update(storage_class: Object, old: Object) -> Causes:
+def _validate_update(storage_class: api.StorageClass, old: api.StorageClass) -> Causes:
     for field in ("parameters", "provisioner", "reclaimPolicy"):
         now, before = storage_class.get(field), old.get(field)
         yield from forbid_change(now, field, before, f"updates to {field} are forbidden.")
     yield from unchanged(storage_class.get("volumeBindingMode"), "volumeBindingMode", old.get("volumeBindingMode"))
 
 
-def _warn(storage_class: Object, old: Object | None) -> list[str]:
+def _warn(storage_class: api.StorageClass, old: api.StorageClass | None) -> list[str]:
     return [
         f"allowedTopologies[{position}].matchLabelExpressions[{index}].key: "
         f"{deprecated_label_warning(expression['key'])}"
@@ -84,7 +85,7 @@ def _warn(storage_class: Object, old: Object | None) -> list[str]:
 def name_column_with_default_marker(*annotations: str) -> Cell:
     """Returns a NAME column that appends "(default)" if one of `annotations` is "true"."""
 
-    def value(obj: Object, now: float) -> str:
+    def value(obj: api.PartialObjectMetadata, now: float) -> str:
         values = obj["metadata"].get("annotations") or {}
         is_default = any(values.get(annotation) == "true" for annotation in annotations)
         return f"{name_of(obj)} (default)" if is_default else name_of(obj)
@@ -92,7 +93,7 @@ def name_column_with_default_marker(*annotations: str) -> Cell:
     return NAME._replace(value=value)
 
 
-def _mark_only_the_newest_default(classes: list[Object], rows: list[Object]) -> None:
+def _mark_only_the_newest_default(classes: list[api.StorageClass], rows: list[Object]) -> None:
     """Removes the marker from the default classes that a new PVC would not get."""
     if not is_enabled("OneDefaultStorageClassMarked"):
         return
@@ -105,6 +106,7 @@ def _mark_only_the_newest_default(classes: list[Object], rows: list[Object]) -> 
 
 RESOURCE = declare(
     "storage.k8s.io/v1 storageclasses",
+    api.StorageClass,
     table=table_of(
         name_column_with_default_marker(
             "storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"

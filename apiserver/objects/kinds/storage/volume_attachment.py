@@ -7,24 +7,26 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
+from apiserver.objects import api
 from apiserver.objects.kinds.core.persistent_volume import validate_inline_volume
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import ID_RANGE, csi_driver, dns_subdomain, immutable_fields
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.pod_template.volumes import default_volume_source
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import Object, find_field, forbidden, invalid, missing, too_long
+from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
+from apiserver.objects.meta import forbidden, invalid, missing, too_long
 
 _MAX_METADATA_BYTES, _MAX_MESSAGE_BYTES = 256 * 1024, 1024
 
 
-def _default(attachment: Object) -> None:
-    default_volume_source(find_field(attachment, "spec.source.inlineVolumeSpec") or {})
+def _default(attachment: api.VolumeAttachment) -> None:
+    source = (attachment.get("spec") or {}).get("source") or {}
+    default_volume_source(source.get("inlineVolumeSpec") or {})
 
 
-def _validate(attachment: Object) -> list[Cause]:
-    spec = nested(attachment, "spec")
+def _validate(attachment: api.VolumeAttachment) -> list[Cause]:
+    spec = attachment.get("spec") or {}
     attacher, source = spec.get("attacher", ""), spec.get("source") or {}
     name, inline = source.get("persistentVolumeName"), source.get("inlineVolumeSpec")
     causes = csi_driver(attacher, "spec.attacher")
@@ -44,13 +46,14 @@ def _validate(attachment: Object) -> list[Cause]:
     return causes + last + ([] if name is None else dns_subdomain(name, "spec.source.persistentVolumeName"))
 
 
-def _validate_status(attachment: Object, old: Object) -> Causes:
-    status = nested(attachment, "status")
-    metadata = nested(status, "attachmentMetadata")
+def _validate_status(attachment: api.VolumeAttachment, old: api.VolumeAttachment) -> Causes:
+    status = attachment.get("status") or {}
+    metadata = status.get("attachmentMetadata") or {}
     if sum(len(key.encode()) + len(value.encode()) for key, value in metadata.items()) > _MAX_METADATA_BYTES:
         yield too_long("status.attachmentMetadata", _MAX_METADATA_BYTES)
-    for field in ("attachError", "detachError"):
-        error = nested(status, field)
+    for field, error in (("attachError", status.get("attachError")), ("detachError", status.get("detachError"))):
+        if error is None:
+            continue
         if len(error.get("message", "").encode()) > _MAX_MESSAGE_BYTES:
             yield too_long(f"status.{field}.message", _MAX_MESSAGE_BYTES)
         if error.get("errorCode", 0) < 0:
@@ -59,6 +62,7 @@ def _validate_status(attachment: Object, old: Object) -> Causes:
 
 RESOURCE = declare(
     "storage.k8s.io/v1 volumeattachments",
+    api.VolumeAttachment,
     table=table_of(
         NAME,
         column("Attacher", "spec.attacher", format="name"),

@@ -14,6 +14,8 @@ import kvcluster
 from apiserver import AccessConfig, AsyncKubeCluster, AsyncLocalCluster, Client, KubeCluster, LocalCluster
 from apiserver.client import Informer, InformerFactory, find_condition, is_finished, key_of
 from apiserver.objects import api
+from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.scheduler import (
     SUCCESS,
     CycleState,
@@ -196,6 +198,17 @@ async def build_objects_in_steps(client: Client, info: PodInfo) -> None:
 
     copy["name"] = pod["metadata"]["nmae"]  # type: ignore[typeddict-item]
     pod["metadata"] = {"generatename": "web-"}  # type: ignore[typeddict-unknown-key]
+
+
+def declare_a_kind() -> None:
+    def default_job(job: api.Job) -> None:
+        default_pod_template(job["spec"]["template"])
+        default_pod_template(job)  # type: ignore[arg-type]
+
+    declare("batch/v1 jobs", api.Job, defaults=default_job)
+
+    declare("v1 pods", api.Pod, defaults=default_job)  # type: ignore[arg-type]
+    declare("v1 pods", api.Pod, defaults=lambda pod: print(pod.get("sepc")))  # type: ignore[typeddict-item]
 
 
 async def keep_plain_dicts(kube: KubeCluster, client: Client, informers: InformerFactory, pod: dict[str, Any]) -> None:

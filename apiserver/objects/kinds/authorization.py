@@ -11,13 +11,13 @@ from apiserver.errors import Causes, StatusError
 from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.selectors import validate_expression, validate_operator
-from apiserver.objects.meta import invalid, missing, parse_field_selector, parse_label_selector
+from apiserver.objects.meta import Object, invalid, missing, parse_field_selector, parse_label_selector
 
 _PARSERS = {"fieldSelector": parse_field_selector, "labelSelector": parse_label_selector}
 _OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist")
 
 
-def _selectors(spec: api.SelfSubjectAccessReviewSpec) -> list[tuple[str, api.LabelSelectorAttributes]]:
+def _selectors(spec: api.SelfSubjectAccessReviewSpec | Object) -> list[tuple[str, api.LabelSelectorAttributes]]:
     """Returns the selectors that are set. The two types have the same fields."""
     attributes = spec.get("resourceAttributes") or {}
     selectors = (("fieldSelector", attributes.get("fieldSelector")), ("labelSelector", attributes.get("labelSelector")))
@@ -44,7 +44,7 @@ def validate_selectors(spec: api.SelfSubjectAccessReviewSpec) -> Causes:
             yield from (cause for cause in validate(requirement, where, ()) if cause.field != f"{where}.operator")
 
 
-def selector_errors(spec: api.SelfSubjectAccessReviewSpec) -> Iterator[str]:
+def selector_errors(spec: api.SelfSubjectAccessReviewSpec | Object) -> Iterator[str]:
     """Yields a message for each valid selector that an authorizer cannot use in full."""
     for name, selector in _selectors(spec):
         usable = [

@@ -53,7 +53,7 @@ _RULES_FIRST = ("policy/v1 poddisruptionbudgets", "v1 events")
 
 def declare(
     name: str,
-    object_type: type[_Kind] | None = None,
+    object_type: type[_Kind],
     *,
     table: Table = ONLY_NAME,
     check_name: CheckName = check_dns1123_subdomain,

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError
 from apiserver.objects import api
-from apiserver.objects.meta import AnyObject, Column, Object, age, find_field, parse_path, serialize_label_selector
+from apiserver.objects.meta import AnyObject, Column, age, find_field, parse_path, serialize_label_selector
 
 _NAME_DESCRIPTION = (
     "Name must be unique within a namespace. Is required when creating resources, although some resources may allow a "
@@ -105,11 +105,6 @@ ONLY_AGE = table_of(NAME, AGE)
 CREATED_AT = column("Created At", "metadata.creationTimestamp", None, "date", description=_AGE_DESCRIPTION)
 ONLY_NAME = table_of(NAME, CREATED_AT)
 """The default table, for kinds without printer columns in Kubernetes."""
-
-
-def nested(obj: AnyObject, field: str) -> Object:
-    """Returns the nested object in a field, such as the spec or status; {} if it is missing."""
-    return obj.get(field) or {}
 
 
 def format_labels(labels: Mapping[str, str] | None) -> str:

@@ -132,5 +132,4 @@ def pod_affinity_terms(affinity: AnyObject) -> Iterator[api.PodAffinityTerm]:
         rules = affinity.get(kind) or {}
         yield from rules.get(REQUIRED) or ()
         for weighted in rules.get(PREFERRED) or ():
-            term: api.PodAffinityTerm = weighted.get("podAffinityTerm") or {}
-            yield term
+            yield weighted.get("podAffinityTerm", {})

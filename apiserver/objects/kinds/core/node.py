@@ -32,6 +32,7 @@ from apiserver.objects.kinds.strategy import no_defaults
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, Cell, Table, column, table_of, wide
 from apiserver.objects.meta import (
     DecodeError,
+    Object,
     check_label_value,
     decode_typed,
     duplicate,
@@ -158,7 +159,7 @@ _ROLE_PREFIX = "node-role.kubernetes.io/"
 _ROLE_LABEL = "kubernetes.io/role"
 
 
-def node_status(node: api.Node) -> str:
+def node_status(node: api.Node | Object) -> str:
     ready = [
         condition
         for condition in (node.get("status") or {}).get("conditions") or ()

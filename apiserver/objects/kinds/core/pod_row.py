@@ -53,7 +53,7 @@ class PodSummary(NamedTuple):
     last_restart: str
 
 
-def _row(pod: api.Pod, now: float) -> list[Any]:
+def _row(pod: api.Pod | Object, now: float) -> list[Any]:
     spec, status = pod.get("spec") or {}, pod.get("status") or {}
     reason, ready, count, last_restart = summarize_pod(pod)
     restarts = f"{count} ({age(last_restart, now)} ago)" if count and last_restart else str(count)
@@ -71,7 +71,7 @@ def _row(pod: api.Pod, now: float) -> list[Any]:
     ]
 
 
-def summarize_pod(pod: api.Pod) -> PodSummary:
+def summarize_pod(pod: api.Pod | Object) -> PodSummary:
     spec = pod.get("spec") or {}
     sidecars = {c.get("name") for c in spec.get("initContainers") or () if c.get("restartPolicy") == "Always"}
     summary = _summarize(pod, sidecars)
@@ -80,12 +80,12 @@ def summarize_pod(pod: api.Pod) -> PodSummary:
     return PodSummary(status, f"{summary.ready}/{total}", summary.restarts, summary.last_restart)
 
 
-def pod_status(pod: api.Pod) -> str:
+def pod_status(pod: api.Pod | Object) -> str:
     """Returns the Status cell, such as "Running", "CrashLoopBackOff" or "Terminating"."""
     return summarize_pod(pod).status
 
 
-def _deletion_status(pod: api.Pod, status: api.PodStatus) -> str:
+def _deletion_status(pod: api.Pod | Object, status: api.PodStatus) -> str:
     if not pod["metadata"].get("deletionTimestamp"):
         return ""
     if status.get("reason") == "NodeLost":
@@ -93,7 +93,7 @@ def _deletion_status(pod: api.Pod, status: api.PodStatus) -> str:
     return "" if status.get("phase") in ("Failed", "Succeeded") else "Terminating"
 
 
-def _summarize(pod: api.Pod, sidecars: set[Any]) -> _Summary:
+def _summarize(pod: api.Pod | Object, sidecars: set[Any]) -> _Summary:
     status = pod.get("status") or {}
     reason = status.get("reason") or status.get("phase", "")
     if (find_condition(pod, "PodScheduled") or {}).get("reason") == "SchedulingGated":
@@ -119,7 +119,7 @@ def _summarize(pod: api.Pod, sidecars: set[Any]) -> _Summary:
     return _Summary(reason, ready, *_restarts([c for c in started if c.get("name") in sidecars] + containers))
 
 
-def _summarize_init_containers(pod: api.Pod, sidecars: set[Any]) -> tuple[int, str, list[api.ContainerStatus]]:
+def _summarize_init_containers(pod: api.Pod | Object, sidecars: set[Any]) -> tuple[int, str, list[api.ContainerStatus]]:
     """Summarizes the init containers.
 
     Returns the number of ready sidecars, the "Init:…" reason of the container that the pod waits for (or ""), and the
@@ -170,7 +170,7 @@ def _exit_reason(terminated: api.ContainerStateTerminated) -> str:
     return f"Signal:{signal}" if signal else f"ExitCode:{terminated.get('exitCode', 0)}"
 
 
-def _format_readiness_gates(pod: api.Pod) -> str:
+def _format_readiness_gates(pod: api.Pod | Object) -> str:
     gates = (pod.get("spec") or {}).get("readinessGates")
     if not gates:
         return NONE
@@ -181,7 +181,7 @@ def _format_readiness_gates(pod: api.Pod) -> str:
 _COMPLETED = {"Succeeded": "The pod has completed successfully.", "Failed": "The pod failed."}
 
 
-def row_conditions(pod: api.Pod) -> list[Object] | None:
+def row_conditions(pod: api.Pod | Object) -> list[Object] | None:
     """Returns the condition that marks the row of a terminated pod."""
     phase = (pod.get("status") or {}).get("phase", "")
     if phase not in _COMPLETED:

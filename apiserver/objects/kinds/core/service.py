@@ -50,6 +50,7 @@ from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, format_labels, table_of, wide
 from apiserver.objects.meta import (
+    Object,
     check_dns1123_subdomain,
     duplicate,
     forbidden,
@@ -217,7 +218,7 @@ def _validate_affinity(spec: api.ServiceSpec) -> list[Cause]:
     return []
 
 
-def validate_addresses(spec: api.ServiceSpec, known: Collection[str] = ()) -> list[Cause]:
+def validate_addresses(spec: api.ServiceSpec | Object, known: Collection[str] = ()) -> list[Cause]:
     """Validates clusterIPs and ipFamilies, and that they match. The addresses in `known` count as valid."""
     first, addresses, families = spec.get("clusterIP"), spec.get("clusterIPs") or [], spec.get("ipFamilies") or []
     path = "spec.clusterIPs"

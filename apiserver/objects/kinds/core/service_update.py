@@ -11,7 +11,7 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects import api
 from apiserver.objects.kinds.strategy import MutableObject, keep_status, restore
-from apiserver.objects.meta import AnyObject, forbidden, invalid
+from apiserver.objects.meta import AnyObject, Object, forbidden, invalid
 from apiserver.objects.placement.services import HEADLESS
 
 CLUSTER_IP, NODE_PORT, LOAD_BALANCER, EXTERNAL_NAME = "ClusterIP", "NodePort", "LoadBalancer", "ExternalName"
@@ -24,11 +24,11 @@ def is_only_headless(spec: api.ServiceSpec) -> bool:
     return spec.get("clusterIPs") == [HEADLESS]
 
 
-def has_node_ports(spec: api.ServiceSpec) -> bool:
+def has_node_ports(spec: api.ServiceSpec | Object) -> bool:
     return spec.get("type") in (NODE_PORT, LOAD_BALANCER)
 
 
-def allocates_node_ports(spec: api.ServiceSpec) -> bool:
+def allocates_node_ports(spec: api.ServiceSpec | Object) -> bool:
     """Returns whether ports get a node port without asking for one."""
     return has_node_ports(spec) and (
         spec["type"] == NODE_PORT or spec.get("allocateLoadBalancerNodePorts") is not False
@@ -39,11 +39,11 @@ def is_externally_accessible(spec: api.ServiceSpec) -> bool:
     return has_node_ports(spec) or (spec.get("type") == CLUSTER_IP and bool(spec.get("externalIPs")))
 
 
-def needs_health_check_node_port(spec: api.ServiceSpec) -> bool:
+def needs_health_check_node_port(spec: api.ServiceSpec | Object) -> bool:
     return spec.get("type") == LOAD_BALANCER and spec.get("externalTrafficPolicy") == "Local"
 
 
-def node_ports_of(spec: api.ServiceSpec) -> list[int]:
+def node_ports_of(spec: api.ServiceSpec | Object) -> list[int]:
     """Returns the node ports in spec.ports. The health check node port is not among them."""
     return [port["nodePort"] for port in spec.get("ports") or () if port.get("nodePort")]
 

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects import api
 from apiserver.objects.kinds.metadata import validate_metadata
 from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import (
@@ -166,7 +167,7 @@ def _validate_resource(obj: Object, path: str) -> Causes:
         except DecodeError as problem:
             yield invalid(child(path, "metadata"), reencode(obj["metadata"]), str(problem))
             return
-        metadata = {"name": "unnamed", **decoded["metadata"]}
+        metadata: api.ObjectMeta = {"name": "unnamed", **decoded["metadata"]}
         yield from validate_metadata(metadata, check_path_segment, "namespace" in metadata, child(path, "metadata"))
         for index, entry in enumerate(metadata.get("managedFields", ())):
             where = at(child(path, "metadata.managedFields"), index)

@@ -64,12 +64,12 @@ def run_try(
             routes = dict(service.partition("=")[::2] for service in services)
             for name, url in routes.items():
                 try:
-                    cluster.service(name, url)
+                    cluster.api_server.service_addresses.set_override(name, url)
                 except ValueError as error:
                     raise UsageError(f"--service: {error}") from error
             await cluster.wait_ready()
             findings = inputs.findings + await check_manifests(cluster, inputs.manifests, routes)
-            assumptions = cluster.read_assumptions().without_plain_servers()
+            assumptions = cluster.reports.read_assumptions().without_plain_servers()
         if is_strict:
             findings = [*map(_count_warning_as_mistake, findings)]
         echo(FORMATS[output](inputs, findings, assumptions))

@@ -56,14 +56,15 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
                 return fail(f"the cluster failed while the command ran: {failure.result()}", code or 1)
         outcome = f"{os.path.basename(command[0])} exited with code {code}"
         with suppress(OSError):  # a full disk behind stderr must not replace the command's exit code
-            if isinstance(running.cluster, LocalBackend) and (warning := running.cluster.take_observer_warning()):
+            reports = running.cluster.reports if isinstance(running.cluster, LocalBackend) else None
+            if reports is not None and (warning := reports.take_observer_warning()):
                 echo(f"apiserver: {warning}", file=sys.stderr)
             if code == 0:
                 if assumptions := describe_assumptions(await fetch_assumptions(running.client)):
                     echo(f"apiserver: {outcome}. {assumptions}", file=sys.stderr)
             elif code != 128 + signal.SIGINT:
                 await _print_diagnosis(running.client.with_user_agent(OWN_AGENT), outcome)
-                if isinstance(running.cluster, LocalBackend) and (states := running.cluster.describe_seen_states()):
+                if reports is not None and (states := reports.describe_seen_states()):
                     echo(indent(states, "  "), file=sys.stderr)
                 if assumptions := describe_assumptions(await fetch_assumptions(running.client)):
                     echo(indent(assumptions, "  "), file=sys.stderr)

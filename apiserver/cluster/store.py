@@ -84,6 +84,13 @@ class ClusterStore:
         return self.settings.snapshot is None and not self.settings.etcd_servers
 
     @property
+    def url(self) -> str:
+        """The URL of the first member. Raises RuntimeError if the store has neither a port nor a socket."""
+        if not self.urls:
+            raise RuntimeError("the store has no port; use store_port=0")
+        return self.urls[0]
+
+    @property
     def client_tls(self) -> TlsConfig:
         """The client certificate files for `urls`; empty if they require none."""
         if self._access is None:

@@ -149,17 +149,17 @@ class ClusterCopy:
     async def _restore_snapshot(self) -> None:
         """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
         self.backend.api_server.listener.shorten_handshakes()
-        await self.backend.restore(self._snapshot)
+        await self.backend.snapshots.restore(self._snapshot)
         if self._enforces_rbac:  # otherwise each run would create the default roles
-            await self.backend.enforce_rbac()
+            await self.backend.api_server.enforce_rbac()
         finished = set()
         with suppress(TimeoutError):
             await self.backend.clock.settle(timeout_s=SETTLE_S)
             # This controller has no more work until a ClusterRole changes. Awake, it would read them all in each run.
             finished.add(ROLE_AGGREGATION)
-        baseline = await self.backend.save()
+        baseline = await self.backend.snapshots.save()
         components = baseline.components._replace(dormant=baseline.components.dormant | finished)
-        self.backend.baseline = baseline._replace(components=components)
+        self.backend.snapshots.baseline = baseline._replace(components=components)
 
     async def reset(self, number: int) -> None:
         """Restores the baseline with its pod rules. Call it in the cluster's event loop.
@@ -167,8 +167,8 @@ class ClusterCopy:
         Args:
             number: The number of the run, from 0. Runs with different numbers get different incidental values.
         """
-        assert self.backend.baseline is not None, "the copy is not started"
-        await self.backend.restore(vary_snapshot(self.backend.baseline, number))
+        assert self.backend.snapshots.baseline is not None, "the copy is not started"
+        await self.backend.snapshots.restore(vary_snapshot(self.backend.snapshots.baseline, number))
 
     def stop(self) -> None:
         thread_of(self._kube).failed_checks = FailedChecks()  # the original cluster raises those of its copies

@@ -103,7 +103,7 @@ def explore_cluster(
 
     exploration = explorer.build_result(is_interrupted=is_interrupted)
     exploration = exploration._replace(duration_s=monotonic() - began_s, clock_rate=clock_rate)
-    notes: list[str | None] = [chosen.note, *backend.notes, *exploration.notes]
+    notes: list[str | None] = [chosen.note, *backend.commands.notes, *exploration.notes]
     notes.append(thread_of(kube).run(backend.ledger.describe_failures))  # a test also fails at its end
     if list_only and not is_interrupted:
         return conclude_plan(exploration._replace(notes=list(filter(None, notes))), check=check)

@@ -87,7 +87,7 @@ async def check_manifests(
 ) -> list[Finding]:
     """Applies the manifests to a cluster with a manual clock, and returns the findings.
 
-    `routed` are the Services ("NAMESPACE/NAME") that were given to `cluster.service`. They need not exist.
+    `routed` are the Services ("NAMESPACE/NAME") that the API server reaches at a given URL. They need not exist.
     """
     applied, findings = await _apply(cluster, manifests)
     findings += _find_replaced(applied)

@@ -5,7 +5,7 @@ kube_async        AsyncKubeCluster: the same for coroutines
 local             LocalCluster: the fake cluster, which adds fault injection, virtual time and simulated nodes
 local_async       AsyncLocalCluster: the same for coroutines
 backend           what these classes need of a fake or a real cluster
-local_backend     LocalBackend: the fake backend
+local_backend/    LocalBackend, the fake backend, and its collaborators
 real/             a namespace of a real cluster: its backend and its two classes
 access            the interface of the fake cluster for applications
 applied           the objects of the argument `apply`, which the clusters of a process share

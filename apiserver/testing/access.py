@@ -49,7 +49,7 @@ def arguments_of(kube: LocalCluster) -> Mapping[str, Any]:
 
 def copy_pod_rules(kube: LocalCluster) -> dict[PodRule, frozenset[str]]:
     """Returns copies of the active rules of `kube.pods`, for a snapshot that another cluster restores."""
-    fleet = backend_of(kube)._started_plane.builtin.fleet
+    fleet = backend_of(kube).planes.current.builtin.fleet
     if fleet is None:
         return {}
     return {copy(rule): takers for rule, takers in fleet.rules.active.items()}
@@ -57,9 +57,9 @@ def copy_pod_rules(kube: LocalCluster) -> dict[PodRule, frozenset[str]]:
 
 def find_real_nodes(cluster: LocalBackend) -> RealNodes | None:
     """Returns the nodes of a running cluster, or None if they are simulated."""
-    return cluster._started_plane.builtin.real_nodes
+    return cluster.planes.current.builtin.real_nodes
 
 
 def set_store_tick(kube: LocalCluster, tick_ms: int) -> None:
     """Sets the tick interval of a store that has one member. Call it before the cluster starts."""
-    backend_of(kube)._store.single_tick_ms = tick_ms
+    backend_of(kube).cluster_store.single_tick_ms = tick_ms

@@ -1,6 +1,6 @@
 """Backend: what a cluster class needs of the fake cluster or of a real one. It runs in the cluster's event loop.
 
-The fake backend is `LocalBackend` (local_backend.py), and the real one is `RealNamespace` (real/namespace.py).
+The fake backend is `LocalBackend` (local_backend/), and the real one is `RealNamespace` (real/namespace.py).
 """
 
 from __future__ import annotations
@@ -9,30 +9,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from apiserver.client import Transport
+from apiserver.client import TimerClock, Transport
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.service_accounts import AccountUse
 from kvcluster.support.concurrency.lifecycle import Lifecycle
 
 
-class Backend(Protocol):
-    """What differs between the fake cluster and a real one."""
-
-    account_token_s: int
-    """The lifetime of the token that `KubeCluster.env` requests for a ServiceAccount."""
-
-    lifecycle: Lifecycle
-    """Starts and stops the backend. Its stop removes everything that the test has created."""
-
-    async def start_for_test(self) -> None:
-        """Starts the backend, and returns when a test can begin. `lifecycle.start` calls it."""
-
-    def remove_files(self) -> None:
-        """Removes the kubeconfig. The stop does that too; this method is for another thread, if the loop is blocked."""
-
-    @property
-    def summary(self) -> str:
-        """A description for `repr`, without credentials. It can be read from any thread, and in any state."""
+class Endpoint(Protocol):
+    """How clients reach a cluster."""
 
     @property
     def url(self) -> str:
@@ -43,16 +27,8 @@ class Backend(Protocol):
         """The URLs that clients must reach without a proxy. A real cluster has none."""
 
     @property
-    def namespace(self) -> str:
-        """The namespace of objects that do not specify one."""
-
-    @property
     def kubeconfig_path(self) -> Path:
         """The path of the administrator's kubeconfig."""
-
-    @property
-    def objects(self) -> ObjectCommands:
-        """The kubectl-like commands."""
 
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         """Builds the kubeconfig of a user; "" means the administrator."""
@@ -60,14 +36,55 @@ class Backend(Protocol):
     def connect(self, kubeconfig: Path) -> Transport:
         """Returns a transport that reaches the API server over HTTP, with the credentials in a kubeconfig file."""
 
-    def now_s(self) -> float:
-        """Returns the time of the cluster's clock, in seconds since the epoch."""
+    def remove_files(self) -> None:
+        """Removes the kubeconfig. The stop does that too; this method is for another thread, if the loop is blocked."""
 
-    def write_account_kubeconfig(self, path: Path, kubeconfig: dict[str, Any]) -> None:
+
+class Accounts(Protocol):
+    """How a cluster treats the ServiceAccounts of the clients under test."""
+
+    token_s: int
+    """The lifetime of the token that `KubeCluster.env` requests for a ServiceAccount."""
+
+    def write_kubeconfig(self, path: Path, kubeconfig: dict[str, Any]) -> None:
         """Writes the kubeconfig of a ServiceAccount into a directory of its own. The fake cluster renews its token."""
 
     def expect_use(self, service_account: str) -> AccountUse | None:
         """Begins to check that clients use a ServiceAccount. Returns None if the cluster does not show their requests."""
+
+
+class Backend(Protocol):
+    """What differs between the fake cluster and a real one."""
+
+    lifecycle: Lifecycle
+    """Starts and stops the backend. Its stop removes everything that the test has created."""
+
+    async def start_for_test(self) -> None:
+        """Starts the backend, and returns when a test can begin. `lifecycle.start` calls it."""
+
+    @property
+    def summary(self) -> str:
+        """A description for `repr`, without credentials. It can be read from any thread, and in any state."""
+
+    @property
+    def endpoint(self) -> Endpoint:
+        """The URL and the kubeconfigs."""
+
+    @property
+    def accounts(self) -> Accounts:
+        """The ServiceAccounts of the clients under test."""
+
+    @property
+    def timers(self) -> TimerClock:
+        """The cluster's time."""
+
+    @property
+    def namespace(self) -> str:
+        """The namespace of objects that do not specify one."""
+
+    @property
+    def objects(self) -> ObjectCommands:
+        """The kubectl-like commands."""
 
 
 def check_user(user: str, groups: Sequence[str]) -> None:

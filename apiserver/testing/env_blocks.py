@@ -56,7 +56,7 @@ class ClientEnvironment:
     @property
     def kubeconfig_path(self) -> Path:
         """The kubeconfig of the selected ServiceAccount, or else that of the administrator."""
-        return self.account_kubeconfig_path or self._backend.kubeconfig_path
+        return self.account_kubeconfig_path or self._backend.endpoint.kubeconfig_path
 
     def build_kubeconfig(self, user: str, groups: Sequence[str]) -> dict[str, Any]:
         """Builds the kubeconfig of a user; "" means the selected ServiceAccount, or else the administrator."""
@@ -66,7 +66,7 @@ class ClientEnvironment:
             # The caller may move this copy to another host, or give it another token, which the file would override.
             kubeconfig["users"][0]["user"].pop("tokenFile", None)
             return kubeconfig
-        return self._backend.kubeconfig(user, groups)
+        return self._backend.endpoint.kubeconfig(user, groups)
 
     async def open_account(self, service_account: str, optional: bool) -> Account:
         """Writes a kubeconfig with a new token of a ServiceAccount. `KubeCluster.env` describes the arguments and errors.
@@ -75,13 +75,13 @@ class ClientEnvironment:
         """
         backend = self._backend
         kubeconfig = await build_account_kubeconfig(
-            backend.objects.client, backend.kubeconfig(), service_account, backend.account_token_s
+            backend.objects.client, backend.endpoint.kubeconfig(), service_account, backend.accounts.token_s
         )
         if self._account_dir is None:
             self._account_dir = PrivateDir()
         file = Path(tempfile.mkdtemp(dir=self._account_dir.name), "kubeconfig")
-        backend.write_account_kubeconfig(file, kubeconfig)
-        return Account(file, None if optional else backend.expect_use(service_account))
+        backend.accounts.write_kubeconfig(file, kubeconfig)
+        return Account(file, None if optional else backend.accounts.expect_use(service_account))
 
     def redirect(self, account: Account | None, undo: ExitStack) -> Path:
         """Points the clients of this process at the cluster, and returns their kubeconfig. `undo` gets the reverse changes."""
@@ -90,15 +90,16 @@ class ClientEnvironment:
             undo.callback(self._select, self.account_kubeconfig_path)
             self._select(account.kubeconfig_path)
         file = self.kubeconfig_path
-        undo.enter_context(bypassing_proxy(self._backend.direct_urls))  # the defaults below copy `no_proxy`
+        undo.enter_context(bypassing_proxy(self._backend.endpoint.direct_urls))  # the defaults below copy `no_proxy`
 
         # Libraries keep defaults, and the code under test may keep clients. Both may name the user's own cluster.
         servers = [*list_user_servers(list_default_kubeconfigs()), *list_default_servers()]
-        undo.enter_context(forbidding_connections(servers, under_test=[self._backend.url, *list_servers(file)]))
+        under_test = [self._backend.endpoint.url, *list_servers(file)]
+        undo.enter_context(forbidding_connections(servers, under_test=under_test))
         undo.enter_context(redirecting_logins(file))  # first, because kopf imports libraries that have defaults
         undo.enter_context(redirecting_defaults(file))
 
-        cache = self._backend.kubeconfig_path.with_name("kubectl-cache")
+        cache = self._backend.endpoint.kubeconfig_path.with_name("kubectl-cache")
         for name, value in build_client_variables(file, cache).items():
             undo.enter_context(_override(os.environ, name, value))
         return file

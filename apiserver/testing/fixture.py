@@ -93,7 +93,7 @@ class KubeFixtures:
 
 @contextmanager
 def _open_fake_cluster(arguments: dict[str, Any]) -> Iterator[LocalCluster]:
-    with LocalCluster(**arguments) as cluster, bypassing_proxy(backend_of(cluster).direct_urls):
+    with LocalCluster(**arguments) as cluster, bypassing_proxy(backend_of(cluster).endpoint.direct_urls):
         yield cluster
 
 
@@ -145,19 +145,19 @@ def _describe(kube: LocalCluster, context: str) -> str:
     """
     from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - only a failed test needs it
 
-    changes = thread_of(kube).run(backend_of(kube).read_kept_history).about(context, MAX_CHANGES)
+    changes = thread_of(kube).run(backend_of(kube).reports.read_kept_history).about(context, MAX_CHANGES)
     requests = kube.requests.tail(MAX_REQUESTS)
     report = ""
     has_requests = "\n" in requests  # a table with rows has several lines
     if has_requests:
         report += f"Last requests:\n{requests}\n"
-    if states := thread_of(kube).run(backend_of(kube).describe_seen_states):
+    if states := thread_of(kube).run(backend_of(kube).reports.describe_seen_states):
         report += f"{states}\n"
     report += _describe_unready(kube, context)
-    record = thread_of(kube).run(backend_of(kube).read_assumptions)
+    record = thread_of(kube).run(backend_of(kube).reports.read_assumptions)
     if assumptions := describe_assumptions(record.without_plain_servers()):
         report += f"{assumptions}\n"
     report += f"Changes:\n{changes}"
-    for operator in backend_of(kube).operators:
+    for operator in backend_of(kube).operators.attached:
         report += f"\n\n{thread_of(kube).run(operator.describe)}"
     return report

@@ -94,7 +94,7 @@ class AsyncKubeCluster(ABC):
     def url(self) -> str:
         """The URL of the API server, such as "http://127.0.0.1:41234"."""
         self._caller.check_running()
-        return self._backend.url
+        return self._backend.endpoint.url
 
     @property
     def namespace(self) -> str:
@@ -134,7 +134,7 @@ class AsyncKubeCluster(ABC):
     @checked
     def client(self, *, user_agent: str = "") -> Client:
         """Creates an asyncio client that connects over HTTP. See `KubeCluster.client`."""
-        return Client(self._backend.connect(self.kubeconfig_path), user_agent=user_agent)
+        return Client(self._backend.endpoint.connect(self.kubeconfig_path), user_agent=user_agent)
 
     @in_cluster_loop
     async def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
@@ -144,7 +144,7 @@ class AsyncKubeCluster(ABC):
     @in_cluster_loop
     async def now_s(self) -> float:
         """Returns the time of the cluster's clock, in seconds since the epoch."""
-        return self._backend.now_s()
+        return self._backend.timers.now_s()
 
     # -- objects --------------------------------------------------------------------------------------------------------
 

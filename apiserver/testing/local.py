@@ -67,7 +67,7 @@ class LocalCluster(KubeCluster):
     def __init__(self, *, time: Time = "real", **options: Any) -> None:
         clock = build_clock(time)
         backend = LocalBackend(time=clock, **options)
-        is_repeatable = clock.mode == "manual" and backend.is_seeded
+        is_repeatable = clock.mode == "manual" and backend.settings.seed is not None
         thread = LoopThread(
             "the cluster", clock.new_event_loop, backend.lifecycle.timeout_s, self._release_files,
             before_call=clock.wait_at_rest if is_repeatable else None,
@@ -80,7 +80,7 @@ class LocalCluster(KubeCluster):
     def _release_files(self) -> None:
         """Does the part of the stop that needs no event loop, because a callback blocks that loop."""
         self.aio._environment.close()
-        self.aio._backend.remove_files()
+        self.aio._backend.endpoint.remove_files()
 
     @property
     def aio(self) -> AsyncLocalCluster:

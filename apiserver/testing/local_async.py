@@ -1,6 +1,6 @@
 """AsyncLocalCluster: the fake cluster, for coroutines. local.py has its blocking form, and the full docstrings.
 
-Its methods run in the cluster's event loop, where they call the parts of the LocalBackend (local_backend.py).
+Its methods run in the cluster's event loop, where they call the parts of the LocalBackend (local_backend/).
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
     @property
     def limitations(self) -> str:
         """The features that real nodes lack on this host, such as Services; "" if none."""
-        return self._backend.limitations
+        return self._backend.reports.limitations
 
     # -- addresses and clients ------------------------------------------------------------------------------------------
 
@@ -109,7 +109,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
     def store_url(self) -> str:
         """The URL of the store, for etcd clients. Raises RuntimeError if the store has no port; pass `store_port=0`."""
         self._caller.check_running()
-        return self._backend.store_url
+        return self._backend.cluster_store.url
 
     @property
     def store_tls(self) -> TlsConfig:
@@ -170,7 +170,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
     @in_cluster_loop
     async def service(self, name: str, url: str) -> None:
         """Makes the API server send its requests for a Service to a URL. See `LocalCluster.service`."""
-        self._backend.service(name, url)
+        self._backend.api_server.service_addresses.set_override(name, url)
 
     @in_cluster_loop
     async def history(
@@ -180,7 +180,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.history`.
         """
-        return await self._backend.history(reference, namespace=namespace, since=since)
+        return await self._backend.reports.history(reference, namespace=namespace, since=since)
 
     # -- operators ------------------------------------------------------------------------------------------------------
 
@@ -221,8 +221,15 @@ class AsyncLocalCluster(AsyncKubeCluster):
         return AsyncPods(
             self._caller,
             lambda: self._backend.fleet.pods(selector, namespace=namespace, name=name, container=container),
-            self._backend.flush_logs,
+            self._flush_logs,
         )
+
+    async def _flush_logs(self) -> None:
+        """Waits until the clients that follow the log of a simulated container have been sent its lines."""
+        from apiserver.testing.log_followers import flush_logs  # noqa: PLC0415 - aiohttp is slow to load
+
+        streams = [stream.log_source for stream in self._backend.fault_injector.faults.watches]
+        await flush_logs(streams, self._backend.fleet.log_followers)
 
     @in_cluster_loop
     async def add_node(
@@ -236,13 +243,15 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     async def _prepare_faults(self, selection: FaultMatch | WatchMatch) -> ApiFaults:
         """Returns the fault injector, after waking the dormant components that a fault selects."""
-        await self._backend.prepare_fault(selection)
+        # A dormant component has no watches. So a fault such as `drop_watches(user_agent=…)` would find nothing to drop.
+        components = self._backend.planes.current.builtin
+        await components.wake_clients(selection.get("user", ""), selection.get("user_agent", ""))
         return self._backend.fault_injector.faults
 
     async def _prepare_stream_faults(self, selection: WatchMatch) -> ApiFaults:
         """Like `_prepare_faults`, but also gives a client the time to open a stream that the fault selects."""
         backend = self._backend
-        await backend.prepare_fault(selection)
+        await self._prepare_faults(selection)
         await wait_for_stream(lambda: backend.fault_injector.faults.watches.has_open_stream(selection), selection)
         return backend.fault_injector.faults
 
@@ -306,7 +315,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
     @in_cluster_loop
     async def outage(self, *, optional: bool = False) -> AsyncFault:
         """Takes the API server away from its clients, until the rule ends. See `LocalCluster.outage`."""
-        rule = await self._backend.begin_outage()
+        rule = await self._backend.planes.begin_outage()
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop
@@ -395,7 +404,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.settle`.
         """
-        await self._backend.settle(timeout_s)
+        await self._backend.time.settle(timeout_s)
 
     @in_cluster_loop
     async def snapshot(self) -> ClusterSnapshot:
@@ -403,7 +412,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.snapshot`.
         """
-        return await self._backend.snapshot()
+        return await self._backend.snapshots.create()
 
     @in_cluster_loop
     async def restore(self, snapshot: ClusterSnapshot) -> None:
@@ -411,7 +420,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.restore`.
         """
-        await self._backend.restore(snapshot)
+        await self._backend.snapshots.restore(snapshot)
 
     @in_cluster_loop
     async def set_baseline(self) -> None:
@@ -419,7 +428,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.set_baseline`.
         """
-        await self._backend.set_baseline()
+        await self._backend.snapshots.set_baseline()
 
     @in_cluster_loop
     async def reset(self) -> None:
@@ -427,20 +436,20 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
         See `LocalCluster.reset`.
         """
-        await self._backend.reset()
+        await self._backend.snapshots.reset()
 
 
 def _take_warnings(backend: LocalBackend) -> list[Warning]:
     """Returns the new reasons to doubt a test that has passed."""
     found = _take_assumption_warnings(backend)
-    if message := backend.take_observer_warning():
+    if message := backend.reports.take_observer_warning():
         found.append(UserWarning(message))
     return found
 
 
 def _take_assumption_warnings(backend: LocalBackend) -> list[Warning]:
     """Returns a warning if the phase of a pod, or the failure of a container, was assumed since the last call."""
-    guesses = backend.take_new_assumptions().only(Outcome.COMPLETES, Outcome.FAILS, Outcome.NEVER_EXITS)
+    guesses = backend.reports.take_new_assumptions().only(Outcome.COMPLETES, Outcome.FAILS, Outcome.NEVER_EXITS)
     if not guesses.pods and not any(guesses.dropped.values()):
         return []
     from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - few tests need it

@@ -98,9 +98,9 @@ class SessionScopes:
 
         # If nothing but the last restore has happened, the baseline is kept. Saving it again would make a late write of
         # the previous test permanent, for example one by its operator.
-        if self._restored is None or self._restored is not self._cluster.baseline:
-            self._thread.run(self._cluster.set_baseline)
-        self._before_test = self._cluster.baseline
+        if self._restored is None or self._restored is not self._cluster.snapshots.baseline:
+            self._thread.run(self._cluster.snapshots.set_baseline)
+        self._before_test = self._cluster.snapshots.baseline
 
         # The fixture `kube` checks its arguments, but a test may have a marker and use only the session's cluster.
         if FIXTURE in declared and "kube" not in declared:
@@ -124,9 +124,10 @@ class SessionScopes:
         # operator would mistake them for objects that it already knows.
         server = before_test.server._replace(uid_series=next(self._uid_series))
         self._restored = before_test._replace(server=server)
-        self._cluster.baseline = self._restored  # the test may have set another baseline
-        self._thread.run(self._cluster.reset)
-        self._thread.run(self._cluster.take_new_assumptions)  # the next test must not be warned of this one's pods
+        self._cluster.snapshots.baseline = self._restored  # the test may have set another baseline
+        self._thread.run(self._cluster.snapshots.reset)
+        # The next test must not be warned of this one's pods.
+        self._thread.run(self._cluster.reports.take_new_assumptions)
         self._kube._checks.check_simulation()  # nor be blamed for a request in this one's teardown
 
     def on_wider_fixture(self) -> None:
@@ -143,21 +144,21 @@ class SessionScopes:
 
         # The controllers must first react to the test's own writes. Otherwise their reactions would count as changes of
         # the fixture, and would outlive the test.
-        self._thread.run(self._cluster.settle_briefly)
-        before_setup = self._thread.run(self._cluster.save)
+        self._thread.run(self._cluster.time.settle_briefly)
+        before_setup = self._thread.run(self._cluster.snapshots.save)
         ledger = self._cluster.ledger
         rules_of_test = self._thread.run(set, ledger.unchecked)
         earlier_env_blocks = set(self._environment.list_unentered_blocks())
         yield
         self._wider_env_blocks |= set(self._environment.list_unentered_blocks()) - earlier_env_blocks
         self._thread.run(ledger.waive, except_for=rules_of_test)  # the test need not hit the fixture's faults
-        after_setup = self._thread.run(self._cluster.save)
+        after_setup = self._thread.run(self._cluster.snapshots.save)
 
         # If the test has set a baseline of its own, that baseline stays until the test ends.
-        is_baseline = self._cluster.baseline is self._before_test
+        is_baseline = self._cluster.snapshots.baseline is self._before_test
         self._before_test = add_changes(self._before_test, before_setup, after_setup)
         if is_baseline:
-            self._cluster.baseline = self._before_test
+            self._cluster.snapshots.baseline = self._before_test
 
 
 def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSnapshot) -> ClusterSnapshot:

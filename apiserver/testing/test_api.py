@@ -107,7 +107,7 @@ class ApiHandler:
             for name, method in inspect.getmembers(AsyncLocalCluster, inspect.isfunction)
             if not name.startswith("_") and name not in IN_PROCESS_METHODS
         }
-        self._methods["advance"] = cluster.control.advance
+        self._methods["advance"] = cluster.planes.current.control.advance
 
     async def handle(self, request: web.BaseRequest) -> web.Response:
         try:
@@ -178,11 +178,10 @@ class ApiHandler:
             case ["rules", id, name]:
                 methods = _methods(self._rule(id))
             case ["nodes", node, name]:
+                control = self._cluster.planes.current.control
                 methods = _methods(self._cluster.fleet.node(node)) | {
-                    "fail": ApiMethod(NodeHandle.fail, partial(self._cluster.control.apply_to_node, node, "kill")),
-                    "recover": ApiMethod(
-                        NodeHandle.recover, partial(self._cluster.control.apply_to_node, node, "start")
-                    ),
+                    "fail": ApiMethod(NodeHandle.fail, partial(control.apply_to_node, node, "kill")),
+                    "recover": ApiMethod(NodeHandle.recover, partial(control.apply_to_node, node, "start")),
                     "reboot": ApiMethod(NodeHandle.reboot, partial(self._reboot, node)),
                 }
             case ["nodes", node, device, name]:
@@ -203,9 +202,9 @@ class ApiHandler:
         try:
             await self._cluster.fleet.node(node).reboot(**arguments)
         except TimeoutError:  # The node is up, although it has not reported that.
-            await self._cluster.control.apply_to_node(node, "start")
+            await self._cluster.planes.current.control.apply_to_node(node, "start")
             raise
-        await self._cluster.control.apply_to_node(node, "start")
+        await self._cluster.planes.current.control.apply_to_node(node, "start")
 
     def _rule(self, id: str) -> FaultRule[Any] | PodRule:
         if id not in self._rules:
@@ -283,7 +282,7 @@ def _describe_request(request: LoggedRequest) -> dict[str, Any]:
 @asynccontextmanager
 async def serve_test_api(cluster: LocalBackend) -> AsyncIterator[str]:
     """Serves the test API inside the block, and yields its URL. The current state becomes the baseline for `reset`."""
-    await cluster.set_baseline()
+    await cluster.snapshots.set_baseline()
     _ = cluster.fault_injector  # without a virtual clock, the request log would begin only with its first query
     methods = ApiHandler(cluster)
     server = web.Server(methods.handle, access_log=None, handler_cancellation=True)

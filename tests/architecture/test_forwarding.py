@@ -22,9 +22,14 @@ from apiserver.nodes.simulated.faults.pod_rules import PodSelection
 from apiserver.nodes.simulated.fleet import Fleet
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
+from apiserver.server.upstreams import ServiceAddresses
 from apiserver.testing import kube, kube_async, local
 from apiserver.testing.env_blocks import ClientEnvironment
 from apiserver.testing.local_backend import LocalBackend
+from apiserver.testing.local_backend.cluster_time import ClusterTime
+from apiserver.testing.local_backend.planes import Planes
+from apiserver.testing.local_backend.reports import Reports
+from apiserver.testing.local_backend.snapshots import ClusterSnapshots
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.operator import runner, supervisor
 from apiserver.testing.operator.runner import OperatorRunner
@@ -63,12 +68,17 @@ TARGETS = {
     "AsyncLocalCluster.end_faults": ["clear"],
     "AsyncLocalCluster.outage": ["begin_outage"],
     "AsyncLocalCluster.run_operator": ["build_command", "OperatorRunner"],
+    "AsyncLocalCluster.service": ["set_override"],
+    "AsyncLocalCluster.snapshot": ["create"],
     "AsyncCluster.end_faults": ["clear"],
     "AsyncCluster.snapshot": ["create"],
 }
 """What a method calls, unless that is a method with the same name."""
 
-RENAMED = {"AsyncLocalCluster.run_operator": {"command": "operator"}}
+RENAMED = {
+    "AsyncLocalCluster.run_operator": {"command": "operator"},
+    "AsyncLocalCluster.service": {"name": "service"},
+}
 """The parameters that have another name in the layer below."""
 
 CONCRETE = {apiserver.KubeCluster: RealCluster, apiserver.AsyncKubeCluster: AsyncRealCluster}
@@ -139,6 +149,13 @@ def build_asynchronous(cls: type, recorder: Recorder) -> Any:
         case apiserver.AsyncKubeCluster | apiserver.AsyncLocalCluster:
             backend = recording(LocalBackend)
             backend.objects = recording(ObjectCommands)
+            backend.time = recording(ClusterTime)
+            backend.timers = recording(VirtualClock)
+            backend.reports = recording(Reports)
+            backend.snapshots = recording(ClusterSnapshots)
+            backend.planes = recording(Planes)
+            backend.planes.current.builtin = AsyncMock()
+            backend.api_server.service_addresses = recording(ServiceAddresses)
             backend.fleet = recording(Fleet)
             backend.clock = recording(VirtualClock)
             backend.fault_injector.faults = recording(ApiFaults)

@@ -86,9 +86,9 @@ async def play(cluster: LocalBackend, scenario: Scenario, kill_at: int = 0) -> t
 
     async def replace_controllers() -> None:
         await requests.wait(kill_at, WAIT_S, user_agent=CONTROLLERS, namespace=name)
-        cluster.components.kill_one("controllers")
+        cluster.planes.current.supervisor.kill_one("controllers")
         await CLOCK.sleep(PAUSE_S)
-        cluster.components.start_one("controllers")
+        cluster.planes.current.supervisor.start_one("controllers")
 
     async with asyncio.TaskGroup() as tasks:
         if kill_at:

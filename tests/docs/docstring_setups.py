@@ -108,7 +108,7 @@ data = peer.take_output()
     "apiserver.scheduler.config.config": "from apiserver.scheduler import check_config",
     "apiserver.scheduler.scheduler": CLUSTER + "from apiserver.scheduler import ProfileConfig",
     "apiserver.scheduler.simulation.simulation": POD + "nodes, pods = [{'metadata': {'name': 'node-0'}}], [pod]",
-    "apiserver.server.fault_injection": CLUSTER + "server, clock = cluster.api_server, cluster._clock",
+    "apiserver.server.fault_injection": CLUSTER + "server, clock = cluster.api_server, cluster.timers",
     "apiserver.server.fault_injection.activity": CLUSTER + "injector = cluster.fault_injector",
     "apiserver.server.fault_injection.faults": CLUSTER,
     "apiserver.server.fault_injection.request_log": CLUSTER + SITE + APPLY_OVER_HTTP,

@@ -43,7 +43,7 @@ def serve_cluster(
         access=config.access,
         server=config,
     )
-    cluster.adopt_store(OpenStore(kv, store, options.etcd_servers, options.etcd_tls))
+    cluster.cluster_store.adopted = OpenStore(kv, store, options.etcd_servers, options.etcd_tls)
     return _serving(cluster, options)
 
 

@@ -145,7 +145,7 @@ class StateRecorder:
         self._last_read: tuple[int, EndState] | None = None  # with the number of writes that it has
         self._tolerances = tolerances or Tolerances()
         self._store = cluster.store.client()
-        self._registry = cluster.registry
+        self._registry = cluster.api_server.registry
         self._state = EndState(own_values=_find_own_values(cluster))
         self._started_s = self._read_clocks()
         self._by_key: dict[bytes, _Decoded] = {}  # the event of a deletion has only the key
@@ -261,7 +261,7 @@ class StateRecorder:
 
 def _find_own_values(cluster: LocalBackend) -> dict[str, str]:
     """Returns what differs between the copies of a cluster, and may still agree between references on one copy."""
-    ca = cluster.trust.ca
+    ca = cluster.planes.listener.trust.ca
     values = {
         urlsplit(cluster.url).netloc: "<address of the API server>",
         ca.decode().strip(): "<CA of the cluster>",

@@ -230,7 +230,7 @@ class RunDriver:
             diagnoses=self._diagnoses,
             exception=self._scenario.error,
             has_exec_handlers=self._cluster.has_exec_handlers,
-            assumptions=self._cluster.backend.read_assumptions(),
+            assumptions=self._cluster.backend.reports.read_assumptions(),
             duration_s=monotonic() - self._began_s,
         )
 

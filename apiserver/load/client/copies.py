@@ -105,7 +105,7 @@ class Copies:
     def __init__(
         self, cluster: LocalBackend, sample: Object, count: int, change: FieldChange | None, churn: float = 0.0
     ) -> None:
-        resource = cluster.registry.find_kind(sample["apiVersion"], sample["kind"])
+        resource = cluster.api_server.registry.find_kind(sample["apiVersion"], sample["kind"])
         if resource is None:
             kind = f"{sample['kind']} of {sample['apiVersion']}"
             raise PlanError(f"the sample is a {kind}, which the cluster does not serve; add its CRD to the setup")
@@ -119,7 +119,7 @@ class Copies:
         self._change = change
         self._prefix = f"{metadata['name']}-" if metadata.get("name") else metadata.get("generateName") or "load-"
         self.names = CopyNames(resource.plural, resource.kind, self._prefix)
-        self._store = cluster.registry.store(resource)
+        self._store = cluster.api_server.registry.store(resource)
         self._cache: WatchCache | None = None
         self._template: Object = {}
         self._raises_generation = resource.is_custom
@@ -160,7 +160,7 @@ class Copies:
         client = self._cluster.client(user_agent=USER_AGENT)
         resource, namespace, name = self.resource, self.namespace or None, self.name_of(0)
         resource_name = ResourceName(resource.group, resource.version, resource.plural)
-        self._cache = await self._cluster.registry.cache(resource)
+        self._cache = await self._cluster.api_server.registry.cache(resource)
         self._cache.limits = self._cache.limits._replace(ring=RING_CHANGES, ring_bytes=HISTORY_BYTES)
         # Compressing old objects saves memory, but takes a quarter of the CPU time of a change.
         self._cache.store_watch.current.is_enabled = False
@@ -249,7 +249,7 @@ class Copies:
                 if not result.succeeded:
                     name = self.name_of(index)
                     raise PlanError(f"the setup has the {self.resource.kind} {name} already; rename the sample")
-        await self._cluster.registry.catch_up()
+        await self._cluster.api_server.registry.catch_up()
 
     def _build_copy(self, index: int) -> tuple[bytes, bytes]:
         """Returns the key and the value of a new copy."""

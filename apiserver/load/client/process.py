@@ -214,7 +214,7 @@ class ClientProcess:
         uids = {each.uid for each in wanted}
         remaining = []
         for resource in sorted({each.resource for each in wanted}):
-            for obj in await self._cluster.registry.list_cached(resource):
+            for obj in await self._cluster.api_server.registry.list_cached(resource):
                 # The controllers that would finish the deletion of a namespace or a pod do not run by default.
                 if obj["metadata"]["uid"] in uids and not obj["metadata"].get("deletionTimestamp"):
                     remaining.append(Dependent.of(resource, obj["metadata"]))

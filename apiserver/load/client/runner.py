@@ -184,7 +184,7 @@ class _Session:
         on_progress: Callable[[str], object],
         stop: asyncio.Event | None,
     ) -> None:
-        self.notes = list(cluster.notes)
+        self.notes = list(cluster.commands.notes)
         self._load = load
         self._cluster = cluster
         self._supervisor = supervisor
@@ -206,7 +206,7 @@ class _Session:
         # The client may serve the webhooks that admit the sample. It then runs once for that, before there are copies.
         needs_webhooks = self._copies.resource.conversion is not None
         for name in WEBHOOK_CONFIGURATIONS:
-            if await self._cluster.registry.list_cached(name):
+            if await self._cluster.api_server.registry.list_cached(name):
                 needs_webhooks = True
         if needs_webhooks:
             client = await self._start_client()

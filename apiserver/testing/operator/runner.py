@@ -89,8 +89,7 @@ class OperatorRunner:
     async def start(self) -> None:
         """Starts the operator. Call `abort` if that fails or is cancelled."""
         self.is_running = True
-        if self not in self._cluster.operators:
-            self._cluster.operators.append(self)
+        self._cluster.operators.attach(self)
         async with self._starting:
             await self.open()
 

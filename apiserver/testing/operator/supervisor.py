@@ -134,7 +134,7 @@ class Supervisor:
                 return
             name = f"{self.process_prefix}{self.starts + 1}"
             arguments, env, key, clock, deployment = self._command
-            kubeconfig = await self._cluster.admit_process(name, find_service_account(deployment), key)
+            kubeconfig = await self._cluster.endpoint.admit_process(name, find_service_account(deployment), key)
             activity = self._cluster.fault_injector.track(name)
             self.pod.kill()  # the process that `stand_by` has left
             self.process = await self.pod.start(name, arguments, env, kubeconfig, clock)

@@ -28,7 +28,7 @@ def cluster(runner: asyncio.Runner) -> Iterator[LocalBackend]:
         cluster = LocalBackend(nodes=2, devices="h100", time=CLOCK, seed=1)
         await cluster.start()
         await cluster.wait_ready()
-        await cluster.set_baseline()
+        await cluster.snapshots.set_baseline()
         return cluster
 
     cluster = runner.run(start())

@@ -42,9 +42,9 @@ async def paused(user_agent: str, cluster: LocalBackend) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def killed(component: str, cluster: LocalBackend) -> AsyncIterator[None]:
-    cluster.components.kill_one(component)
+    cluster.planes.current.supervisor.kill_one(component)
     yield
-    cluster.components.start_one(component)
+    cluster.planes.current.supervisor.start_one(component)
 
 
 @asynccontextmanager

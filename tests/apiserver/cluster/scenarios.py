@@ -384,10 +384,10 @@ spec:
 async def restarted_components(world: World) -> None:
     """The scheduler and the controllers are killed while they have work, and restarted."""
     for name in ("scheduler", "controllers"):
-        world.cluster.components.kill_one(name)
+        world.cluster.planes.current.supervisor.kill_one(name)
     await world.apply(DEPLOYMENT)
     for name in ("scheduler", "controllers"):
-        world.cluster.components.start_one(name)
+        world.cluster.planes.current.supervisor.start_one(name)
     await world.until("deployment/web", has("Available"))
     await world.until("pods", running(3))
 

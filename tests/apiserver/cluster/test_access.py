@@ -47,14 +47,15 @@ async def whoami(kubeconfig, directory):
 @pytest.mark.integration
 async def test_kubeconfigs_are_for_the_administrator_or_a_named_user(tmp_path):
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
-        admin = await whoami(cluster.kubeconfig(), tmp_path)
+        admin = await whoami(cluster.endpoint.kubeconfig(), tmp_path)
         assert admin == ("kubernetes-admin", ["system:masters", "system:authenticated"])
-        assert await whoami(cluster.kubeconfig("ada", ["dev"]), tmp_path) == ("ada", ["dev", "system:authenticated"])
+        ada = await whoami(cluster.endpoint.kubeconfig("ada", ["dev"]), tmp_path)
+        assert ada == ("ada", ["dev", "system:authenticated"])
 
 
 async def test_without_access_control_a_kubeconfig_impersonates_the_user():
     async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
-        document = cluster.kubeconfig("ada", ["dev"])
+        document = cluster.endpoint.kubeconfig("ada", ["dev"])
         assert document["users"][0]["user"] == {"token": "placeholder", "as": "ada", "as-groups": ["dev"]}
 
 
@@ -65,10 +66,10 @@ async def test_with_a_given_certificate_the_administrator_has_a_token(tmp_path):
     files = {"tls_cert_file": str(tmp_path / "tls.crt"), "tls_private_key_file": str(tmp_path / "tls.key")}
     access = AccessConfig(**files, authorization_modes=("RBAC",))
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, access=access) as cluster:
-        assert cluster.kubeconfig()["users"][0]["user"].keys() == {"token"}
-        assert (await whoami(cluster.kubeconfig(), tmp_path))[0] == "kubernetes-admin"
+        assert cluster.endpoint.kubeconfig()["users"][0]["user"].keys() == {"token"}
+        assert (await whoami(cluster.endpoint.kubeconfig(), tmp_path))[0] == "kubernetes-admin"
         with pytest.raises(LookupError):  # the cluster cannot sign certificates for users
-            cluster.kubeconfig("ada")
+            cluster.endpoint.kubeconfig("ada")
 
 
 @pytest.mark.integration

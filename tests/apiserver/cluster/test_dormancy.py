@@ -26,7 +26,7 @@ START_S = 1_800_000_000
 @contextmanager
 def open_cluster(*, on_demand: bool = True, **arguments: Any) -> Iterator[LocalCluster]:
     kube = LocalCluster(time=VirtualClock("manual", START_S), seed=1, **arguments)
-    backend_of(kube)._settings = backend_of(kube)._settings._replace(are_on_demand=on_demand)
+    backend_of(kube).settings = backend_of(kube).settings._replace(are_on_demand=on_demand)
     with kube:
         yield kube
 
@@ -77,7 +77,7 @@ def test_waking_writes_nothing():
     with open_cluster(nodes=2) as kube:
         kube.delete("storageclass/standard")  # a new provisioner would create it again
         before = stored_objects(kube)
-        thread_of(kube).run(backend_of(kube).components.dormancy.wake_all)
+        thread_of(kube).run(backend_of(kube).planes.current.supervisor.dormancy.wake_all)
         assert awake(kube) == set(TRIGGERS)
         assert stored_objects(kube) == before
 
@@ -199,7 +199,7 @@ def test_a_fault_for_a_dormant_component_hits_its_open_watches_and_not_its_first
 @pytest.mark.parametrize("interrupt", integration_after(1, ["kill_one", "pause_one"]))
 def test_a_dormant_component_can_be_stopped_and_started(interrupt: str):
     with open_cluster() as kube:
-        components = backend_of(kube).components
+        components = backend_of(kube).planes.current.supervisor
         thread_of(kube).run(getattr(components, interrupt), "controllers")
         kube.apply(deployment())
         kube.settle()

@@ -77,7 +77,7 @@ def is_scheduled(kube: LocalCluster) -> bool:
 
 
 def report(kube: LocalCluster) -> str:
-    return thread_of(kube).run(backend_of(kube).describe_seen_states)
+    return thread_of(kube).run(backend_of(kube).reports.describe_seen_states)
 
 
 @pytest.mark.parametrize(
@@ -312,7 +312,7 @@ def test_only_the_named_client_counts(user: str, counts: bool):
         assert not is_scheduled(kube)
         poll(kube, PODS)
         assert is_scheduled(kube) == counts
-        assert bool(thread_of(kube).run(backend_of(kube).take_observer_warning)) != counts
+        assert bool(thread_of(kube).run(backend_of(kube).reports.take_observer_warning)) != counts
 
 
 def test_a_misspelled_observer_causes_a_warning():

@@ -28,7 +28,7 @@ def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster:
     """Only an outage of the nodes themselves may make them unready for a while."""
 
     async def check() -> None:
-        await cluster.reset()
+        await cluster.snapshots.reset()
         world = World(cluster)
         await world.apply(DEPLOYMENT)
         await world.until("pods", running(3))
@@ -48,7 +48,7 @@ def test_nodes_retry_writes_that_fail_as_if_the_object_were_gone(
     runner: asyncio.Runner, cluster: LocalBackend, code: int
 ):
     async def check() -> None:
-        await cluster.reset()
+        await cluster.snapshots.reset()
         faults = cluster.fault_injector.faults
         with faults.fail(code, user_agent="kubelet", resource="pods/status"):
             await World(cluster).apply(DEPLOYMENT)
@@ -75,7 +75,7 @@ def test_nodes_retry_writes_that_fail_as_if_the_object_were_gone(
 @pytest.mark.integration
 def test_controllers_resume_soon_however_long_their_backoff_has_grown(runner: asyncio.Runner, cluster: LocalBackend):
     async def check() -> None:
-        await cluster.reset()
+        await cluster.snapshots.reset()
         await cluster.clock.advance(1)
         async with OUTAGES["controllers failing"](cluster):
             await World(cluster).apply(DEPLOYMENT)
@@ -89,7 +89,7 @@ def test_controllers_resume_soon_however_long_their_backoff_has_grown(runner: as
 @pytest.mark.integration
 def test_a_pod_that_finishes_at_once_has_an_address(runner: asyncio.Runner, cluster: LocalBackend):
     async def check() -> None:
-        await cluster.reset()
+        await cluster.snapshots.reset()
         await cron_job(World(cluster))
         (status,) = [pod["status"] for pod in await cluster.objects.list("pods")]
         assert status["phase"] == "Succeeded" and status["podIP"]

@@ -15,7 +15,8 @@ from apiserver import LocalCluster
 from apiserver.cli.app import app
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.local_backend import MANUAL_TIME_HINT, LocalBackend
+from apiserver.testing.local_backend import LocalBackend
+from apiserver.testing.local_backend.commands import MANUAL_TIME_HINT
 from tests.helpers.waiting import WAIT_S
 
 RULES = """

@@ -73,7 +73,7 @@ async def test_a_cluster_in_the_event_loop_applies_a_directory(tmp_path: Path):
     (tmp_path / "a.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
     async with LocalBackend(apply=[tmp_path, pod("web")]) as cluster:
         await cluster.objects.delete("configmap/a")
-        await cluster.reset()
+        await cluster.snapshots.reset()
         assert await cluster.objects.get("configmap/a")
 
 
@@ -82,7 +82,7 @@ async def test_the_deletion_of_a_crd_does_not_continue_after_a_reset():
     async with LocalBackend(apply=[CRD, site], nodes=0, controllers=None, scheduler=None) as cluster:
         await cluster.client().delete("apiextensions.k8s.io/v1/customresourcedefinitions", "sites.example.com")
         await cluster.objects.wait("site/blog", lambda site: site["metadata"].get("deletionTimestamp"))
-        await cluster.reset()
+        await cluster.snapshots.reset()
         assert not [task for task in asyncio.all_tasks() if task.get_name() == "removing sites.example.com"]
         await cluster.objects.apply({**SITE, "metadata": {"name": "shop"}})  # a terminating CRD would reject it
 
@@ -98,10 +98,10 @@ def test_a_reset_undoes_direct_changes_of_the_store():
     async def main(clock: VirtualClock) -> None:
         async with LocalBackend(time=clock, nodes=0, controllers=None, scheduler=None) as cluster:
             store = cluster.store.client()
-            await cluster.set_baseline()
-            await cluster.reset()
+            await cluster.snapshots.set_baseline()
+            await cluster.snapshots.reset()
             await store.put(b"key", b"value")
-            await cluster.reset()
+            await cluster.snapshots.reset()
             assert (await store.get(b"key")).kv is None
 
     clock = VirtualClock("manual")
@@ -149,7 +149,7 @@ def test_a_controller_watches_an_empty_resource_only_after_its_first_change():
 
 async def test_a_write_in_flight_does_not_outlive_a_reset(monkeypatch: pytest.MonkeyPatch):
     async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
-        await cluster.set_baseline()
+        await cluster.snapshots.set_baseline()
         registry, has_arrived, may_continue = cluster.api_server.registry, asyncio.Event(), asyncio.Event()
         create = registry.create
 
@@ -161,7 +161,7 @@ async def test_a_write_in_flight_does_not_outlive_a_reset(monkeypatch: pytest.Mo
         monkeypatch.setattr(registry, "create", create_slowly)
         write = asyncio.create_task(cluster.objects.create(config_map("late")))
         await has_arrived.wait()
-        await cluster.reset()
+        await cluster.snapshots.reset()
         may_continue.set()
         with pytest.raises(StatusError, match="the write was aborted"):
             await write
@@ -214,7 +214,7 @@ async def test_during_a_reset_reads_wait_and_writes_fail():
         client = cluster.client()
         await client.delete("configmaps", "settings", "default")
         _, read, write = await asyncio.gather(
-            cluster.reset(),
+            cluster.snapshots.reset(),
             client.get("configmaps", "settings", "default"),
             client.create("configmaps", config_map("stale")),
             return_exceptions=True,
@@ -248,7 +248,7 @@ async def test_a_reset_restores_a_store_that_has_lost_its_quorum_on_the_same_por
         await cluster.objects.delete("configmap/settings")
         for member in range(3):
             await cluster.store.stop_member(member)
-        await cluster.reset()
+        await cluster.snapshots.reset()
         assert await cluster.objects.get("configmap/settings")
         async with await connect(cluster.store_urls) as client:
             assert (await client.get(b"/registry/configmaps/default/settings")).kv

@@ -140,12 +140,12 @@ def test_the_error_of_a_component_that_always_fails_is_in_cluster_failed():
 @pytest.mark.integration
 async def test_a_component_can_be_killed_and_started():
     async with LocalBackend(nodes=1) as cluster:
-        cluster.components.kill_one("scheduler")
+        cluster.planes.current.supervisor.kill_one("scheduler")
         with pytest.raises(ValueError, match="scheduler is not running"):
-            cluster.components.kill_one("scheduler")
-        cluster.components.start_one("scheduler")
+            cluster.planes.current.supervisor.kill_one("scheduler")
+        cluster.planes.current.supervisor.start_one("scheduler")
         with pytest.raises(ValueError, match="scheduler is running"):
-            cluster.components.start_one("scheduler")
+            cluster.planes.current.supervisor.start_one("scheduler")
         await run_pod(cluster.client(), "p")
 
 
@@ -160,8 +160,8 @@ def test_a_permanently_failed_component_can_be_started():
             with pytest.raises(RuntimeError, match="a bug"):
                 await cluster.failed
             with pytest.raises(ValueError, match="controllers is not running"):
-                cluster.components.kill_one("controllers")
-            cluster.components.start_one("controllers")
+                cluster.planes.current.supervisor.kill_one("controllers")
+            cluster.planes.current.supervisor.start_one("controllers")
             await cluster.objects.apply(WEB)
             await cluster.objects.wait("deployment/web", lambda web: web["status"].get("replicas"))
 

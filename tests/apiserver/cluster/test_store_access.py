@@ -37,15 +37,15 @@ async def test_the_store_has_no_port_by_default(members: int):
     async with LocalBackend(**API_SERVER_ONLY, members=members) as cluster:
         assert len(find_listening_ports() - before) == 1, "only the API server should have a port"
         with pytest.raises(RuntimeError, match="use store_port=0"):
-            _ = cluster.store_url
+            _ = cluster.cluster_store.url
 
 
 async def test_without_access_control_anybody_can_use_the_port_of_the_store():
     async with (
         LocalBackend(**API_SERVER_ONLY, store_port=0) as cluster,
-        await connect(cluster.store_url) as client,
+        await connect(cluster.cluster_store.url) as client,
     ):
-        assert cluster.store_url.startswith("http://127.0.0.1:")
+        assert cluster.cluster_store.url.startswith("http://127.0.0.1:")
         assert (await client.get(KEY)).kv is not None
 
 
@@ -63,7 +63,7 @@ async def test_with_access_control_the_store_requires_its_own_certificates(tmp_p
         admin = TlsConfig(files.ca_file, str(tmp_path / "admin.crt"), str(tmp_path / "admin.key"))
         for settings in (TlsConfig(files.ca_file), admin):
             with pytest.raises(ConnectionLostError):
-                await connect(cluster.store_url, tls=settings, timeout_s=0.5)
+                await connect(cluster.cluster_store.url, tls=settings, timeout_s=0.5)
     assert not Path(files.ca_file).parent.exists()  # noqa: ASYNC240 - takes microseconds
 
 
@@ -75,8 +75,8 @@ async def test_unix_sockets_get_another_path_if_theirs_is_too_long_or_in_use(tmp
         LocalBackend(**API_SERVER_ONLY, socket_dir=tmp_path) as second,
         LocalBackend(**API_SERVER_ONLY, socket_dir=deep) as third,
     ):
-        assert first.store_url == f"unix://{tmp_path}/store.sock"
-        paths = [cluster.store_url.removeprefix("unix://") for cluster in (first, second, third)]
+        assert first.cluster_store.url == f"unix://{tmp_path}/store.sock"
+        paths = [cluster.cluster_store.url.removeprefix("unix://") for cluster in (first, second, third)]
         assert len(set(paths)) == 3
         for path in paths:
             assert stat.S_IMODE(os.stat(path).st_mode) == 0o600

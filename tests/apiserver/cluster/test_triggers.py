@@ -107,7 +107,7 @@ def test_each_default_controller_has_triggers():
 
 async def check_component(name: str, changes: list[Event]) -> None:
     async with LocalBackend(time=CLOCK, seed=1) as cluster:
-        builtin, dormancy = cluster._plane.builtin, cluster.components.dormancy
+        builtin, dormancy = cluster.planes.current.builtin, cluster.planes.current.supervisor.dormancy
         registry, ownership = builtin.server.registry, Ownership()
         triggers = [(resource_name(trigger.resource), trigger) for trigger in TRIGGERS[name]]
 

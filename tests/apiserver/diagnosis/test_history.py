@@ -26,7 +26,7 @@ async def cluster() -> AsyncIterator[LocalBackend]:
     async with LocalBackend(nodes=1) as started:
         _ = started.fault_injector  # starts the request log
         await started.wait_ready()
-        await started.set_baseline()
+        await started.snapshots.set_baseline()
         yield started
 
 
@@ -39,7 +39,7 @@ async def test_each_change_has_its_time_author_and_differences(cluster: LocalBac
     await operator.create("configmaps", config_map("settings", mode="old"))
     await operator.patch("configmaps", "settings", {"data": {"mode": "new"}}, "default", field_manager="roll-out")
     await operator.delete("configmaps", "settings", "default")
-    text = str(await cluster.history("cm/settings"))
+    text = str(await cluster.reports.history("cm/settings"))
     assert re.sub(r"\d\d:\d\d:\d\d\.\d{3}", "hh:mm:ss.mmm", text) == (
         """\
 configmaps/settings
@@ -59,7 +59,7 @@ async def test_the_history_of_a_pod_names_scheduler_and_kubelet(cluster: LocalBa
     await operator.create("pods", pod)
     await cluster.objects.wait("pod/web-0", "Running")
     await cluster.objects.delete("pod/web-0")
-    history = await cluster.history("pod/web-0")
+    history = await cluster.reports.history("pod/web-0")
     assert [(change.action, change.by) for change in history] == [
         ("created", "my-operator"), ("changed", "kube-scheduler"), ("changed", "kubelet node-0"), ("changed", "test"),
         ("changed", "kubelet node-0"), ("deleted", "kubelet node-0"),
@@ -73,16 +73,16 @@ async def test_the_whole_history_begins_with_the_last_reset(cluster: LocalBacken
     await operator.create("namespaces", {"metadata": {"name": "team"}})
     await operator.create("configmaps", {"metadata": {"name": "settings", "namespace": "team"}})
     names = {"configmaps/settings", "namespaces/team", "configmaps/settings -n team"}
-    assert names <= {change.object for change in await cluster.history()}
-    await cluster.reset()
-    assert names.isdisjoint(change.object for change in await cluster.history())
+    assert names <= {change.object for change in await cluster.reports.history()}
+    await cluster.snapshots.reset()
+    assert names.isdisjoint(change.object for change in await cluster.reports.history())
 
 
 @pytest.mark.integration
 async def test_the_history_names_who_has_deleted_a_collection(cluster: LocalBackend, operator: Client):
     await operator.create("configmaps", config_map("settings"))
     await cluster.client(user_agent="cleaner/1.0").delete_collection("configmaps", "default")
-    assert [change.by for change in await cluster.history("cm/settings")] == ["my-operator", "cleaner"]
+    assert [change.by for change in await cluster.reports.history("cm/settings")] == ["my-operator", "cleaner"]
 
 
 async def test_the_command_shows_that_changes_were_compacted(cluster: LocalBackend, operator: Client):
@@ -98,7 +98,7 @@ async def test_the_command_shows_that_changes_were_compacted(cluster: LocalBacke
 async def test_values_of_secrets_are_hidden(cluster: LocalBackend, operator: Client):
     await operator.create("secrets", {"metadata": {"name": "s", "namespace": "default"}, "stringData": {"key": "one"}})
     await operator.patch("secrets", "s", {"stringData": {"key": "two"}}, "default")
-    assert (await cluster.history("secret/s"))[-1].differences == ["data.key: changed"]
+    assert (await cluster.reports.history("secret/s"))[-1].differences == ["data.key: changed"]
 
 
 READY = {"type": "Ready", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}

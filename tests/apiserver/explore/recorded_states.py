@@ -63,10 +63,10 @@ def player() -> Iterator[Play]:
     async def start() -> None:
         await cluster.start()
         await cluster.wait_ready()
-        await cluster.set_baseline()
+        await cluster.snapshots.set_baseline()
 
     async def run(actions: tuple[Action, ...], tolerances: Tolerances | None) -> EndState:
-        await cluster.restore(vary_snapshot(cluster.baseline, next(numbers)))
+        await cluster.snapshots.restore(vary_snapshot(cluster.snapshots.baseline, next(numbers)))
         async with StateRecorder(cluster, tolerances) as recorder:
             last: Object = {}
             for action in actions:

@@ -33,7 +33,7 @@ class Bench:
         self.operator: Client = cluster.client(user_agent="operator")
 
     async def _start_run(self) -> PointTracker:
-        await self.cluster.reset()
+        await self.cluster.snapshots.reset()
         self.tracker = PointTracker(self.cluster.fault_injector, "*")
         self.tracker.step = 1
         return self.tracker
@@ -76,7 +76,7 @@ async def bench() -> AsyncIterator[Bench]:
         spec = {"selector": {"matchLabels": labels}, "template": template}
         await client.create(REPLICA_SETS, {"metadata": {"name": "web", "namespace": "default"}, "spec": spec})
         await client.patch(REPLICA_SETS, "web", {"status": {"replicas": 9}}, "default", subresource="status")
-        await cluster.set_baseline()
+        await cluster.snapshots.set_baseline()
         yield Bench(cluster)
 
 
@@ -230,7 +230,7 @@ async def test_the_effect_of_a_patch_is_known_although_the_operator_may_not_get_
                 {**rbac, "kind": "RoleBinding", "metadata": metadata, **binding},
             ]
         )
-        await bench.cluster.enforce_rbac()
+        await bench.cluster.api_server.enforce_rbac()
         await bench.report(1, 1)
         with pytest.raises(StatusError, match="forbidden"):
             await bench.operator.get(REPLICA_SETS, "web", "default")

@@ -129,7 +129,7 @@ async def broken(faults: ApiFaults, fault: str, point: Point, user_agent: str = 
 
 
 async def reset(cluster: LocalBackend) -> None:
-    await cluster.reset()
+    await cluster.snapshots.reset()
     await cluster.clock.advance(300 - cluster.clock.now_s() % 300)  # for schedules
     cluster.fault_injector.requests.clear()
 

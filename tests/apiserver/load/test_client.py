@@ -133,7 +133,7 @@ async def test_the_store_keeps_a_bounded_history(monkeypatch: pytest.MonkeyPatch
         await copies.admit()
         await copies.create()
         revisions = [written.revision for written in await copies.change(copies.take_turns(30))]
-        await cluster.registry.catch_up()
+        await cluster.api_server.registry.catch_up()
         await copies.compact()
         assert await copies.cache.store.is_compacted(revisions[0])
         assert not await copies.cache.store.is_compacted(revisions[-10])

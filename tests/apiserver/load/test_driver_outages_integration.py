@@ -49,7 +49,7 @@ async def plan(tmp_path: Path, relays: list[Relay], monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr("apiserver.load.driver.reflector.SHORT_WATCH_S", 0)
     path = tmp_path / "kubeconfig"
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
-        kubeconfig = cluster.kubeconfig()
+        kubeconfig = cluster.endpoint.kubeconfig()
         path.write_text(json.dumps(kubeconfig))
         for relay in relays:
             relay.target_port = urlsplit(kubeconfig["clusters"][0]["cluster"]["server"]).port

@@ -56,7 +56,7 @@ async def test_kubeconfig_names_the_server_and_the_client_certificate(tmp_path: 
     """The server uses TLS and RBAC, and rejects all other clients."""
     path = tmp_path / "kubeconfig"
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
-        path.write_text(json.dumps(cluster.kubeconfig()))
+        path.write_text(json.dumps(cluster.endpoint.kubeconfig()))
         await check(replace(SMALL, endpoints=[], kubeconfig=str(path)))
 
 

@@ -40,7 +40,7 @@ async def plan(tmp_path: Path) -> AsyncIterator[Plan]:
     """A small test of a server with TLS."""
     path = tmp_path / "kubeconfig"
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
-        path.write_text(json.dumps(cluster.kubeconfig()))
+        path.write_text(json.dumps(cluster.endpoint.kubeconfig()))
         yield Plan(
             workload="kube-watch",
             endpoints=[],

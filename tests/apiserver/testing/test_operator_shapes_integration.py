@@ -67,7 +67,7 @@ def test_a_token_from_a_secret_names_each_process(kube: LocalCluster, container:
     kube.patch("deployment/operator", {"spec": {"template": {"spec": spec}}}, namespace="system")
     with kube.run_operator([sys.executable, "-S", "-c", CLIENT]) as operator:
         operator.restart()
-        first, second = backend_of(kube).operators[0].supervisor.own_requests
+        first, second = backend_of(kube).operators.attached[0].supervisor.own_requests
     assert first.process != second.process  # a fence selects requests by this name
     assert first.status == second.status == 200
 
@@ -79,7 +79,7 @@ def test_a_request_that_needs_a_webhook_of_a_second_deployment_fails_with_the_wa
     kube.apply(SECOND_DEPLOYMENT)
     kube.patch("service/hook", {"spec": {"selector": {"app": "admission"}}}, namespace="system")
     with kube.run_operator(manager):
-        pod = backend_of(kube).operators[0].supervisor.pod
+        pod = backend_of(kube).operators.attached[0].supervisor.pod
         assert not pod.blocking_webhook
         with pytest.raises(StatusError, match="a second Deployment, admission, .*remove these webhooks") as raised:
             create_site(kube)

@@ -161,8 +161,8 @@ async def test_an_asynchronous_block_can_stop_its_cluster_too():
 
 async def test_the_port_of_an_operator_that_starts_during_an_outage_is_away_too():
     async with LocalBackend(nodes=0) as backend:
-        with await backend.begin_outage():
-            kubeconfig = await backend.admit_process("operator", "")
+        with await backend.planes.begin_outage():
+            kubeconfig = await backend.endpoint.admit_process("operator", "")
             url = kubeconfig["clusters"][0]["cluster"]["server"]
             assert url != backend.url
             assert is_refused(url)

@@ -202,12 +202,12 @@ class OperatorPod:
             self._namespaces.close()
         self._tasks.cancel()
         while self._tokens:
-            self._cluster.renewed_tokens.release(self._tokens.pop())
+            self._cluster.accounts.renewed_tokens.release(self._tokens.pop())
         self.process, self._namespaces = None, None
 
     def _keep_token(self, token: str) -> RenewedToken:
         """Renews a token until the process is killed."""
-        self._tokens.append(self._cluster.renewed_tokens.keep(token))
+        self._tokens.append(self._cluster.accounts.renewed_tokens.keep(token))
         return self._tokens[-1]
 
     def _on_failure(self, error: Exception) -> None:
@@ -225,7 +225,7 @@ class OperatorPod:
     async def _open(self) -> PodServices:
         pod = None
         if self._deployment is not None:
-            registry = self._cluster.registry
+            registry = self._cluster.api_server.registry
             pods = await registry.list_cached("pods", self._deployment["metadata"]["namespace"])
             pod = choose_pod(self._deployment, pods)
             self._is_isolated = not await asyncio.to_thread(find_host_pod_obstacle)
@@ -241,7 +241,7 @@ class OperatorPod:
                 self._downward,
                 choose_container(pod),
                 self._directory / "volumes",
-                self._cluster.renewed_tokens,
+                self._cluster.accounts.renewed_tokens,
                 self._on_failure,
             )
             self._cleanup.push_async_callback(self._volumes.close)
@@ -262,7 +262,7 @@ class OperatorPod:
         token: RenewedToken,
     ) -> tuple[list[str], dict[str, str]]:
         """Prepares the files and the namespaces, and returns the whole command and the container's variables."""
-        registry, pod = self._cluster.registry, self._downward.pod
+        registry, pod = self._cluster.api_server.registry, self._downward.pod
         container = choose_container(pod)
         # The registry's objects have no types.
         services = cast("list[api.Service]", await registry.list_cached(api.SERVICES, pod["metadata"]["namespace"]))
@@ -310,7 +310,7 @@ class OperatorPod:
     ) -> dict[str, str]:
         """Prepares the namespaces, and returns their variables. URLs and paths in `settings` lead to the host."""
         pod, cluster = self._downward.pod, kubeconfig["clusters"][0]["cluster"]
-        service = await self._cluster.registry.find_cached("services", "default", "kubernetes")
+        service = await self._cluster.api_server.registry.find_cached("services", "default", "kubernetes")
         assert service is not None
         api_address, server = service["spec"]["clusterIP"], urlsplit(cluster["server"])
         if "." not in api_address:  # the pod has only IPv4, and the server's certificate is also valid for this

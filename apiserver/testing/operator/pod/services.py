@@ -57,8 +57,8 @@ class PodServices:
     """
 
     def __init__(self, cluster: LocalBackend, pod: api.Pod | None, address: str, dial: Dial) -> None:
-        self._registry = cluster.registry
-        self._addresses = cluster.service_addresses
+        self._registry = cluster.api_server.registry
+        self._addresses = cluster.api_server.service_addresses
         self._pod = pod
         self._address = address
         self._dial = dial

@@ -38,7 +38,7 @@ class TokenSecrets:
 
     async def find(self, resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Returns an object of the cluster as the process sees it, or None."""
-        stored = await self._cluster.registry.find_cached(resource, namespace, name)
+        stored = await self._cluster.api_server.registry.find_cached(resource, namespace, name)
         return await self.adapt(cast("ObjectT | None", stored))  # The registry's objects have no types.
 
     async def adapt(self, obj: ObjectT | None) -> ObjectT | None:
@@ -49,7 +49,7 @@ class TokenSecrets:
         account = f"{namespace}/{obj['metadata']['annotations'][ACCOUNT_NAME]}"
         if account not in self._data:
             with ignoring("NotFound"):  # without its ServiceAccount, the Secret has no valid token
-                kubeconfig = await self._cluster.admit_process(self._process, account)
+                kubeconfig = await self._cluster.endpoint.admit_process(self._process, account)
                 token = kubeconfig["users"][0]["user"]["token"]
                 self._keep_token(token)
                 self._data[account] = {

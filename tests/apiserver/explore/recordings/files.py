@@ -76,7 +76,7 @@ def recorded_explorations(name: str) -> Iterator[None]:
 
         if not path.exists():
             reject_recording(f"There is no recording {path.relative_to(ROOT)}")
-        recorded = read_recording(path, backend_of(kube).registry.catalog)
+        recorded = read_recording(path, backend_of(kube).api_server.registry.catalog)
         if recorded.operator != operator:
             reject_recording("The recording is of another operator")
         with replaying_runs(recorded):

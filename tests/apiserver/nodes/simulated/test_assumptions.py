@@ -23,7 +23,7 @@ def script(text: str, name: str = "c", **fields: object) -> Object:
 
 
 def read_record(kube: LocalCluster) -> Assumptions:
-    record: Assumptions = thread_of(kube).run(backend_of(kube).read_assumptions)
+    record: Assumptions = thread_of(kube).run(backend_of(kube).reports.read_assumptions)
     return record
 
 

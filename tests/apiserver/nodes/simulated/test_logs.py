@@ -237,7 +237,7 @@ def test_a_log_has_the_output_so_far_and_what_was_assumed():
         assert log("known") == "hello you\nbye"
         assert log("guessed") == "c started\nsimulated node: assuming that `./migrate` succeeds\ndone\n"
         assert log("decided") == "c started\n"
-        report = describe_assumptions(thread_of(kube).run(backend_of(kube).read_assumptions))
+        report = describe_assumptions(thread_of(kube).run(backend_of(kube).reports.read_assumptions))
         assert report.splitlines()[1:] == [
             "  pod default/guessed, container c: `sh -c ./migrate && echo done` succeeds"
         ]

@@ -49,7 +49,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalBackend]:
 
 
 async def test_logs_commands_and_metrics_are_served_to_an_api_server_on_another_host(cluster, tmp_path):
-    (tmp_path / "kubeconfig").write_text(json.dumps(cluster.kubeconfig()))
+    (tmp_path / "kubeconfig").write_text(json.dumps(cluster.endpoint.kubeconfig()))
 
     async def run(*arguments: str) -> str:
         command = [*kubectl_command(tmp_path / "kubeconfig"), *arguments]

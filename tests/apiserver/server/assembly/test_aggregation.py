@@ -94,7 +94,7 @@ async def shop() -> AsyncIterator[Shop]:
 
 async def register(cluster: LocalBackend, url: str, **spec: str) -> None:
     """Registers the server at this URL for the group version shop.example.com/v1."""
-    cluster.service("default/shop", url)
+    cluster.api_server.service_addresses.set_override("default/shop", url)
     api = {"group": "shop.example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10}
     api["service"] = {"namespace": "default", "name": "shop"}
     service = {"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService"}

@@ -1,0 +1,84 @@
+"""ClusterTime: the clock of a fake cluster, and the waits until the cluster is idle."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from apiserver.features.delays import REALISTIC
+from apiserver.testing.local_backend.planes import Planes
+from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.virtual_clock import VirtualClock
+
+SKIP_TIMEOUT_S = 4.0
+"""The real time that skipping one delay may take. All skips of the ledger must fit into the deadline of a stop."""
+SETTLE_S = 2.0
+"""The maximum real time that controllers get to process the objects of `apply` before the start returns.
+
+They need milliseconds. The limit is for objects that never settle, such as a pod that keeps crashing.
+"""
+
+
+class ClusterTime:
+    """Lets the time of a cluster pass.
+
+    Attributes:
+        virtual_clock: The clock that all components share, or None if the cluster uses the real clock.
+    """
+
+    def __init__(self, virtual_clock: VirtualClock | None, planes: Planes) -> None:
+        self.virtual_clock = virtual_clock
+        self._planes = planes
+
+    @property
+    def mode(self) -> str:
+        """The clock mode: "real", "manual" or "auto"."""
+        return "real" if self.virtual_clock is None else self.virtual_clock.mode
+
+    def require_virtual_clock(self) -> VirtualClock:
+        """Returns the virtual clock.
+
+        Raises:
+            RuntimeError: The cluster uses the real clock.
+        """
+        if self.virtual_clock is None:
+            raise RuntimeError(
+                "advance and settle need a cluster with an event loop of its own: "
+                "use `async with LocalCluster() as kube` and `await kube.aio.settle()`"
+            )
+        return self.virtual_clock
+
+    async def settle(self, timeout_s: float) -> None:
+        """Waits until the cluster is idle. Its TimeoutError names the controllers that keep asking for a missing resource."""
+        try:
+            await self.require_virtual_clock().settle(timeout_s=timeout_s)
+        except TimeoutError as error:
+            plane = self._planes.latest
+            causes = [] if plane is None else plane.builtin.describe_not_served()
+            if not causes:
+                raise
+            raise TimeoutError("\n".join([str(error), *causes])) from None
+
+    async def settle_briefly(self) -> None:
+        """Waits until the components have processed the latest changes, but for at most SETTLE_S."""
+        if self.virtual_clock is not None:
+            with suppress(TimeoutError):
+                await self.virtual_clock.settle(timeout_s=SETTLE_S)
+
+    async def skip_pod_delay(self) -> None:
+        """Lets a new pod start and pass its first state. An advance also ends waits for the observer."""
+        plane = self._planes.latest
+        if plane is None:
+            return
+        if plane.server.config.delays == "fast":
+            if self.virtual_clock is not None:
+                await self.virtual_clock.wait_at_rest()  # otherwise the check would race with the start
+            return
+        creation_s = 4 * REALISTIC.controller_reaction_s  # for a chain such as Deployment, ReplicaSet and pod
+        delay_s = creation_s + REALISTIC.pod_start_s + REALISTIC.pod_state_s
+        if self.virtual_clock is None or self.virtual_clock.is_advancing:
+            await unpatched.sleep(delay_s)
+            return
+        with suppress(TimeoutError):  # a busy cluster is never idle
+            async with asyncio.timeout(SKIP_TIMEOUT_S):
+                await self.virtual_clock.advance(delay_s)

@@ -1,0 +1,90 @@
+"""PlaneCommands: the kubectl-like commands of a fake cluster, and what they report about the objects that they write."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import cast
+from weakref import WeakKeyDictionary
+
+from apiserver.client import Client, Object, TimerClock
+from apiserver.cluster.control_plane import ControlPlane
+from apiserver.objects import api
+from apiserver.server.admission.ignored import INGRESS_WARNING, POLICY_WARNING
+from apiserver.server.admission.missing_features import MISSING_FEATURE
+from apiserver.testing.installation import InstallingCommands
+from apiserver.testing.local_backend.cluster_time import ClusterTime
+from apiserver.testing.local_backend.planes import Planes
+from apiserver.testing.objects import ObjectCommands
+from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.gaps import LogGaps
+
+log = logging.getLogger(__package__)
+
+OBSERVED_HINT = 'with delays="observed", each state of a pod waits for your client, for up to `observer_timeout_s`'
+MANUAL_TIME_HINT = 'with time="manual", no timer of the cluster fires until you call `advance`'
+
+
+class PlaneCommands:
+    """Creates the commands for each control plane, because commands cache the discovery documents of an API server.
+
+    Args:
+        planes: The control planes of the cluster.
+        time: Lets the cluster settle after a command.
+        timers: The cluster's time and timers.
+        ledger: Receives the warnings that an object has no effect.
+        connect: Creates the client of the commands.
+
+    Attributes:
+        notes: Sentences that say how the cluster has deviated from the manifests of an operator.
+    """
+
+    def __init__(
+        self, planes: Planes, time: ClusterTime, timers: TimerClock, ledger: Ledger, connect: Callable[[], Client]
+    ) -> None:
+        self.notes: list[str] = []
+        self._planes = planes
+        self._time = time
+        self._timers = timers
+        self._ledger = ledger
+        self._connect = connect
+        self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
+
+    @property
+    def current(self) -> ObjectCommands:
+        """The commands for the current control plane."""
+        plane = self._planes.current
+        if plane not in self._commands:
+            hints = []
+            if plane.server.config.delays == "observed":
+                hints.append(OBSERVED_HINT)
+            if self._time.mode == "manual":
+                hints.append(MANUAL_TIME_HINT)
+            client = self._connect()
+            client.on_warning = self._note_warning
+            self._commands[plane] = InstallingCommands(
+                client,
+                clock=self._timers,
+                timeout_hint="; ".join(hints),
+                settle=self._time.settle_briefly,
+                on_note=self._note,
+                find_log_gap=self._find_log_gap,
+            )
+        return self._commands[plane]
+
+    def _note_warning(self, warning: str) -> None:
+        """Keeps the server's warning that an object has no effect. The others, such as deprecations, are the original's."""
+        if warning in (POLICY_WARNING, INGRESS_WARNING) or MISSING_FEATURE in warning:
+            self._ledger.limits[warning] = None
+
+    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> LogGaps:
+        fleet = self._planes.current.builtin.fleet
+        if fleet is None:
+            return LogGaps()
+        # The objects of the test API have no types.
+        return fleet.find_log_gap(cast("api.Pod", pod), container, previous=previous)
+
+    def _note(self, sentence: str) -> None:
+        if sentence not in self.notes:
+            self.notes.append(sentence)
+            log.warning("%s", sentence)

@@ -1,0 +1,126 @@
+"""LocalEndpoint: the URL, the credentials and the kubeconfigs with which clients reach a fake cluster."""
+
+# ruff: noqa: PLC0415 - most clusters issue no certificate, and send no request over HTTP
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from apiserver.client import Transport
+from apiserver.cluster.kubeconfig import build_kubeconfig
+from apiserver.cluster.store import ClusterStore
+from apiserver.config import AccessConfig
+from apiserver.errors import not_found
+from apiserver.server import Credentials
+from apiserver.server.auth import MASTERS
+from apiserver.testing.backend import check_user
+from apiserver.testing.client_files import ClientFiles
+from apiserver.testing.local_backend.planes import Planes
+from kvcluster.support.configuration.argument_types import checked
+
+if TYPE_CHECKING:
+    from kvcluster.support.security.pki import PrivateKey
+
+
+class LocalEndpoint:
+    """The `Endpoint` of the fake cluster. It owns the kubeconfig file, which is written when a client first needs it."""
+
+    def __init__(self, planes: Planes, store: ClusterStore, access: AccessConfig) -> None:
+        self._planes = planes
+        self._store = store
+        self._access = access
+        self._files: ClientFiles | None = None
+
+    @property
+    def url(self) -> str:
+        """The URL of the API server."""
+        return self._planes.listener.url
+
+    @property
+    def direct_urls(self) -> list[str]:
+        """The URLs that clients must reach without a proxy."""
+        return [self._planes.listener.bound_url, *self._store.urls]
+
+    @property
+    def kubeconfig_path(self) -> Path:
+        """The path of an administrator's kubeconfig, for kubectl and client libraries. It exists until `stop`."""
+        if self._files is None:
+            self._files = ClientFiles(self.url, self._planes.listener.credentials)
+        return self._files.kubeconfig
+
+    @checked
+    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+        """Builds the kubeconfig of a user; "" means the administrator. See `KubeCluster.kubeconfig`."""
+        check_user(user, groups)
+        listener = self._planes.listener
+        if not user:
+            return build_kubeconfig(self.url, listener.credentials)
+        if not self._access.is_open:
+            return build_kubeconfig(self.url, self._add_certificate(listener.trust, user, groups))
+        # A server without access control asks for no certificate, so the client must impersonate the user.
+        impersonation: dict[str, Any] = {"as": user}
+        if groups:
+            impersonation["as-groups"] = list(groups)
+        document = build_kubeconfig(self.url)
+        document["users"][0]["user"] |= impersonation
+        return document
+
+    async def admit_process(self, name: str, service_account: str, key: PrivateKey | None = None) -> dict[str, Any]:
+        """Builds a kubeconfig for one process, so that faults and the request log can tell that process from others.
+
+        The URL in the kubeconfig is always HTTPS, because clients send no credentials over plain HTTP.
+
+        Args:
+            name: The name of the process, as in `Match.process`.
+            service_account: The ServiceAccount, as "NAMESPACE/NAME", whose token and rights the process gets. With "",
+                it gets the client certificate of an administrator.
+            key: The private key of that certificate. Processes that share it can authenticate as each other.
+
+        Returns:
+            The kubeconfig as a dictionary.
+
+        Raises:
+            StatusError: The ServiceAccount does not exist.
+        """
+        url, trust = await self._planes.listener.open_tls()
+        if not service_account:
+            return build_kubeconfig(url, self._add_certificate(trust, name, [MASTERS], key))
+        namespace, _, account_name = service_account.partition("/")
+        await self._planes.current.server.enforce_rbac()
+        account = await self._planes.current.server.registry.find_cached("serviceaccounts", namespace, account_name)
+        if account is None:
+            raise not_found("", "serviceaccounts", account_name)
+        token = self._planes.current.server.issue_process_token(account, name)
+        return build_kubeconfig(url, trust._replace(token=token), namespace)
+
+    def _add_certificate(
+        self, trust: Credentials, user: str, groups: Sequence[str], key: PrivateKey | None = None
+    ) -> Credentials:
+        """Returns `trust` with a new client certificate for a user, signed by the cluster's certificate authority."""
+        from kvcluster.support.security.pki import KeyPair, issue_client, reuse_kubeconfig_key
+
+        authority = KeyPair(*self._planes.listener.signing_key_pair)
+        issued = issue_client(authority, user, groups, key=key or reuse_kubeconfig_key(user, *groups))
+        return trust._replace(certificate=issued.certificate, key=issued.key)
+
+    def connect(self, kubeconfig: Path) -> Transport:
+        """Returns a transport that reaches the API server over HTTP, with the credentials in a kubeconfig file."""
+        from apiserver.client import HttpTransport, load_kubeconfig
+
+        return HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig))
+
+    def save_files(self) -> bytes:
+        """Returns the content of the kubeconfig file for a baseline; b"" if the file has not been written."""
+        return b"" if self._files is None else self._files.read()
+
+    def restore_files(self, kubeconfig: bytes | None) -> None:
+        """Gives the files the state of a snapshot. See `ClientFiles.restore`."""
+        if self._files is not None:
+            self._files.restore(kubeconfig)
+
+    def remove_files(self) -> None:
+        """Removes the kubeconfig and kubectl's cache. It is idempotent, and works in any thread."""
+        if self._files is not None:
+            self._files.close()

@@ -1,0 +1,65 @@
+"""InitialObjects: the objects of the arguments `install` and `apply`, which a fake cluster has from its start."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from apiserver.client import Manifests, Object
+from apiserver.cluster.control_plane import ControlPlane
+from apiserver.config import ApiServerConfig
+from apiserver.testing.applied import AppliedObjects, load_applied, store_crds
+from apiserver.testing.objects import ObjectCommands
+from apiserver.testing.packages import reject_bundles, render_charts
+
+ValidateCrds = Callable[[AppliedObjects, ApiServerConfig], Awaitable[None]]
+"""Applies CRDs to a scratch cluster with these settings, and puts the result into `stored_crds`."""
+
+
+class InitialObjects:
+    """Reads the manifests at once, and writes their objects during the start. Raises ManifestError if one is unreadable.
+
+    Args:
+        install: The manifests of an operator.
+        apply: The other manifests.
+        release: The Kubernetes release for which charts are rendered, such as "1.37.0".
+    """
+
+    def __init__(self, install: Manifests, apply: Manifests, release: str) -> None:
+        self._applied = load_applied(apply)
+        reject_bundles(install)
+        self._installed = load_applied(render_charts(install, "default", f"v{release}"))
+        self._are_crds_stored = False
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the manifests have no object at all."""
+        return not any(given.crds or given.others for given in (self._installed, self._applied))
+
+    @property
+    def has_unstored(self) -> bool:
+        """Whether any object is left for `write`."""
+        return bool(self._find_unstored(self._installed) or self._find_unstored(self._applied))
+
+    async def store_crds(self, plane: ControlPlane, config: ApiServerConfig, validate: ValidateCrds) -> None:
+        """Writes the CRDs into an empty store before the API server starts, which is faster than applying them."""
+        for given in (self._installed, self._applied):
+            if not given.crds:
+                continue
+            server = ApiServerConfig(
+                version=config.version, feature_gates=config.feature_gates, runtime_config=config.runtime_config
+            )
+            if server not in given.stored_crds:
+                await validate(given, server)
+            await store_crds(given.stored_crds[server], plane.server.registry, plane.kv)
+        self._are_crds_stored = True
+
+    async def write(self, commands: ObjectCommands) -> None:
+        """Installs and applies the objects that `store_crds` has not stored."""
+        if to_install := self._find_unstored(self._installed):
+            await commands.install(to_install)
+        await commands.apply(self._find_unstored(self._applied))
+
+    def _find_unstored(self, given: AppliedObjects) -> Sequence[Object | str]:
+        if self._are_crds_stored:
+            return given.others
+        return [*given.crds, *given.others]

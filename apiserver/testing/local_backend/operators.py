@@ -1,0 +1,55 @@
+"""Operators: the operators that run against a fake cluster. They stop with it, and a restore restarts them."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from apiserver.errors import ORDINARY_ERRORS
+from kvcluster.support.concurrency.tasks import finish_all
+
+
+class AttachedOperator(Protocol):
+    """What a cluster needs of an operator that runs against it. `OperatorRunner` (operator/runner.py) implements it."""
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the test still wants the operator to run, so that a restore must start it again."""
+
+    async def open(self) -> None:
+        """Starts the operator's process on the present control plane."""
+
+    async def close(self) -> None:
+        """Kills the operator's process. This method is idempotent."""
+
+    async def check_exit(self, *, is_once: bool = False) -> None:
+        """Raises AssertionError if the operator has exited; with `is_once`, only if no call has raised it yet."""
+
+    async def describe(self) -> str:
+        """Returns the operator's section of a failure report."""
+
+
+class Operators:
+    """The operators of a cluster.
+
+    Attributes:
+        attached: The operators that have run since the start or the last restore.
+    """
+
+    def __init__(self) -> None:
+        self.attached: list[AttachedOperator] = []
+
+    def attach(self, operator: AttachedOperator) -> None:
+        """Adds an operator that is starting. Idempotent."""
+        if operator not in self.attached:
+            self.attached.append(operator)
+
+    async def close(self) -> None:
+        """Kills the processes of all operators."""
+        await finish_all(*(operator.close() for operator in self.attached), expected=ORDINARY_ERRORS)
+
+    async def close_for_restore(self) -> None:
+        """Kills the processes, and keeps only the operators that must start again. Raises AssertionError if one has exited."""
+        for operator in self.attached:
+            await operator.check_exit(is_once=True)
+        await self.close()
+        self.attached[:] = [operator for operator in self.attached if operator.is_running]

@@ -1,0 +1,75 @@
+"""Reports: what a fake cluster has recorded for the warnings and the failure report of a test."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from apiserver.nodes.reports.assumptions import Assumptions
+from apiserver.testing.local_backend.planes import Planes
+
+if TYPE_CHECKING:
+    from apiserver.diagnosis.history import History
+
+
+class Reports:
+    """Reads the records of the current control plane, and remembers which assumptions a test has been warned of."""
+
+    def __init__(self, planes: Planes) -> None:
+        self._planes = planes
+        self._taken_assumptions = Assumptions()  # the part of the record that `take_new_assumptions` leaves out
+        self._restored_away = Assumptions()  # what it has yet to return from the records of earlier control planes
+
+    @property
+    def limitations(self) -> str:
+        """The features that real nodes lack on this host, such as Services; "" if none. Valid after `wait_ready`."""
+        plane = self._planes.latest
+        if plane is None or plane.builtin.real_nodes is None:
+            return ""
+        return plane.builtin.real_nodes.limitations
+
+    def read_assumptions(self) -> Assumptions:
+        """Returns what the nodes have assumed about containers, including those of deleted pods."""
+        return self._planes.current.builtin.assumptions.read()
+
+    def take_new_assumptions(self) -> Assumptions:
+        """Returns what was assumed since the last call, even if a restore has removed it from the record since."""
+        if self._planes.latest is None:
+            return Assumptions()
+        current = self.read_assumptions()
+        new = self._restored_away.merge(current.since(self._taken_assumptions))
+        self._taken_assumptions, self._restored_away = current, Assumptions()
+        return new
+
+    def note_restore(self, restored: Assumptions) -> None:
+        """Keeps the new assumptions of a control plane that is about to be replaced. Its successor starts with `restored`."""
+        self._restored_away = self.take_new_assumptions()
+        self._taken_assumptions = restored
+
+    def describe_seen_states(self) -> str:
+        """Returns the lines of a report that say which states of pods the client has seen; "" without such a record."""
+        gate = self._planes.current.builtin.gate
+        return "" if gate is None else gate.describe()
+
+    def take_observer_warning(self) -> str:
+        """Returns a warning, once, if the observer of `delays="observed"` seems to have the wrong name; otherwise ""."""
+        plane = self._planes.latest
+        if plane is None or plane.builtin.gate is None:
+            return ""
+        return plane.builtin.gate.take_warning()
+
+    async def history(
+        self, reference: str = "", *, namespace: str | None = None, since: float | None = None
+    ) -> History:
+        """Returns the changes since the start, or the last `restore` or `set_baseline`, with their times and authors.
+
+        See `LocalCluster.history`.
+        """
+        if namespace is not None and not reference:
+            raise ValueError(
+                f'namespace {namespace!r} needs a reference, such as "pods/web-0"; without one, a history has all namespaces'
+            )
+        return await self._planes.current.records.history(reference, namespace or "default", since)
+
+    async def read_kept_history(self) -> History:
+        """Returns the changes of all objects for a report, which shows a gap instead of raising."""
+        return await self._planes.current.records.kept_history()

@@ -1,26 +1,27 @@
-"""The cases for the rules for simulated pods, and the faults of nodes and devices."""
+"""The cases for the rules for simulated pods, and the faults of nodes and devices.
+
+Each rule also has a record, right above its cases. All tests that cover every rule derive their tables from `POD_RULES`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
 
-from kubernetes import client, config
-from kubernetes.stream import stream
-
 from apiserver import Device, LocalCluster, Node, Pods
 from apiserver.client import Object
 from apiserver.objects.meta import parse_time
 from tests.evidence.cases import rejected, with_effect, without_effect
+from tests.evidence.rule_records import RuleRecord, States
 
+POD_RULES: dict[str, RuleRecord] = {}
+"""The record of each rule, by the name of its method."""
 ALWAYS_ACT: dict[Callable[..., object], str] = {
     Node.cordon: "it marks the Node as unschedulable at once",
     Node.drain: "it cordons the Node at once, and raises unless the pods are gone",
     Node.fail: "it stops the kubelet at once, whichever controllers run",
     Node.reboot: "it gives the Node a new boot ID at once",
     Node.remove: "it deletes the Node at once",
-    Pods.finish: "it only sets a test up",
-    Pods.keep_running: "it only sets a test up",
 }
 """The faults that need no case without an effect, each with the reason."""
 NOT_FAULTS: set[Callable[..., object]] = {Device.recover, Node.device, Node.recover, Node.uncordon}
@@ -31,6 +32,12 @@ REALISTIC = {**ONE_NODE, "delays": "realistic"}
 GPUS = {**ONE_NODE, "devices": "h100"}
 SIDECAR = {"name": "side", "image": "nginx", "restartPolicy": "Always"}
 NEEDS_A_SECRET = {"name": "main", "image": "nginx", "envFrom": [{"secretRef": {"name": "missing"}}]}
+
+
+def add_record(method: Callable[..., object], record: RuleRecord) -> None:
+    POD_RULES[method.__name__] = record
+    if record.is_setup:
+        ALWAYS_ACT[method] = "it only sets a test up"
 
 
 def launch(kube: LocalCluster, seconds: float = 5, **spec: Any) -> None:
@@ -58,6 +65,9 @@ def read_devices(kube: LocalCluster) -> dict[str, Object]:
 
 
 # -- the start ----------------------------------------------------------------------------------------------------------
+
+
+add_record(Pods.hold, RuleRecord(States.NEVER_STARTS))
 
 
 @with_effect(Pods.hold, **REALISTIC)
@@ -136,6 +146,9 @@ def the_missing_object_appears(kube):
     assert read_state(kube)["waiting"]["reason"] == "ContainerCreating"
 
 
+add_record(Pods.slow_start, RuleRecord(States.UNCHANGED, arguments={"seconds": 5}))
+
+
 @with_effect(Pods.slow_start, time="auto", nodes=1)
 def a_skipped_delay_shows_in_the_timestamps(kube):
     kube.pods().slow_start(600)
@@ -159,6 +172,9 @@ def the_usual_start_takes_longer(kube):
     launch(kube)
 
 
+add_record(Pods.image_pull_error, RuleRecord(States.PULL_FAILS))
+
+
 @with_effect(Pods.image_pull_error, **ONE_NODE)
 def a_pull_fails(kube):
     kube.pods().image_pull_error("denied")
@@ -174,6 +190,9 @@ def the_pod_never_gets_to_the_pull(kube):
 
 
 # -- the run ------------------------------------------------------------------------------------------------------------
+
+
+add_record(Pods.keep_running, RuleRecord(States.KEEPS_RUNNING, is_setup=True))
 
 
 @with_effect(Pods.keep_running, **ONE_NODE)
@@ -194,6 +213,9 @@ def the_container_is_running_already(kube):
 def no_container_starts(kube):
     kube.pods().keep_running()
     launch(kube, containers=[NEEDS_A_SECRET])
+
+
+add_record(Pods.not_ready, RuleRecord(States.NEVER_READY))
 
 
 @with_effect(Pods.not_ready, **ONE_NODE)
@@ -222,6 +244,9 @@ def the_container_crashes_before_it_is_ready(kube):
 def the_readiness_probe_fails_anyway(kube):
     kube.pods().not_ready()
     launch(kube, containers=[{"name": "main", "image": "nginx", "readinessProbe": {"exec": {"command": ["false"]}}}])
+
+
+add_record(Pods.use, RuleRecord(States.UNCHANGED, arguments={"cpu": "1"}))
 
 
 @with_effect(Pods.use, **ONE_NODE)
@@ -269,6 +294,9 @@ def there_is_no_quantity(kube):
 # -- the exit -----------------------------------------------------------------------------------------------------------
 
 
+add_record(Pods.finish, RuleRecord(States.EXITS_ONCE, "Completed", is_setup=True))
+
+
 @with_effect(Pods.finish, **ONE_NODE)
 def a_container_starts_under_it(kube):
     kube.pods().finish(seconds=60)
@@ -292,6 +320,9 @@ def a_newer_rule_keeps_the_container_running(kube):
     launch(kube)
 
 
+add_record(Pods.fail, RuleRecord(States.EXITS_ONCE, "Error"))
+
+
 @with_effect(Pods.fail, **ONE_NODE)
 def a_container_fails(kube):
     kube.pods().fail(exit_code=3, seconds=2)
@@ -311,6 +342,9 @@ def the_container_is_stopped_first(kube):
     launch(kube)
     kube.delete("pod/task")
     kube.advance(60)
+
+
+add_record(Pods.crash_loop, RuleRecord(States.EXITS_ALWAYS, "Error"))
 
 
 @with_effect(Pods.crash_loop, **ONE_NODE)
@@ -337,6 +371,9 @@ def only_an_init_container_runs(kube):
     launch(kube, initContainers=[{"name": "wait", "image": "busybox", "command": ["sleep", "60"]}])
 
 
+add_record(Pods.out_of_memory, RuleRecord(States.EXITS_ALWAYS, "OOMKilled"))
+
+
 @with_effect(Pods.out_of_memory, **ONE_NODE)
 def a_container_is_killed(kube):
     kube.pods().out_of_memory()
@@ -357,6 +394,9 @@ def a_newer_rule_that_has_ended_hid_it(kube):
         launch(kube)
 
 
+add_record(Pods.handle_term, RuleRecord(States.UNCHANGED))
+
+
 @with_effect(Pods.handle_term, **ONE_NODE)
 def a_container_gets_sigterm(kube):
     kube.pods().handle_term(exit_code=7)
@@ -368,6 +408,9 @@ def a_container_gets_sigterm(kube):
 def nothing_stops_the_container(kube):
     kube.pods().handle_term()
     launch(kube)
+
+
+add_record(Pods.evict, RuleRecord(States.IS_EVICTED))
 
 
 @with_effect(Pods.evict, **ONE_NODE)
@@ -386,6 +429,9 @@ def the_pod_is_critical(kube):
 # -- logs and exec ------------------------------------------------------------------------------------------------------
 
 
+add_record(Pods.on_logs, RuleRecord(States.UNCHANGED, arguments={"function": lambda pod, container: "line"}))
+
+
 @with_effect(Pods.on_logs, **ONE_NODE)
 def a_client_reads_the_log(kube):
     kube.pods().on_logs(lambda pod, container: "from the callback")
@@ -399,8 +445,16 @@ def nobody_reads_the_log(kube):
     launch(kube)
 
 
+add_record(
+    Pods.on_exec, RuleRecord(States.UNCHANGED, arguments={"function": lambda pod, container, command, stdin: "line"})
+)
+
+
 @with_effect(Pods.on_exec, **ONE_NODE)
 def a_client_runs_a_command(kube):
+    from kubernetes import client, config  # slow to load, and the tests that read only POD_RULES do not need it
+    from kubernetes.stream import stream
+
     kube.pods().on_exec(lambda pod, container, command, stdin: "from the callback")
     launch(kube)
     with config.new_client_from_config(str(kube.kubeconfig_path)) as connection:

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from apiserver import Device, LocalCluster, Node, Pods
+from apiserver.nodes.simulated.faults.pod_rules import HANDLERS, RULES
 from kvcluster import Cluster
 from kvcluster.errors import UnusedFaultError
 from tests.evidence import cases_pods, cases_requests, cases_store
@@ -95,3 +96,10 @@ def test_each_public_method_has_its_cases(method: Callable[..., object]) -> None
     assert Outcome.PASSES in outcomes, "add a case with an effect, or add the method to NOT_FAULTS"
     if method not in ALWAYS_ACT:
         assert outcomes - {Outcome.PASSES}, "add a case without an effect"
+
+
+def test_each_pod_rule_has_its_record() -> None:
+    methods = inspect.getmembers(Pods, inspect.isfunction)
+    rules = {name for name, method in methods if inspect.signature(method).return_annotation == "Rule"}
+    assert set(cases_pods.POD_RULES) == rules, "call `add_record` in cases_pods.py"
+    assert {*RULES, *HANDLERS} == rules

@@ -6,6 +6,7 @@ import asyncio
 import subprocess
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -14,6 +15,7 @@ from unittest.mock import patch
 from apiserver import Device, Fault, LocalCluster, Node, Pods, Requests, Rule, StatusError
 from apiserver.client import find_kubectl
 from tests.apiserver.testing.installations import installation, mirror
+from tests.evidence.cases_pods import POD_RULES
 from tests.helpers.builders import config_map, deployment, pod
 
 Call = Callable[[LocalCluster], object]
@@ -26,6 +28,8 @@ NOT_CALLED = {
 }
 ANYBODY = {"user_agent": "*", "optional": True}
 OPERATOR = {"user_agent": "operator", "optional": True}
+RULE_SECONDS = {"evict": 1, "handle_term": 1, "slow_start": 3600}
+"""The rules that get a delay, so that they leave timers behind."""
 WEBHOOK = {
     "apiVersion": "admissionregistration.k8s.io/v1",
     "kind": "ValidatingWebhookConfiguration",
@@ -98,6 +102,13 @@ def _wait_for_hit(kube: LocalCluster) -> None:
     with suppress(StatusError):
         kube.list("limitranges")
     fault.wait(timeout_s=0.1)
+
+
+def _add_rule(method: str, kube: LocalCluster) -> None:
+    arguments = dict(POD_RULES[method].arguments)
+    if method in RULE_SECONDS:
+        arguments["seconds"] = RULE_SECONDS[method]
+    getattr(kube.pods(), method)(**arguments, optional=True)
 
 
 def _write_log(kube: LocalCluster) -> None:
@@ -185,20 +196,7 @@ CALLS: dict[str, Call] = {
         kube.apply(config_map("lag"))[0]["metadata"]["resourceVersion"], **OPERATOR
     ),
     "LocalCluster.pods": lambda kube: kube.pods("app=web"),
-    "Pods.crash_loop": lambda kube: kube.pods().crash_loop(optional=True),
-    "Pods.fail": lambda kube: kube.pods().fail(optional=True),
-    "Pods.finish": lambda kube: kube.pods().finish(optional=True),
-    "Pods.evict": lambda kube: kube.pods().evict(seconds=1, optional=True),
-    "Pods.handle_term": lambda kube: kube.pods().handle_term(seconds=1, optional=True),
-    "Pods.hold": lambda kube: kube.pods().hold(optional=True),
-    "Pods.image_pull_error": lambda kube: kube.pods().image_pull_error(optional=True),
-    "Pods.keep_running": lambda kube: kube.pods().keep_running(optional=True),
-    "Pods.not_ready": lambda kube: kube.pods().not_ready(optional=True),
-    "Pods.on_exec": lambda kube: kube.pods().on_exec(lambda *_: "of a rule", optional=True),
-    "Pods.on_logs": lambda kube: kube.pods().on_logs(lambda *_: "of a rule", optional=True),
-    "Pods.out_of_memory": lambda kube: kube.pods().out_of_memory(optional=True),
-    "Pods.slow_start": lambda kube: kube.pods().slow_start(3600, optional=True),
-    "Pods.use": lambda kube: kube.pods().use(cpu="1", optional=True),
+    **{f"Pods.{method}": partial(_add_rule, method) for method in sorted(POD_RULES)},
     "Pods.write_log": _write_log,
     "Rule.end": lambda kube: kube.pods().hold(optional=True).end(),
     "Rule.is_over": lambda kube: kube.pods().hold(optional=True).is_over,

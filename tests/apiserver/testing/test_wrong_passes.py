@@ -10,25 +10,10 @@ import pytest
 
 from apiserver import LocalCluster
 from kvcluster.errors import UnusedFaultError
+from tests.evidence.cases_pods import POD_RULES
 from tests.helpers.builders import pod
 from tests.helpers.repetitions import integration_after
 
-RULES: dict[str, dict[str, Any]] = {
-    "crash_loop": {},
-    "evict": {},
-    "fail": {},
-    "finish": {},
-    "handle_term": {},
-    "hold": {},
-    "image_pull_error": {},
-    "keep_running": {},
-    "not_ready": {},
-    "on_exec": {"function": lambda *_: ""},
-    "on_logs": {"function": lambda *_: ""},
-    "out_of_memory": {},
-    "slow_start": {"seconds": 5},
-    "use": {"cpu": "1"},
-}
 HANDLERS = ("on_exec", "on_logs")
 
 
@@ -97,14 +82,14 @@ def test_ordinary_queries_are_accepted(kube: LocalCluster, match: dict[str, Any]
 
 @pytest.mark.integration
 def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
-    assert {*RULES, "write_log"} == {name for name in dir(kube.pods()) if not name.startswith("_")}
+    assert {*POD_RULES, "write_log"} == {name for name in dir(kube.pods()) if not name.startswith("_")}
     kube.create(pod("web"))
     kube.wait("pod/web", "Ready")
-    for method, arguments in RULES.items():
-        if method in (*HANDLERS, "finish", "keep_running"):
+    for method, record in POD_RULES.items():
+        if method in HANDLERS or record.is_setup:
             continue
-        misspelled = getattr(kube.pods(name="misspelled"), method)(**arguments)
-        getattr(kube.pods(name="other"), method)(**arguments, optional=True).end()
+        misspelled = getattr(kube.pods(name="misspelled"), method)(**record.arguments)
+        getattr(kube.pods(name="other"), method)(**record.arguments, optional=True).end()
         with pytest.raises(UnusedFaultError, match=f"the rule {method} for pods with name misspelled affected no pod"):
             misspelled.end()
         misspelled.end()  # it is reported once
@@ -115,9 +100,9 @@ def test_a_handler_must_be_called_unless_it_is_optional(kube: LocalCluster, meth
     add_handler = getattr(kube.pods(name="web"), method)
     kube.create(pod("web"))
     kube.wait("pod/web", "Ready")
-    add_handler(**RULES[method], optional=True).end()
+    add_handler(**POD_RULES[method].arguments, optional=True).end()
     with pytest.raises(UnusedFaultError, match=f"the handler of {method} for pods with name web was never called"):
-        add_handler(**RULES[method]).end()
+        add_handler(**POD_RULES[method].arguments).end()
 
 
 @pytest.mark.integration

@@ -12,7 +12,10 @@ other backoff or timer. The pod annotation nodes.kvcluster/simulate has the same
 annotations, images and commands determine the behavior (behaviors.py).
 
 In a test, a rule that affects no pod raises UnusedFaultError, as every other fault does (kvcluster/support/faults/ledger.py).
-rule_effects.py says what counts for each rule. `finish` and `keep_running` are no faults, and cause at most a warning.
+`finish` and `keep_running` are no faults, and cause at most a warning.
+
+A rule is one method of PodSelection, which gives `PodRules.add` the rule's name, its action, and the Need that says what
+counts as its effect (rule_effects.py).
 
 With `times`, a rule applies only to the pods that have taken it. The fleet offers it to each pod before the pod is
 simulated (`PodRules.offer`), in the one event loop, so no further pod can slip in.
@@ -27,6 +30,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
+from inspect import getmembers, isfunction
 from itertools import product
 from math import inf
 from pathlib import Path
@@ -56,9 +60,8 @@ from apiserver.nodes.simulated.containers.container_logs import container_names
 from apiserver.nodes.simulated.containers.run_log import split_lines
 from apiserver.nodes.simulated.containers.usage import SharedLoad, find_memory_limit, find_own_usage, list_measured
 from apiserver.nodes.simulated.faults.rule_effects import (
-    HELD_PULL,
-    NEEDS,
-    SETUP_FAILURE,
+    EXIT,
+    MATCHING_POD,
     SLOW_PULL,
     Chance,
     Effect,
@@ -75,12 +78,6 @@ from kvcluster.support.faults.rules import MAX_NEAREST, check_count
 from kvcluster.support.files.user_files import read_file
 from kvcluster.support.predicates import check_callback
 
-RULES = (
-    "crash_loop", "evict", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready",
-    "out_of_memory", "slow_start", "use",
-)  # fmt: skip
-WITH_GRACE = ("hold", "slow_start", "use")
-"""The rules whose hit a test need not wait for, because a pod looks the same before it."""
 HANDLERS = ("on_exec", "on_logs")
 """The rules that have an effect only when a client's request calls their callback."""
 SELECTION = ("selector", "namespace", "name", "container")
@@ -102,6 +99,7 @@ class PodRule:
         method: The name of the method that added it.
         pods: The pods that it applies to.
         action: An Override, a Usage, or a callback for requests.
+        need: What counts as its effect.
         times: The number of pods that may take it, or None if it applies to all that match.
         owner: The rules of the fleet that has this rule. A restore changes it.
         original: The rule that the test has added: this one, unless it is a copy.
@@ -109,11 +107,14 @@ class PodRule:
         last_match: The key of the last pod on a working node that it has matched, or "".
     """
 
-    def __init__(self, method: str, pods: PodSelection, action: Any, times: int | None, owner: PodRules) -> None:
+    def __init__(
+        self, method: str, pods: PodSelection, action: Any, need: Need, times: int | None, owner: PodRules
+    ) -> None:
         self.is_over = False
         self.method = method
         self.pods = pods
         self.action = action
+        self.need = need
         self.times = times
         self.owner = owner
         self.original = self
@@ -122,19 +123,9 @@ class PodRule:
 
     def __copy__(self) -> PodRule:
         """Returns a rule for `adopt` in another cluster. If it affects a pod there, this rule counts as used."""
-        copy = PodRule(self.method, self.pods, self.action, self.times, self.owner)
+        copy = PodRule(self.method, self.pods, self.action, self.need, self.times, self.owner)
         copy.original = self.original
         return copy
-
-    @property
-    def need(self) -> Need:
-        """What counts as its effect."""
-        if isinstance(self.action, Override):
-            if SETUP_FAILURE.field in self.action.fields:
-                return SETUP_FAILURE
-            if SLOW_PULL.field in self.action.fields:
-                return HELD_PULL if self.method == "hold" else SLOW_PULL
-        return NEEDS[self.method]
 
     def end(self) -> None:
         """Ends the rule, so that the pods behave normally again. It is idempotent.
@@ -258,45 +249,68 @@ class PodSelection:
             raise ValueError("hold: a message needs a reason, such as FailedMount")
         if reason and self.container:
             raise ValueError(f"hold: {reason} affects a whole pod, so the selection must not name a container")
-        override = fail_setup(reason, message) if reason else self._delay(inf)
-        return self._rules.add("hold", self, override, times=times, optional=optional)
+        if reason:
+            override = fail_setup(reason, message)
+            step = "a new pod that gets as far as this step; for FailedMount, the pod must have a volume that a container uses"
+            need = Need("setup_failure", (Effect.SETUP_FAILS,), step, Chance.BEFORE_SANDBOX, has_grace=True)
+        elif self.container:
+            override = Override({"pull_s": inf})
+            need = SLOW_PULL._replace(
+                description="a pod in which this container is still to be created", proof=Proof.TAKEN
+            )
+        else:
+            override = Override({"start_s": inf})
+            new_pod = "a new pod that would have started without it"
+            need = Need("start_s", (Effect.WAITS,), new_pod, Chance.BEFORE_SANDBOX, has_grace=True)
+        return self._rules.add("hold", self, override, need, times=times, optional=optional)
 
     def slow_start(self, seconds: float, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Delays the start of the pods. See `Pods.slow_start`."""
         _check_seconds(seconds)
-        return self._rules.add("slow_start", self, self._delay(seconds), times=times, optional=optional or seconds == 0)
-
-    def _delay(self, seconds: float) -> Override:
-        """Returns a delay of the selected container's pull, or else of the whole pod. Neither hides the other."""
-        return Override({"pull_s" if self.container else "start_s": seconds})
+        # The delay of a container and that of its pod are different fields, so neither hides the other.
+        if self.container:
+            override = Override({"pull_s": seconds})
+            need = SLOW_PULL
+        else:
+            override = Override({"start_s": seconds})
+            # The delay counts even if a virtual clock skips it: it is in cluster time, so it shows in timestamps and deadlines.
+            new_pod = "a new pod that would have started earlier without it"
+            need = Need("start_s", (Effect.WAITS, Effect.IS_RELEASED), new_pod, Chance.BEFORE_SANDBOX, has_grace=True)
+        return self._rules.add("slow_start", self, override, need, times=times, optional=optional or seconds == 0)
 
     def image_pull_error(self, message: str = "", *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
 
         See `Pods.image_pull_error`.
         """
-        return self._rules.add("image_pull_error", self, fail_pulls(message), times=times, optional=optional)
+        need = Need(
+            "pull_failure",
+            (Effect.PULL_FAILS,),
+            "a container whose image is still to be pulled",
+            Chance.BEFORE_CREATION,
+        )
+        return self._rules.add("image_pull_error", self, fail_pulls(message), need, times=times, optional=optional)
 
     def keep_running(self, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Keeps the containers running. See `Pods.keep_running`."""
-        return self._rules.add("keep_running", self, KEEP_RUNNING, times=times, optional=optional)
+        return self._rules.add("keep_running", self, KEEP_RUNNING, MATCHING_POD, times=times, optional=optional)
 
     def not_ready(self, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Keeps the containers running, but not ready, as if their readiness probes failed. See `Pods.not_ready`."""
-        return self._rules.add("not_ready", self, NOT_READY, times=times, optional=optional)
+        need = Need("is_ready", (Effect.IS_UNREADY,), "a running container that would be ready without it")
+        return self._rules.add("not_ready", self, NOT_READY, need, times=times, optional=optional)
 
     def crash_loop(self, exit_code: int = 1, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes the containers exit after every start (CrashLoopBackOff). See `Pods.crash_loop`."""
-        return self._rules.add(
-            "crash_loop", self, crash(_validate_exit_code(exit_code)), times=times, optional=optional
-        )
+        override = crash(_validate_exit_code(exit_code))
+        return self._rules.add("crash_loop", self, override, EXIT, times=times, optional=optional)
 
     def out_of_memory(self, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
 
         See `Pods.out_of_memory`.
         """
-        return self._rules.add("out_of_memory", self, OUT_OF_MEMORY, times=times, optional=optional)
+        return self._rules.add("out_of_memory", self, OUT_OF_MEMORY, EXIT, times=times, optional=optional)
 
     def fail(
         self, exit_code: int = 1, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
@@ -305,7 +319,8 @@ class PodSelection:
         if _validate_exit_code(exit_code) == 0:
             raise ValueError("exit_code 0 is not a failure; use finish()")
         _check_seconds(seconds)
-        return self._rules.add("fail", self, exit_once(exit_code, seconds), times=times, optional=optional)
+        need = EXIT._replace(description="a container that exits by it, after it has run for the rule's seconds")
+        return self._rules.add("fail", self, exit_once(exit_code, seconds), need, times=times, optional=optional)
 
     def finish(self, seconds: float = 0.0, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
@@ -313,7 +328,7 @@ class PodSelection:
         See `Pods.finish`.
         """
         _check_seconds(seconds)
-        return self._rules.add("finish", self, exit_once(0, seconds), times=times, optional=optional)
+        return self._rules.add("finish", self, exit_once(0, seconds), MATCHING_POD, times=times, optional=optional)
 
     def handle_term(
         self, exit_code: int = 0, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
@@ -321,7 +336,9 @@ class PodSelection:
         """Makes the containers handle SIGTERM. Use it to test graceful shutdown. See `Pods.handle_term`."""
         _check_seconds(seconds)
         on_term = Override({"on_term": Exit(seconds, _validate_exit_code(exit_code))})
-        return self._rules.add("handle_term", self, on_term, times=times, optional=optional)
+        stopped = "a running container that gets SIGTERM, as when its pod is deleted"
+        need = Need("on_term", (Effect.GETS_SIGTERM,), stopped, Chance.ON_DEMAND)
+        return self._rules.add("handle_term", self, on_term, need, times=times, optional=optional)
 
     def evict(
         self,
@@ -338,7 +355,11 @@ class PodSelection:
         if not grace_period_s >= 0:
             raise ValueError(f"grace_period_s {grace_period_s}: it must not be negative")
         eviction = Override({"eviction": Eviction(resource, seconds, grace_period_s)})
-        return self._rules.add("evict", self, eviction, times=times, optional=optional)
+        victim = (
+            "a container that has run for the rule's seconds, in a pod that is neither terminating nor system-critical"
+        )
+        need = Need("eviction", (Effect.IS_EVICTED,), victim)
+        return self._rules.add("evict", self, eviction, need, times=times, optional=optional)
 
     def use(
         self,
@@ -361,17 +382,21 @@ class PodSelection:
             ) from error
         if (cpu_nanos or 0) < 0 or (memory_bytes or 0) < 0:
             raise ValueError(f"cpu {cpu!r}, memory {memory!r}: a usage must not be negative")
-        return self._rules.add("use", self, Usage(cpu_nanos, memory_bytes, together), times=times, optional=optional)
+        usage = Usage(cpu_nanos, memory_bytes, together)
+        need = Need("end", (Effect.EXITS,), "a pod whose containers have not ended", proof=Proof.TAKEN, has_grace=True)
+        return self._rules.add("use", self, usage, need, times=times, optional=optional)
 
     def on_logs(self, function: LogFunction, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Supplies the logs of the containers from a callback, which runs in a separate thread. See `Pods.on_logs`."""
         check_callback("function", function, ["pod", "container"], may_yield=True)
-        return self._rules.add("on_logs", self, function, times=times, optional=optional)
+        need = Need("", (), "a client that reads the log of a container that has started", Chance.ON_DEMAND)
+        return self._rules.add("on_logs", self, function, need, times=times, optional=optional)
 
     def on_exec(self, function: ExecFunction, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread. See `Pods.on_exec`."""
         check_callback("function", function, ["pod", "container", "command", "stdin"], may_yield=True)
-        return self._rules.add("on_exec", self, function, times=times, optional=optional)
+        need = Need("", (), "a client that runs a command in a running container", Chance.ON_DEMAND)
+        return self._rules.add("on_exec", self, function, need, times=times, optional=optional)
 
     async def write_log(self, lines: str | Sequence[str]) -> None:
         """Appends lines to the logs of the containers that are running. See `Pods.write_log`."""
@@ -379,6 +404,16 @@ class PodSelection:
         if not split:
             raise ValueError("write_log needs at least one line")
         await self._rules.write_log(self, split)
+
+
+def _list_rules() -> Iterator[str]:
+    for name, method in getmembers(PodSelection, isfunction):
+        if method.__annotations__.get("return") == PodRule.__name__ and name not in HANDLERS:
+            yield name
+
+
+RULES = tuple(_list_rules())
+"""The rules that a file can name, in alphabetical order: the methods of PodSelection that add a rule without a callback."""
 
 
 class PodRules:
@@ -428,6 +463,7 @@ class PodRules:
         method: str,
         pods: PodSelection,
         action: Override | Usage | Callable[..., Any],
+        need: Need,
         *,
         times: int | None,
         optional: bool,
@@ -435,7 +471,7 @@ class PodRules:
         """Adds a rule that overrides the behavior of containers, or has a callback. `method` is that of PodSelection."""
         check_count("times", times, minimum=0)
         self._check()
-        rule = PodRule(method, pods, action, times, self)
+        rule = PodRule(method, pods, action, need, times, self)
         if times is not None:
             self._takers[rule] = set()
         self._list_of(rule).append(rule)
@@ -445,9 +481,7 @@ class PodRules:
             if rule.need.proof is Proof.MATCH:
                 self._ledger.expect_match(rule)
             else:
-                self._ledger.expect_hit(
-                    rule, has_grace=method in WITH_GRACE, is_delayed=lambda: self._is_imminent(rule)
-                )
+                self._ledger.expect_hit(rule, has_grace=need.has_grace, is_delayed=lambda: self._is_imminent(rule))
         self._on_change(rule)
         return rule
 
@@ -496,9 +530,9 @@ class PodRules:
 
     def offer_on_demand(self, method: str, pod: api.Pod, container: str) -> bool:
         """Lets a pod take a rule with `times`, because a container needs a rule of this method. Returns whether it has."""
-        assert NEEDS[method].chance is Chance.ON_DEMAND
         for rule in reversed(self._takers):
             if rule.method == method and self._may_take(rule, pod) and container in _list_selected(rule, pod):
+                assert rule.need.chance is Chance.ON_DEMAND
                 self._take(rule, pod)
                 if self.has_taken(rule, pod):
                     return True
@@ -702,8 +736,8 @@ def _matches(rule: PodRule, pod: api.Pod) -> bool:
 
 def _can_act_on(rule: PodRule, pod: api.Pod) -> bool:
     """Returns whether a rule can still have an effect on a matching pod."""
-    if rule.need is SETUP_FAILURE:
-        reason = rule.action.fields[SETUP_FAILURE.field].reason
+    if Effect.SETUP_FAILS in rule.need.effects:
+        reason = rule.action.fields[rule.need.field].reason
         if reason == FAILED_MOUNT and not list_used_volumes(pod):
             return False
     return has_chance(rule.need.chance, pod, rule.pods.container)

@@ -1,10 +1,12 @@
-"""What counts as the effect of each pod rule, and why a rule has had none. No I/O and no clock.
+"""What can count as the effect of a pod rule, and why a rule has had none. No I/O and no clock.
 
     PodRun ── an Effect, and the container's Behavior ─► PodRules.record_effect ─► the ledger
 
 A rule that matches a pod has not acted yet. The simulation reports an Effect at the moment when it happens, and the hit
 goes to the newest rule that has set that part of the Behavior. Rules with a callback count when a request needs them.
 Rules that describe a pod instead of breaking it need less: see `Proof`.
+
+Each rule states its Need in its method of PodSelection (pod_rules.py). This module has the needs that several rules share.
 """
 
 from __future__ import annotations
@@ -73,6 +75,7 @@ class Need(NamedTuple):
         description: Completes the sentence "It needs …".
         chance: When a pod can take the rule, if only some may.
         proof: Whether less than an effect is enough.
+        has_grace: Whether a test need not wait for the hit, because a pod looks the same before it.
     """
 
     field: str
@@ -80,60 +83,21 @@ class Need(NamedTuple):
     description: str
     chance: Chance = Chance.BEFORE_END
     proof: Proof = Proof.EFFECT
+    has_grace: bool = False
 
 
-_EXIT = Need("end", (Effect.EXITS,), "a container that exits by it")
-_SETUP = Need("end", (), "a matching pod on a working node", proof=Proof.MATCH)
-NEEDS = {
-    "crash_loop": _EXIT,
-    "evict": Need(
-        "eviction",
-        (Effect.IS_EVICTED,),
-        "a container that has run for the rule's seconds, in a pod that is neither terminating nor system-critical",
-    ),
-    "fail": _EXIT._replace(description="a container that exits by it, after it has run for the rule's seconds"),
-    "finish": _SETUP,
-    "handle_term": Need(
-        "on_term",
-        (Effect.GETS_SIGTERM,),
-        "a running container that gets SIGTERM, as when its pod is deleted",
-        Chance.ON_DEMAND,
-    ),
-    "hold": Need("start_s", (Effect.WAITS,), "a new pod that would have started without it", Chance.BEFORE_SANDBOX),
-    "image_pull_error": Need(
-        "pull_failure", (Effect.PULL_FAILS,), "a container whose image is still to be pulled", Chance.BEFORE_CREATION
-    ),
-    "keep_running": _SETUP,
-    "not_ready": Need("is_ready", (Effect.IS_UNREADY,), "a running container that would be ready without it"),
-    "on_exec": Need("", (), "a client that runs a command in a running container", Chance.ON_DEMAND),
-    "on_logs": Need("", (), "a client that reads the log of a container that has started", Chance.ON_DEMAND),
-    "out_of_memory": _EXIT,
-    # The delay counts even if a virtual clock skips it: it is in cluster time, so it shows in timestamps and deadlines.
-    "slow_start": Need(
-        "start_s",
-        (Effect.WAITS, Effect.IS_RELEASED),
-        "a new pod that would have started earlier without it",
-        Chance.BEFORE_SANDBOX,
-    ),
-    "use": Need("end", (Effect.EXITS,), "a pod whose containers have not ended", proof=Proof.TAKEN),
-}
-"""The need of each rule, by the name of its method."""
-SETUP_FAILURE = Need(
-    "setup_failure",
-    (Effect.SETUP_FAILS,),
-    "a new pod that gets as far as this step; for FailedMount, the pod must have a volume that a container uses",
-    Chance.BEFORE_SANDBOX,
-)
-"""The need of `hold` with a reason."""
+EXIT = Need("end", (Effect.EXITS,), "a container that exits by it")
+"""The need of a rule that makes containers exit."""
+MATCHING_POD = Need("end", (), "a matching pod on a working node", proof=Proof.MATCH)
+"""The need of a rule that only sets a test up."""
 SLOW_PULL = Need(
     "pull_s",
     (Effect.PULL_WAITS, Effect.PULL_IS_RELEASED),
     "a new pod that gets as far as the pull of this container's image",
     Chance.BEFORE_CREATION,
+    has_grace=True,
 )
-"""The need of `slow_start` for one container."""
-HELD_PULL = SLOW_PULL._replace(description="a pod in which this container is still to be created", proof=Proof.TAKEN)
-"""The need of `hold` for one container."""
+"""The need of a rule that delays one container."""
 
 
 def has_chance(chance: Chance, pod: api.Pod, container: str) -> bool:

@@ -15,9 +15,11 @@ from apiserver import LocalCluster
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import annotations
 from apiserver.nodes.simulated.containers.behaviors import SIMULATIONS
-from apiserver.nodes.simulated.faults.pod_rules import RULES
+from apiserver.nodes.simulated.faults.pod_rules import HANDLERS
 from tests.apiserver.nodes.differences import assert_same
 from tests.apiserver.nodes.sequences.kinds import KINDS, RECORDING, Kind, describe_event
+from tests.evidence.cases_pods import POD_RULES
+from tests.evidence.rule_records import RuleRecord, States
 from tests.helpers.builders import container, pod
 from tests.helpers.repetitions import integration_after, integration_after_rows
 from tests.helpers.waiting import WAIT_S
@@ -31,32 +33,42 @@ RECORDED = {
 EXPECTED = {**RECORDED, "job-exits-at-once": RECORDED["job-succeeds"]}
 
 
-class Change(NamedTuple):
-    """A rule or an annotation for all pods. `effect` names the rule with the same outcome; "" if the outcome stays."""
+NO_EFFECT = RuleRecord(States.UNCHANGED)
 
-    effect: str = ""
+
+class Change(NamedTuple):
+    """A rule or an annotation for all pods. `effect` is the record of the rule, or of one with the same outcome."""
+
+    effect: RuleRecord = NO_EFFECT
     rule: str = ""
     arguments: dict[str, Any] = {}
     annotations: dict[str, str] = {}
     container: str = ""
 
 
-NEUTRAL_RULES = {"slow_start": {"seconds": 3}, "handle_term": {"exit_code": 2, "seconds": 2}, "use": {"cpu": "1"}}
-ANNOTATION_EFFECTS = {annotations.EXIT_CODE: "exit_code", annotations.COMPLETE_AFTER: "complete_after"}
+SPECIAL_ARGUMENTS = {"slow_start": {"seconds": 3}, "handle_term": {"exit_code": 2, "seconds": 2}}
+"""The values that rules get instead of those in their records."""
+ANNOTATION_EFFECTS = {
+    annotations.EXIT_CODE: RuleRecord(States.OTHER_EXIT_CODE),
+    annotations.COMPLETE_AFTER: RuleRecord(States.JOB_COMPLETES, "Completed"),
+}
 
 
 def list_changes() -> dict[str, Change]:
     changes = {"nothing": Change()}
-    for rule in RULES:
-        changes[rule] = Change("" if rule in NEUTRAL_RULES else rule, rule, NEUTRAL_RULES.get(rule, {}))
+    for rule, record in sorted(POD_RULES.items()):
+        if rule not in HANDLERS:
+            changes[rule] = Change(record, rule, record.arguments | SPECIAL_ARGUMENTS.get(rule, {}))
     for rule in ("finish", "fail"):
-        changes[f"{rule}-later"] = Change(rule, rule, {"seconds": 7})
+        changes[f"{rule}-later"] = Change(POD_RULES[rule], rule, {"seconds": 7})
     for value in SIMULATIONS:
-        changes[f"simulate-{value}"] = Change(value.replace("-", "_"), annotations={annotations.SIMULATE: value})
+        changes[f"simulate-{value}"] = Change(
+            POD_RULES[value.replace("-", "_")], annotations={annotations.SIMULATE: value}
+        )
     for name in vars(annotations).values():
         if isinstance(name, str) and re.fullmatch(f"{annotations.PREFIX}.+", name) and name != annotations.SIMULATE:
             value = "0" if name.endswith("seconds") else "3"
-            changes[name] = Change(ANNOTATION_EFFECTS.get(name, ""), annotations={name: value})
+            changes[name] = Change(ANNOTATION_EFFECTS.get(name, NO_EFFECT), annotations={name: value})
     return changes
 
 
@@ -120,48 +132,47 @@ def without_outcome(sequence: list[str]) -> list[str]:
 READY = r"main=running\+started\+ready"
 
 
-def check_sequence(name: str, actual: list[str], effect: str) -> None:
+def check_sequence(name: str, actual: list[str], effect: RuleRecord) -> None:
     """Checks that a pod has its own recorded states until the effect sets in, and then those of the kind with that outcome."""
     kind, expected = KINDS[name], EXPECTED[name]
     is_job = kind.spec["restartPolicy"] == "Never"
     runs = any("main=running" in state for state in expected)
     until_running = split_after(expected, "main=running")[0]
     until_ready = split_after(expected, READY)[0]
+    states = effect.states
 
-    if effect == "hold":
+    if states is States.NEVER_STARTS:
         assert split_after(actual, "main=")[0] == split_after(expected, "main=")[0]
         assert not any("=running" in state for state in actual)
-    elif effect == "image_pull_error" and (runs or "ConfigError" in expected[-1]):
+    elif states is States.PULL_FAILS and (runs or "ConfigError" in expected[-1]):
         before, after = split_after(actual, "main=waiting:ErrImagePull")
         assert before[:-1] == until_running[:-1] and "main=waiting:ImagePullBackOff" in after[0]
-    elif not effect or not runs or (effect == "complete_after" and not is_job):
+    elif states is States.UNCHANGED or not runs or (states is States.JOB_COMPLETES and not is_job):
         assert actual == expected
-    elif effect == "exit_code":
+    elif states is States.OTHER_EXIT_CODE:
         assert without_outcome(actual) == without_outcome(expected)
-    elif effect == "evict":
+    elif states is States.IS_EVICTED:
         before, after = split_after(actual, READY)
         assert before == until_ready
         assert "DisruptionTarget=True" in after[0] or actual == expected  # a container that exits at once is first
-    elif effect == "keep_running":
+    elif states is States.KEEPS_RUNNING:
         assert [state for state in actual if "deleting" not in state and state != "gone"] == until_ready
-    elif effect == "not_ready" or (effect in ("crash_loop", "out_of_memory") and name.endswith("-probe")):
+    elif states is States.NEVER_READY or (states is States.EXITS_ALWAYS and name.endswith("-probe")):
         before = split_after(actual, "main=running")[0]
         assert before[:-1] == until_running[:-1] and before[-1].startswith("Running")
         assert not any(re.search(READY, state) for state in actual)
     else:
         before, after = split_after(actual, READY)
         assert before == until_ready
-        reason = {"finish": "Completed", "complete_after": "Completed", "out_of_memory": "OOMKilled"}.get(
-            effect, "Error"
-        )
-        assert f"main=terminated:{reason}" in after[0]
+        assert effect.exit_reason, "the record of a rule that makes containers exit needs an exit_reason"
+        assert f"main=terminated:{effect.exit_reason}" in after[0]
         if is_job:
             # Both containers of a pod now exit at the same time.
             ending = [state for state in split_after(expected, READY)[1] if "slow=running" not in state]
             assert without_outcome(after) == without_outcome(ending)
         else:
             restarts = without_outcome(split_after(RECORDED["crash-loop"], READY)[1])
-            if effect in ("finish", "fail"):
+            if states is States.EXITS_ONCE:
                 restarts = restarts[:2]
             remaining = (state.replace("sidecar=running+started+ready ", "") for state in without_outcome(after))
             assert all(state in remaining for state in restarts), after  # in this order; probes add states

@@ -18,6 +18,7 @@ from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.nodes.simulated.faults.pod_rules import HANDLERS, RULES
 from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.evidence.cases_pods import POD_RULES
 from tests.helpers.builders import container, pod
 from tests.helpers.waiting import WAIT_S
 
@@ -26,14 +27,11 @@ STEPS = 12
 END_S = 145
 """The length of a run. It leaves time for the last rules to have an effect."""
 FAILS = {"exec": {"command": ["false"]}}
-ARGUMENTS: dict[str, dict[str, Any]] = {
+SPECIAL_ARGUMENTS: dict[str, dict[str, Any]] = {
     "slow_start": {"seconds": 40},
     "handle_term": {"exit_code": 143},  # as without the rule, for the container whose liveness probe fails
-    "use": {"cpu": "1"},
-    "on_logs": {"function": lambda pod, container: "line"},
-    "on_exec": {"function": lambda pod, container, command, stdin: "line"},
 }
-"""The arguments of unrelated rules."""
+"""The values that unrelated rules get instead of those in their records."""
 
 
 class Call(NamedTuple):
@@ -100,9 +98,8 @@ def generate_unrelated_call(random: Random) -> Call:
         Call(random.choice(["fail", "finish"]), {**pods, "container": "other"}, {"seconds": 3000}),
     ]
     call = random.choice(choices)
-    return call._replace(
-        arguments={**ARGUMENTS.get(call.method, {}), **call.arguments, "times": random.choice([None, 3])}
-    )
+    arguments = POD_RULES[call.method].arguments | SPECIAL_ARGUMENTS.get(call.method, {}) | call.arguments
+    return call._replace(arguments={**arguments, "times": random.choice([None, 3])})
 
 
 def run(seed: int, delays: str, *, has_unrelated_rules: bool) -> dict[str, list[object]]:

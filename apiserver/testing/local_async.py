@@ -441,10 +441,10 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
 def _take_warnings(backend: LocalBackend) -> list[Warning]:
     """Returns the new reasons to doubt a test that has passed."""
-    found = _take_assumption_warnings(backend)
+    warnings = _take_assumption_warnings(backend)
     if message := backend.reports.take_observer_warning():
-        found.append(UserWarning(message))
-    return found
+        warnings.append(UserWarning(message))
+    return warnings
 
 
 def _take_assumption_warnings(backend: LocalBackend) -> list[Warning]:

@@ -29,20 +29,20 @@ class Lookup(Generic[T]):
     loop must not wait, so there the first method of the handle finds the object.
 
     Attributes:
-        found: The object, or None before it has been found.
+        target: The object, or None before it has been found.
     """
 
     def __init__(self, caller: AsyncCaller, find: Callable[[], T]) -> None:
         caller.check_running()
         self._find = find
-        self.found = find() if caller.is_in_loop else None
+        self.target = find() if caller.is_in_loop else None
 
     @checked
     def get(self) -> T:
         """Returns the object. Call it in the cluster's loop."""
-        if self.found is None:
-            self.found = self._find()
-        return self.found
+        if self.target is None:
+            self.target = self._find()
+        return self.target
 
 
 # -- rules for pods -----------------------------------------------------------------------------------------------------
@@ -105,7 +105,7 @@ class AsyncPods:
         self._flush_logs = flush_logs
 
     def __repr__(self) -> str:
-        return f"<{self._pods.found or 'pods'}>"
+        return f"<{self._pods.target or 'pods'}>"
 
     @in_cluster_loop
     async def hold(
@@ -640,7 +640,7 @@ class AsyncDevice:
         self._device = Lookup(caller, find_device)
 
     def __repr__(self) -> str:
-        return repr(self._device.found) if self._device.found else f"<device {self._name}>"
+        return repr(self._device.target) if self._device.target else f"<device {self._name}>"
 
     @property
     def name(self) -> str:
@@ -653,7 +653,7 @@ class AsyncDevice:
 
         On `kube.aio`, it is the argument `driver` of `device` until one of the methods has been awaited.
         """
-        return self._driver if self._device.found is None else self._device.found.driver
+        return self._driver if self._device.target is None else self._device.target.driver
 
     @in_cluster_loop
     async def fail(self, taint: str = "") -> None:
@@ -766,7 +766,7 @@ class AsyncNode:
         self._node = Lookup(caller, find_node)
 
     def __repr__(self) -> str:
-        return repr(self._node.found) if self._node.found else f"<node {self._name}>"
+        return repr(self._node.target) if self._node.target else f"<node {self._name}>"
 
     @property
     def name(self) -> str:

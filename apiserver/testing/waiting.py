@@ -75,7 +75,9 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Prob
 def _count_ready(workload: Object) -> int:
     """Returns the number of a workload's ready pods; for a pod, 0 or 1."""
     status = workload.get("status") or {}
-    return int(status.get("readyReplicas") or status.get("numberReady") or is_ready(workload))
+    if count := status.get("readyReplicas") or status.get("numberReady"):
+        return int(count)
+    return 1 if is_ready(workload) else 0
 
 
 def _are_settled(pods: Collection[Object]) -> bool:

@@ -193,7 +193,8 @@ class ClientHistory:
         for request in sample.requests:
             is_change = self._is_change(request)
             if sample.is_own(request):
-                self.writes += is_change
+                if is_change:
+                    self.writes += 1
                 self._add_own_request(request)
             if is_change:
                 self.note_change()

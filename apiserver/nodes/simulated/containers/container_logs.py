@@ -309,7 +309,8 @@ class ContainerLogs:
         if prediction is None:
             log.plan(lines)
             return
-        budget_limit = MAX_COST // sum(COMMAND in behavior.predictions for behavior in behaviors.values())
+        command_count = sum(1 for behavior in behaviors.values() if COMMAND in behavior.predictions)
+        budget_limit = MAX_COST // command_count
         if prediction.end.after_s < inf:
             budget_limit = max(budget_limit, prediction.cost)
         inputs = self._find_inputs(pod).get(name, NO_INPUTS)

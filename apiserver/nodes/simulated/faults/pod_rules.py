@@ -663,7 +663,8 @@ class PodRules:
             return 1
         running = (pod for pod in self.list_pods() if (pod.get("status") or {}).get("phase") == "Running")
         containers = (container for pod in running if self.applies(rule, pod) for container in list_measured(pod))
-        return max(1, sum(rule.pods.container in ("", container["name"]) for container in containers))
+        count = sum(1 for container in containers if rule.pods.container in ("", container["name"]))
+        return max(1, count)
 
     def on_phase_changed(self, pod: api.Pod) -> None:
         """Notes that a pod has a new phase, or is gone. The other pods may now exceed their limits, or no longer."""

@@ -120,7 +120,9 @@ class VolumeExpansions:
             return
 
         status["capacity"] = {**capacity, "storage": volume["spec"]["capacity"]["storage"]}
-        status["conditions"] = [each for each in status["conditions"] if each["type"] not in RESIZE_CONDITIONS]
+        status["conditions"] = [
+            condition for condition in status["conditions"] if condition["type"] not in RESIZE_CONDITIONS
+        ]
         steps = status.get("allocatedResourceStatuses") or {}
         status["allocatedResourceStatuses"] = {name: step for name, step in steps.items() if name != "storage"}
         written = await self._client.update_status(api.PERSISTENT_VOLUME_CLAIMS, {**claim, "status": status})

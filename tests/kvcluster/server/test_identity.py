@@ -449,5 +449,5 @@ async def test_a_directory_from_before_history_ids_is_rejected_and_left_alone(ad
     member["log_id"] = member.pop("identity")["log_id"]
     path.write_text(json.dumps(member))
     reason = await admin.start_rejected("a", "a")
-    assert str(path.parent) in reason and "kvcluster snapshot restore" in reason
+    assert str(path.parent) in reason and "has no history ID" in reason
     assert json.loads(path.read_text()) == member

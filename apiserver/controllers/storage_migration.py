@@ -91,7 +91,7 @@ class StorageMigrationController(Controller[MigratedResource]):
         assert isinstance(key, MigratedResource)
         # With a stale cache, a migration that has just ended would mark its CRD as migrating again.
         migrations, _ = await self._client.list_all(self._migrations)
-        for migration in sorted((each for each in migrations if _resource_of(each) == key), key=_turn_of):
+        for migration in sorted((listed for listed in migrations if _resource_of(listed) == key), key=_turn_of):
             if not _has_ended(migration):
                 migration = await self._run(key, migration)
             if not _has_ended(migration):
@@ -110,7 +110,7 @@ class StorageMigrationController(Controller[MigratedResource]):
             migration = await self._report(migration, _running())
 
         resources = (await discover(self._client)).resources
-        served = next((each for each in resources if (each.name.group, each.name.plural) == key), None)
+        served = next((resource for resource in resources if (resource.name.group, resource.name.plural) == key), None)
         if served is None:
             if self._clock.now_s() < parse_time(migration["metadata"]["creationTimestamp"]) + DISCOVERY_GRACE_S:
                 return migration

@@ -261,8 +261,8 @@ class Explorer:
                 if part is None:
                     raise
             else:
-                if not defects and (found := life_cycle.find_defective_part(references[0])):
-                    part, defect = found
+                if not defects and (part_and_defect := life_cycle.find_defective_part(references[0])):
+                    part, defect = part_and_defect
                     omitted.add(part)
                     defects = [f"No fault was injected into {part.description}, because {defect} without a fault."]
                 if not defects:
@@ -398,7 +398,7 @@ class Explorer:
             claimed=claimed,
             vacuous=vacuous,
             budget_s=self._budget_s,
-            left_out=[*exploration.left_out, *(LeftOut(each, reason) for each in in_order if each not in results)],
+            left_out=[*exploration.left_out, *(LeftOut(trial, reason) for trial in in_order if trial not in results)],
             not_compared=list(dict.fromkeys(not_compared)),
             coverage=coverage,
             warnings=self._findings,

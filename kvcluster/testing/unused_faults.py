@@ -40,12 +40,12 @@ def check_faults_of(test: pytest.Item, cluster: object) -> None:
 
 def _list_checks(test: pytest.Item) -> list[Checks]:
     """Returns the checks of the clusters of our fixtures, and of those that the user's own fixtures provide."""
-    found = list(test.stash.get(CHECKS, ()))
+    all_checks = list(test.stash.get(CHECKS, ()))
     for value in (getattr(test, "funcargs", None) or {}).values():
         checks = find_checks(value)
-        if checks is not None and checks not in found:
-            found.append(checks)
-    return found
+        if checks is not None and checks not in all_checks:
+            all_checks.append(checks)
+    return all_checks
 
 
 @pytest.hookimpl(wrapper=True)

@@ -104,21 +104,21 @@ class ExpectedState:
     def compare(self, state: EndState) -> Comparison:
         """Returns how a state differs from the references."""
         run = self._stabilize(state)
-        found = list(self._compare_copies(run))
+        differences = list(self._compare_copies(run))
         for name in _sort(self._written | run.written):
             counts = list(self._count(name))
             expected = counts[0]
             if VARYING.holds(counts):
                 self.tolerances.apply(VARYING)
             elif len(run.list_objects(name)) != expected:
-                found.append(self._describe_count(name, run, expected))
+                differences.append(self._describe_count(name, run, expected))
             else:
-                found += self._compare_fields(name, run)
-                found += self._compare_lifetimes(name, run)
-        found += self._compare_inputs(run)
+                differences += self._compare_fields(name, run)
+                differences += self._compare_lifetimes(name, run)
+        differences += self._compare_inputs(run)
         comparison = Comparison([], [], [])
         lists = {"recreated": comparison.recreated, "transient": comparison.transient}
-        for difference in dict.fromkeys(found):
+        for difference in dict.fromkeys(differences):
             lists.get(difference.kind, comparison.differences).append(difference)
         return comparison
 

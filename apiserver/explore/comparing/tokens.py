@@ -130,16 +130,16 @@ class Tokenizer:
         return "".join([token.meaning or token.text for token in self.split_label(label)])
 
     def _split_at_names(self, text: str) -> list[Token]:
-        found = []
+        spans = []
         for start, end in find_occurrences(text, self._whole):
             neighbors = text[start - 1 : start] + text[end : end + 1]
             if not self._whole[text[start:end]].search(neighbors):
-                found.append((start, end, self._known[text[start:end]]))
+                spans.append((start, end, self._known[text[start:end]]))
         for start, end in self._names.find_random_parts(text):
-            found.append((start, end, Token(text[start:end], "*", is_incidental=True, loss=GENERATED)))
+            spans.append((start, end, Token(text[start:end], "*", is_incidental=True, loss=GENERATED)))
         tokens = []
         position = 0
-        for start, end, token in sorted(found, key=lambda entry: (entry[0], -entry[1])):
+        for start, end, token in sorted(spans, key=lambda entry: (entry[0], -entry[1])):
             if start >= position:
                 tokens += [*self._split_at_special(text[position:start]), token]
                 position = end

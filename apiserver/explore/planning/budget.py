@@ -41,7 +41,7 @@ def choose_candidates(waiting: Sequence[Planned], tried: Collection[Planned], sp
     # The kinds of faults already take turns in `waiting`. A sample has dozens of checks of drift, which must not use up
     # the time of the others.
     faults, checks = _split(waiting)
-    counts: Counter[Hashable] = Counter((each.kind, each.sample) for each in tried if isinstance(each, Check))
+    counts: Counter[Hashable] = Counter((trial.kind, trial.sample) for trial in tried if isinstance(trial, Check))
     turn_of = {}
     for check in checks:
         counts[check.kind, check.sample] += 1
@@ -59,5 +59,5 @@ def estimate_sufficient_budget_s(budget_s: float, untried_kinds: int, longest_ru
 
 
 def _split(planned: Sequence[Planned]) -> tuple[list[PlannedFault], list[Check]]:
-    faults = [each for each in planned if isinstance(each, PlannedFault)]
-    return faults, [each for each in planned if isinstance(each, Check)]
+    faults = [trial for trial in planned if isinstance(trial, PlannedFault)]
+    return faults, [trial for trial in planned if isinstance(trial, Check)]

@@ -84,7 +84,7 @@ def locate_points(traces: Sequence[Trace]) -> dict[Point, Location]:
             if point.occurrence > 1 and not point.has_step:
                 earlier = sum(other.step < step and other.counts_for(point) for other in trace.observations.values())
             locations[point].add(Location(step, earlier))
-    return {point: found.pop() for point, found in locations.items() if len(found) == 1}
+    return {point: candidates.pop() for point, candidates in locations.items() if len(candidates) == 1}
 
 
 def generalize_names(logs: Sequence[Sequence[LoggedRequest]]) -> Callable[[str], str]:

@@ -62,9 +62,11 @@ class SampleChecks:
         self._profile = merge_profiles(references)._replace(stack_traces=merge_profiles([first.recording]).stack_traces)
 
         states = [checkpoint.state for checkpoint in self.created]
-        written = {request.resource for each in self.created for request in each.requests if is_write(request)}
+        written = {
+            request.resource for checkpoint in self.created for request in checkpoint.requests if is_write(request)
+        }
         self.states = SampleStates(
-            sample, [each.state for each in empty], states, {*written, sample.plural}, tolerances
+            sample, [checkpoint.state for checkpoint in empty], states, {*written, sample.plural}, tolerances
         )
         drifts = [
             drift

@@ -59,12 +59,12 @@ def list_claimed(
     """
     cannot_fail = {*vacuous, *(run.trial for run in runs if not run.is_applicable)}
     subjects = [REFERENCES]
-    for each in planned:
-        may_fail_elsewhere = each.kind == "path-independence" and has_further_fields
-        if each not in cannot_fail or may_fail_elsewhere or each.kind in selection.named_kinds:
-            subjects.append(each.kind)
-        if each.id in selection.exact_ids:
-            subjects.append(each.id)
+    for trial in planned:
+        may_fail_elsewhere = trial.kind == "path-independence" and has_further_fields
+        if trial not in cannot_fail or may_fail_elsewhere or trial.kind in selection.named_kinds:
+            subjects.append(trial.kind)
+        if trial.id in selection.exact_ids:
+            subjects.append(trial.id)
 
     # A kind of fault that the user has named may not be able to happen at all.
     deselected_kinds = {fault.kind for fault, _ in deselected}
@@ -147,7 +147,9 @@ def _list_right(exploration: Exploration) -> list[Run]:
     excluded = {*exploration.vacuous, *_collect_trials(exploration.alarms)}
     excluded.update(run.trial for run in _list_undecided(exploration))
     # An edit that stays is allowed, but it does not show that the operator repairs anything.
-    excluded |= _collect_trials(each for each in exploration.warnings if each.tolerance == EDIT_NOT_REVERTED.id)
+    excluded |= _collect_trials(
+        warning for warning in exploration.warnings if warning.tolerance == EDIT_NOT_REVERTED.id
+    )
     return [run for run in exploration.runs if run.is_evidence and run.trial not in excluded]
 
 
@@ -156,7 +158,7 @@ def _claim_references(exploration: Exploration) -> Claim:
     passed = sum(run.verdict == "passed" for run in exploration.references)
     passed += sum(trial.kind == "convergence" for trial in _collect_trials(exploration.accepted) if trial)
     wrong = sum(not alarm.runs for alarm in exploration.alarms)
-    crashes = [each for each in exploration.warnings if not each.runs and each.tolerance == UNCONFIRMED.id]
+    crashes = [warning for warning in exploration.warnings if not warning.runs and warning.tolerance == UNCONFIRMED.id]
     gap = f"a failure could not be confirmed: {crashes[0].symptoms[0]}" if crashes else ""
     return ExploreStatement.WORKS.claim(right=max(passed - wrong, 0), wrong=wrong, undecided=len(crashes), gap=gap)
 

@@ -54,7 +54,11 @@ def find_denied_list(requests: Sequence[LoggedRequest], kinds: Collection[tuple[
     An operator may try all namespaces first, and then fall back to its own. So one list or watch that succeeds is enough.
     """
     for kind in kinds:
-        reads = [each for each in requests if (each.group, each.resource) == kind and each.verb in ("list", "watch")]
+        reads = [
+            request
+            for request in requests
+            if (request.group, request.resource) == kind and request.verb in ("list", "watch")
+        ]
         if all(read.denial for read in reads) and (missing := list_missing_rules(reads)):
             return missing[0]
     return None

@@ -177,7 +177,7 @@ class RunDriver:
         unused_fault = ""
         if scenario.has_ended and (rule := next(iter(self._faults.rules.ledger.unchecked), None)):
             unused_fault = f"{UnusedFaultError.__name__}: {rule.explain().splitlines()[0]}"
-        triggered = frozenset(position for position, each in enumerate(self._injections) if each.is_triggered)
+        triggered = frozenset(position for position, injection in enumerate(self._injections) if injection.is_triggered)
         state = self._recorder.read_recorded()
         return RunSample(client, state, scenario, triggered, self._operator.pod.webhook_problem, unused_fault)
 

@@ -45,7 +45,12 @@ def summarize(recording: Recording, planned: PlannedFault | Check | None = None)
     if recording.has_failed:
         return run._replace(differences=recording.last.assessment.violations)
     run = run._replace(is_late=recording.is_late)
-    warnings = [warning for each in recording.checkpoints if each.is_tested for warning in each.assessment.warnings]
+    warnings = [
+        warning
+        for checkpoint in recording.checkpoints
+        if checkpoint.is_tested
+        for warning in checkpoint.assessment.warnings
+    ]
     if not warnings:
         return run
     run = run._replace(superseded=tuple(("warning", warning.tolerance) for warning in warnings[1:]))

@@ -174,7 +174,7 @@ def judge_condition(condition: FailCondition, result: Result) -> Claim:
     reason = ""
     if claim.outcome is Outcome.FAILED and metric in ("sync_ms", "idle_ms") and is_sync_ours(result):
         reason = "most of that time is the fake cluster's"
-    elif metric == "unanswered" and any(each.gap == NOT_FINISHED for each in result.stated_claims):
+    elif metric == "unanswered" and any(stated.gap == NOT_FINISHED for stated in result.stated_claims):
         reason = NOT_FINISHED
     elif has_passed and metric in REACTION_METRICS and result.metrics.get("unanswered") != 0:
         reason = "some changes have no reaction"

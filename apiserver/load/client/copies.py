@@ -287,7 +287,7 @@ class Copies:
         self._last_changed = [turn.copy for turn in turns]
         written_s = perf_counter()
         written = await run_all(*(self._change_one(turn, written_s) for turn in turns))
-        return sorted(written, key=lambda each: each.revision)
+        return sorted(written, key=lambda change: change.revision)
 
     def drop_decoded(self, indexes: Iterable[int]) -> None:
         """Frees the objects that the API server has decoded to send them in protobuf.

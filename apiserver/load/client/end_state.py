@@ -210,17 +210,17 @@ class Dependents:
 
     def list_due(self) -> list[Dependent]:
         """Returns what the client has created for the copies that are deleted now."""
-        return [each for copy in self._deleted_copies for each in self._created.get(copy, {}).values()]
+        return [dependent for copy in self._deleted_copies for dependent in self._created.get(copy, {}).values()]
 
     def set_remaining(self, remaining: Sequence[Dependent]) -> None:
         """Takes the present state of those objects of `list_due` that still exist."""
-        self._remaining = {each.uid: each for each in remaining}
+        self._remaining = {dependent.uid: dependent for dependent in remaining}
 
     def list_orphans(self, copy: int) -> list[Dependent]:
         """Returns the remaining objects of a deleted copy that Kubernetes would not delete."""
         created = self._created[copy]
         # An object also goes with another dependent that owns or contains it. That dependent is judged by itself.
-        namespaces = {each.name for each in created.values() if each.resource == "namespaces"}
+        namespaces = {dependent.name for dependent in created.values() if dependent.resource == "namespaces"}
         the_copy = (self._names.kind, self._names.name_of(copy))
         orphans = []
         for uid in created:

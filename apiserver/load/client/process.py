@@ -211,9 +211,9 @@ class ClientProcess:
         wanted = self.machine.wanted_dependents
         if not wanted:
             return None
-        uids = {each.uid for each in wanted}
+        uids = {dependent.uid for dependent in wanted}
         remaining = []
-        for resource in sorted({each.resource for each in wanted}):
+        for resource in sorted({dependent.resource for dependent in wanted}):
             for obj in await self._cluster.api_server.registry.list_cached(resource):
                 # The controllers that would finish the deletion of a namespace or a pod do not run by default.
                 if obj["metadata"]["uid"] in uids and not obj["metadata"].get("deletionTimestamp"):

@@ -73,8 +73,8 @@ def _row(
         included = partial_object(obj)
     elif include_object == INCLUDE_OBJECT:
         included = obj
-    if conditions is not None and (found := conditions(obj)):
-        return {"cells": cells, "conditions": found, "object": included}
+    if conditions is not None and (row_conditions := conditions(obj)):
+        return {"cells": cells, "conditions": row_conditions, "object": included}
     return {"cells": cells, "object": included}
 
 

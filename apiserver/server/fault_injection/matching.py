@@ -166,7 +166,9 @@ class RequestMatcher:
             return
 
         plural = _find_plural(name, catalog)
-        resources = [each for each in catalog.resources() if plural in (each.plural, f"{each.plural}.{each.group}")]
+        resources = [
+            served for served in catalog.resources() if plural in (served.plural, f"{served.plural}.{served.group}")
+        ]
         if subresource:
             _check_subresource(subresource, plural.removesuffix("."), resources)
             _check_verb(verb, subresource, resources)
@@ -293,7 +295,9 @@ def _check_verb(pattern: str, subresource: str, resources: Sequence[Resource]) -
     covers = compile_pattern(pattern)
     if covers is None:
         return
-    named = [each for resource in resources for each in resource.subresources if each.name == subresource]
-    verbs = sorted({verb for each in named for verb in each.verbs})
+    named = [
+        candidate for resource in resources for candidate in resource.subresources if candidate.name == subresource
+    ]
+    verbs = sorted({verb for candidate in named for verb in candidate.verbs})
     if verbs and not any(map(covers, verbs)):
         raise ValueError(f"the subresource {subresource!r} has no verb {pattern!r}; its verbs are: {', '.join(verbs)}")

@@ -234,11 +234,11 @@ class Stored:
 
     def _splice_sorted(self, value: bytes) -> bytes:
         """Inserts the resourceVersion into a custom resource: before `uid`, the last of the sorted keys of its metadata."""
-        found = _LAST_UID.search(value)
+        match = _LAST_UID.search(value)
         # With a second match, such as a reference in the spec, only a parser can tell which one is in the metadata.
-        if found is None or _LAST_UID.search(value, found.start() + 1) or value.find(_METADATA, 0, found.start()) < 0:
+        if match is None or _LAST_UID.search(value, match.start() + 1) or value.find(_METADATA, 0, match.start()) < 0:
             return shrink_to_fit(orjson.dumps(self._obj or self.decode(), option=orjson.OPT_SORT_KEYS))
-        offset = found.start()
+        offset = match.start()
         return b'%b,"resourceVersion":"%d"%b' % (value[:offset], self.revision, value[offset:])
 
     @property

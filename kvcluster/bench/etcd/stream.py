@@ -191,8 +191,8 @@ class WatchStream:
                 self._on_cancelled(watcher, response)
         elif not response.created and not response.events:
             if response.watch_id == ALL_WATCHERS:
-                for each in self._by_id.values():
-                    each.progress(response.header.revision)
+                for notified in self._by_id.values():
+                    notified.progress(response.header.revision)
             elif watcher is not None:
                 watcher.progress(response.header.revision)
 

@@ -112,19 +112,29 @@ def _read_host(cpus: Collection[int]) -> _Host | None:
 def find_servers(client_pids: Collection[int]) -> set[int]:
     """Returns the local processes that serve these clients, directly or through each other."""
     sockets = list(inspection.list_tcp_sockets())
-    listening = {each.port for each in sockets if not each.peer_port}
-    connected = [each for each in sockets if each.peer_port]
+    listening = {tcp_socket.port for tcp_socket in sockets if not tcp_socket.peer_port}
+    connected = [tcp_socket for tcp_socket in sockets if tcp_socket.peer_port]
     # Only ports are compared, because an IPv6 socket shows an IPv4 address in another form.
-    accepted_by = {(each.port, each.peer_port): each.pid for each in connected if each.port in listening}
+    accepted_by = {
+        (connection.port, connection.peer_port): connection.pid
+        for connection in connected
+        if connection.port in listening
+    }
 
     servers: set[int] = set()
     clients = set(client_pids)
     while clients:
-        peers = {accepted_by.get((each.peer_port, each.port)) for each in connected if each.pid in clients}
+        peers = {
+            accepted_by.get((connection.peer_port, connection.port))
+            for connection in connected
+            if connection.pid in clients
+        }
         clients = {pid for pid in peers if pid is not None} - servers
         servers |= clients
 
-    is_remote = any(each.pid in client_pids and each.host != each.peer_host for each in connected)
+    is_remote = any(
+        connection.pid in client_pids and connection.host != connection.peer_host for connection in connected
+    )
     if not is_remote and all(_command_of(pid) in FORWARDERS for pid in servers):
         servers.update(pid for pid in inspection.list_pids() if _command_of(pid) in SERVERS | FORWARDERS)
     return servers

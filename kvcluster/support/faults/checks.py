@@ -104,9 +104,9 @@ class Checks:
         """Issues the warnings for a test that has passed."""
         if self._ledger.may_warn and self.thread is not None and self.thread.is_running:
             self.thread.run(self._ledger.wait_for_matches)
-        found: list[Warning] = []
-        self._run_in_loop(lambda: found.extend(self._take_all_warnings()))
-        for warning in found:
+        pending: list[Warning] = []
+        self._run_in_loop(lambda: pending.extend(self._take_all_warnings()))
+        for warning in pending:
             warnings.warn(warning, stacklevel=1)
 
     def _take_all_warnings(self) -> list[Warning]:

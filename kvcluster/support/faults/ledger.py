@@ -200,9 +200,9 @@ class Ledger:
     def take_warnings(self) -> list[Warning]:
         """Returns a warning for each of these rules that has matched nothing, and forgets the rules."""
         self._explain_unmatched()
-        found: list[Warning] = [UserWarning(message) for message in self._warnings]
+        taken: list[Warning] = [UserWarning(message) for message in self._warnings]
         self._warnings.clear()
-        return found
+        return taken
 
     def _explain_unmatched(self) -> None:
         """Writes the warnings while the pods that they name exist. A restore or a stop may come next."""

@@ -220,4 +220,4 @@ def is_listening(pid: int, port: int) -> bool:
         connections = psutil.Process(pid).net_connections("tcp")
     except _UNAVAILABLE:
         return False
-    return any(each.status == psutil.CONN_LISTEN and each.laddr.port == port for each in connections)
+    return any(connection.status == psutil.CONN_LISTEN and connection.laddr.port == port for connection in connections)

@@ -671,7 +671,7 @@ def find_period_clocks(clock: Clock) -> tuple[TimerClock, ...]:
 async def sleep_period(clock: Clock, period_s: float) -> None:
     """Waits until a period has passed on one of the clocks of `find_period_clocks`."""
     has_passed = asyncio.Event()
-    timers = [each.call_later(period_s, has_passed.set) for each in find_period_clocks(clock)]
+    timers = [period_clock.call_later(period_s, has_passed.set) for period_clock in find_period_clocks(clock)]
     try:
         await has_passed.wait()
     finally:

@@ -138,8 +138,8 @@ class CompressedList(ChunkedList):
     async def _deflate(self, shared: SharedChunks, chunk: bytes, positions: range) -> bytes:
         # The checksum is in the key because a webhook may convert the same objects differently for each reader.
         key = (self._key, positions, crc32(chunk, 0))
-        if (found := shared.find(key)) is not None:
-            return found[0]
+        if (cached := shared.find(key)) is not None:
+            return cached[0]
         if len(chunk) < THREAD_BYTES:
             deflated = deflate_chunk(chunk)
         else:

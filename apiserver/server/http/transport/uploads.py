@@ -138,7 +138,7 @@ class BodyReader:
         # The oldest bodies go first, so those that have stalled make room for the requests of other clients. The bodies
         # with a grant stay, so some requests succeed under any load. They cannot fill the server by themselves.
         while self.size_bytes > MAX_UNFINISHED_BYTES:
-            oldest = next(each for each in self._uploads.values() if not each.has_grant)
+            oldest = next(unfinished for unfinished in self._uploads.values() if not unfinished.has_grant)
             self.remove(oldest.channel)
             oldest.channel.reject_body()
 

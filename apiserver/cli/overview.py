@@ -47,7 +47,7 @@ def _nodes_table(nodes: list[dict[str, Any]], pods: list[dict[str, Any]]) -> Tab
     for node in nodes:
         name = node["metadata"]["name"]
         capacity = (node.get("status") or {}).get("capacity") or {}  # empty until a kubelet reports
-        pod_count = sum(pod["spec"].get("nodeName") == name for pod in pods)
+        pod_count = sum(1 for pod in pods if pod["spec"].get("nodeName") == name)
         ready = "Ready" if is_ready(node) else "NotReady"
         table.add_row(name, ready, str(capacity.get("cpu", "")), str(capacity.get("memory", "")), str(pod_count))
     return table

@@ -52,9 +52,8 @@ def _draw_nodes(nodes: Objects, pods: Objects, max_rows: int) -> Group:
     for pod in pods:
         if not is_finished(pod):
             pods_by_node[pod["spec"].get("nodeName", "")].append(pod)
-    table = new_table(
-        f"Nodes: {sum(map(is_ready, nodes))} of {len(nodes)} are Ready", "NAME", "STATUS", "CPU", "MEMORY", "PODS"
-    )
+    ready_count = sum(1 for node in nodes if is_ready(node))
+    table = new_table(f"Nodes: {ready_count} of {len(nodes)} are Ready", "NAME", "STATUS", "CPU", "MEMORY", "PODS")
 
     def order(node: Object) -> tuple[bool, int, str]:
         name = node["metadata"]["name"]

@@ -445,7 +445,7 @@ class SupervisedCluster:
             await child.wait()
             return
         names = [member.name for member in self.store.members]
-        remaining = sum(self.store.is_running(member) for member in names if member != name)
+        remaining = sum(1 for member in names if member != name and self.store.is_running(member))
         if not self._data_dir and remaining <= len(names) // 2:
             raise ValueError(
                 f"without {name} the data of the store, which is in memory, would be lost; pause {name} instead"

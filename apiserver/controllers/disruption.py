@@ -118,7 +118,7 @@ class DisruptionController(ObjectController[api.PodDisruptionBudget]):
         now_s = self._clock.now_s()
         disrupted, recheck_s = self._disrupted(pdb, pods, now_s)
         healthy = sum(
-            is_ready(pod) and not is_deleting(pod) and pod["metadata"]["name"] not in disrupted for pod in pods
+            1 for pod in pods if is_ready(pod) and not is_deleting(pod) and pod["metadata"]["name"] not in disrupted
         )
         status: api.PodDisruptionBudgetStatus = {
             "currentHealthy": healthy,

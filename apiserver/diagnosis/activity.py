@@ -102,9 +102,13 @@ def _exit_code(pod: api.Pod) -> str:
     )
 
 
+def _count_ready_endpoints(endpoint_slice: api.EndpointSlice) -> int:
+    return sum(1 for endpoint in endpoint_slice.get("endpoints") or () if is_endpoint_ready(endpoint))
+
+
 def _describe_endpoints(old: api.EndpointSlice, new: api.EndpointSlice) -> Activity | None:
     """Describes a change in the number of a Service's ready endpoints."""
-    counts = [sum(map(is_endpoint_ready, slice.get("endpoints") or ())) for slice in (old, new)]
+    counts = [_count_ready_endpoints(old), _count_ready_endpoints(new)]
     service = (new["metadata"].get("labels") or {}).get(SERVICE_NAME)
     if counts[0] == counts[1] or not service:
         return None
@@ -167,7 +171,7 @@ def _describe_fields(kind: str, old: Object, new: Object) -> Activity | None:
 
 
 def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}" + "s" * (number != 1)
+    return f"1 {noun}" if number == 1 else f"{number} {noun}s"
 
 
 def _devices(claim: api.ResourceClaim) -> list[str]:

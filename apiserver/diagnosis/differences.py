@@ -186,7 +186,8 @@ def _format_value(value: Any) -> str | None:
 
 def _serialize(value: Any) -> str:
     if isinstance(value, dict) and "key" in value and set(value) <= TAINT:  # in the format of `kubectl taint`
-        return f"{value['key']}{'=' * ('value' in value)}{value.get('value', '')}:{value.get('effect', '')}"
+        assignment = f"={value['value']}" if "value" in value else ""
+        return f"{value['key']}{assignment}:{value.get('effect', '')}"
     return value if isinstance(value, str) and value else json.dumps(value, ensure_ascii=False)
 
 

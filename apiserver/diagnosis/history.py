@@ -74,11 +74,11 @@ class HistoryEntry(NamedTuple):
 
     def __str__(self) -> str:
         time = self.time or " " * TIME_WIDTH
-        heading = (
-            f"{time}  {self.action}"
-            + f" by {self.by}" * bool(self.by)
-            + f" ({self.subresource})" * bool(self.subresource)
-        )
+        heading = f"{time}  {self.action}"
+        if self.by:
+            heading += f" by {self.by}"
+        if self.subresource:
+            heading += f" ({self.subresource})"
         return "\n".join([heading, *(" " * len(time) + f"    {line}" for line in self.differences)])
 
 

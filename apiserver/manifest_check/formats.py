@@ -89,7 +89,7 @@ def find_verdict(findings: Sequence[Finding]) -> Verdict:
 
 
 def _count_unknown(findings: Sequence[Finding]) -> int:
-    return sum(finding.is_unknown for finding in findings)
+    return sum(1 for finding in findings if finding.is_unknown)
 
 
 def summarize(inputs: Inputs, findings: Sequence[Finding]) -> str:
@@ -104,7 +104,8 @@ def _list_unexamined(inputs: Inputs) -> list[str]:
 
 def _describe_result(inputs: Inputs, findings: Sequence[Finding]) -> str:
     """Returns the counts. It says "ready" only if the readiness of every object is known."""
-    errors, unknown = sum(finding.is_mistake for finding in findings), _count_unknown(findings)
+    errors = sum(1 for finding in findings if finding.is_mistake)
+    unknown = _count_unknown(findings)
     warnings = len(findings) - errors - unknown
     objects = _count(len(inputs.manifests), "object")
     if errors:
@@ -119,7 +120,7 @@ def _describe_result(inputs: Inputs, findings: Sequence[Finding]) -> str:
 
 
 def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'s' * (number != 1)}"
+    return f"1 {noun}" if number == 1 else f"{number} {noun}s"
 
 
 def to_markdown(

@@ -175,7 +175,8 @@ class SpdyConnection:
         return self._deflate.compress(block) + self._deflate.flush(zlib.Z_SYNC_FLUSH)
 
     def send(self, stream: int, data: bytes, *, is_last: bool = False) -> None:
-        self._output.append(struct.pack(">II", stream, is_last << 24 | len(data)) + data)
+        flags = FIN if is_last else 0
+        self._output.append(struct.pack(">II", stream, flags << 24 | len(data)) + data)
 
     def take_output(self) -> bytes:
         """Returns the buffered bytes to send to the peer, and clears the buffer."""

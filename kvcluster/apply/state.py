@@ -65,7 +65,8 @@ class State:
         self.range_count += ranges
         self.put_count += puts
         self.delete_count += deletes
-        self.txn_count += ranges + puts + deletes > 1
+        if ranges + puts + deletes > 1:
+            self.txn_count += 1
 
     @property
     def size_bytes(self) -> int:

@@ -45,7 +45,7 @@ class LatencyTrend:
         """Returns the seconds that latency grew per second (the Theil-Sen estimator), or 0 if it did not rise steadily."""
         means = [(due_s / count, latency_s / count) for count, due_s, latency_s in self._sums.values()]
         slopes = [(b[1] - a[1]) / (b[0] - a[0]) for a, b in combinations(means, 2)]
-        if not slopes or sum(slope > 0 for slope in slopes) < MIN_RISING_SHARE * len(slopes):
+        if not slopes or sum(1 for slope in slopes if slope > 0) < MIN_RISING_SHARE * len(slopes):
             return 0.0
         return statistics.median(slopes)
 

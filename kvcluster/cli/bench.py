@@ -476,7 +476,7 @@ def check_files(output: Mapping[str, Any]) -> None:
             raise ConfigError(f"{path}: the directory {path.absolute().parent} does not exist")
         if path.is_dir():
             raise ConfigError(f"{path} is a directory; give the name of a file")
-        if sum(other.resolve() == path.resolve() for other in paths) > 1:
+        if sum(1 for other in paths if other.resolve() == path.resolve()) > 1:
             raise ConfigError(f"{path} is given for two formats; each needs its own file")
     if output["html_file"] or output["png_file"]:
         from kvcluster.bench.report import require_matplotlib

@@ -59,7 +59,7 @@ def add(
     else:
         _check_started(membership.voters, names, added=1)
     voters = membership.voters
-    if len(voters) > 1 and sum(map(is_healthy, voters)) < _quorum(len(voters) + 1):
+    if len(voters) > 1 and sum(1 for voter in voters if is_healthy(voter)) < _quorum(len(voters) + 1):
         raise UnhealthyClusterError
     return membership.with_member(id, RaftAttributes(urls, is_learner))
 
@@ -74,7 +74,7 @@ def remove(
             raise NotEnoughStartedMembersError
         _check_started(remaining, names)
         if id == own_id or is_up(id):  # a disconnected member does not count toward the working quorum
-            active = sum(voter == own_id or is_healthy(voter) for voter in membership.voters)
+            active = sum(1 for voter in membership.voters if voter == own_id or is_healthy(voter))
             if active - 1 < _quorum(len(membership.voters) - 1):
                 raise UnhealthyClusterError
     return membership.without_member(id)
@@ -119,7 +119,7 @@ def _check_started(voters: list[int], names: dict[int, str], added: int = 0) -> 
 
     A cluster of one may always grow to two; otherwise it could never reach three.
     """
-    started = sum(bool(names.get(voter)) for voter in voters)
+    started = sum(1 for voter in voters if names.get(voter))
     size = len(voters) + added
     if added and (started, size) == (1, 2):
         return

@@ -384,7 +384,7 @@ class Store:
         for revision, events in enumerate(self.batches(first, self.revision + 1 - first), first):
             for event in events:
                 kept = as_list(self._index.versions_of(event.kv.key))
-                repeated = sum(other.kv.key == event.kv.key for other in events) > 1
+                repeated = sum(1 for other in events if other.kv.key == event.kv.key) > 1
                 assert any(kv is event.kv for kv in kept) or (repeated and revision == self.compacted_revision), event
                 assert event.prev is None or (revision > self.compacted_revision and event.prev.version)
 

@@ -537,7 +537,8 @@ class _Link:
         self._is_buffering = asyncio.get_running_loop().time() < self._hold_until
         if not self._is_buffering and self._pop_buffered():
             self._owner.dropped_sends[self._peer] += 1
-        self._owner.lost_links[self._peer] += self.is_up.is_set()
+        if self.is_up.is_set():
+            self._owner.lost_links[self._peer] += 1
         self.is_up.clear()
         if self.snapshots is not None:
             self.snapshots.cancel()

@@ -392,7 +392,8 @@ class Driver:
             self.wake()
         self._trimmer.observe(member.store.size_bytes)
         if member.leader != self._known_leader or member.term != self._known_term:
-            self.leader_changes += member.leader not in (0, self._known_leader)
+            if member.leader not in (0, self._known_leader):
+                self.leader_changes += 1
             self._known_leader, self._known_term = member.leader, member.term
             self.events.observe_election()
         if self.disk is not None:

@@ -29,9 +29,9 @@ class Case(NamedTuple):
 
 def format_suite(name: str, cases: Sequence[Case]) -> str:
     """Returns a `testsuite` element. All strings are sanitized, because XML cannot contain control characters."""
-    failed = sum(case.failure is not None for case in cases)
+    failed = sum(1 for case in cases if case.failure is not None)
     suite = ElementTree.Element("testsuite", name=name, tests=str(len(cases)), failures=str(failed), errors="0")
-    if skipped := sum(bool(case.skipped) for case in cases):
+    if skipped := sum(1 for case in cases if case.skipped):
         suite.set("skipped", str(skipped))
     for case in cases:
         element = ElementTree.SubElement(

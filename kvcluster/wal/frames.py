@@ -106,6 +106,7 @@ def _count_blank_sectors(body: bytes) -> int:
     if _BLANK not in body:
         return 0
     return sum(
-        body[offset : offset + SECTOR_BYTES] == _BLANK
+        1
         for offset in range(SECTOR_BYTES - _HEADER.size, len(body), SECTOR_BYTES)
+        if body[offset : offset + SECTOR_BYTES] == _BLANK
     )

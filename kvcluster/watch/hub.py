@@ -699,7 +699,7 @@ class WatchHub:
         for large in self._large.values():
             assert all(s.state is WatcherState.UNSYNCED and s.next_revision == large.revision for s in large.waiting)
         for group in self._groups.values():
-            assert group.size == sum(s.group is group for s in self._all) > 0
+            assert group.size == sum(1 for s in self._all if s.group is group) > 0
             assert [s.order for s in group.synced] == sorted(s.order for s in group.synced)
 
 

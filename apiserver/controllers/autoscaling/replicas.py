@@ -119,7 +119,7 @@ def replicas_for_total(workload: ScaledWorkload, usage: int, target: int) -> Pro
     if workload.tolerance.covers(ratio):
         return Proposal(workload.replicas, usage)
     _check_pods(workload)
-    ready = sum((pod.get("status") or {}).get("phase") == "Running" and is_ready(pod) for pod in workload.pods)
+    ready = sum(1 for pod in workload.pods if (pod.get("status") or {}).get("phase") == "Running" and is_ready(pod))
     return Proposal(math.ceil(ratio * ready), usage)
 
 

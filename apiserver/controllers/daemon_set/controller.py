@@ -244,16 +244,16 @@ class DaemonSetController(PodOwnerController[api.DaemonSet, Never]):
     ) -> None:
         wanted = [node for node, eligibility in eligibilities.items() if eligibility.run]
         oldest = [by_node[node][0] for node in wanted if node in by_node]
-        available = sum(_is_available(owner, pod, now_s) for pod in oldest)
-        updated = sum(is_updated(owner, pod, hash_value) for pod in oldest)
+        available = sum(1 for pod in oldest if _is_available(owner, pod, now_s))
+        updated = sum(1 for pod in oldest if is_updated(owner, pod, hash_value))
         skipped_updated = [node for node in skipped if node.is_updated]
         status: api.DaemonSetStatus = {
             "currentNumberScheduled": len(oldest) + len(skipped),
             "numberMisscheduled": sum(
-                node in by_node for node, eligibility in eligibilities.items() if not eligibility.run
+                1 for node, eligibility in eligibilities.items() if not eligibility.run and node in by_node
             ),
             "desiredNumberScheduled": len(wanted) + len(skipped),
-            "numberReady": sum(map(is_ready, oldest)) + len(skipped),
+            "numberReady": sum(1 for pod in oldest if is_ready(pod)) + len(skipped),
             "observedGeneration": owner["metadata"].get("generation", 0),
             "updatedNumberScheduled": updated + len(skipped_updated),
             "numberAvailable": available + len(skipped),

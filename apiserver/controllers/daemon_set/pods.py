@@ -155,7 +155,8 @@ def plan_update(
         if pair is None or (pair.new is None) == (pair.old is None):
             unavailable += 1  # `DaemonSetController._manage` first creates or deletes pods on this node
         elif pair.new is not None:
-            unavailable += not is_available(pair.new)
+            if not is_available(pair.new):
+                unavailable += 1
         elif pair.old is not None and not is_available(pair.old):
             unavailable += 1
             replaceable.append(pair.old)

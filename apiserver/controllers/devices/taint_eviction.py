@@ -247,14 +247,16 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
         """Returns the numbers of published and of allocated devices that the rule selects."""
         pools = {_pool_of(resource_slice): resource_slice["spec"] for resource_slice in self._slices.list()}
         published = sum(
-            rule_selects(rule, spec["driver"], spec["pool"]["name"], device["name"])
+            1
             for pool, spec in pools.items()
             for device in self._published_devices(pool)
+            if rule_selects(rule, spec["driver"], spec["pool"]["name"], device["name"])
         )
         allocated = chain.from_iterable(map(claim_devices, self._claims.list()))
         return published, sum(
-            rule_selects(rule, allocation["driver"], allocation["pool"], allocation["device"])
+            1
             for allocation in allocated
+            if rule_selects(rule, allocation["driver"], allocation["pool"], allocation["device"])
         )
 
 

@@ -95,7 +95,7 @@ class JobState:
 
     def count_as_terminating(self, pods: list[api.Pod]) -> None:
         """Counts active pods that were just deleted as terminating, so that ready never exceeds active."""
-        self.ready -= sum(map(is_ready, pods))
+        self.ready -= sum(1 for pod in pods if is_ready(pod))
         self.terminating += len(pods)
 
     def finish_all(self, job: api.Job, *, fail_running: bool) -> None:
@@ -124,7 +124,9 @@ def count_pods(
         if TRACKING in (pod["metadata"].get("finalizers") or ()) and pod["metadata"]["uid"] not in released
     ]
     active = [pod for pod in pods if is_active(pod)]
-    state = JobState(pods, active, tracked, sum(map(is_ready, active)), sum(map(is_terminating, pods)))
+    ready = sum(1 for pod in active if is_ready(pod))
+    terminating = sum(1 for pod in pods if is_terminating(pod))
+    state = JobState(pods, active, tracked, ready, terminating)
 
     # Begin with what earlier reconciles wrote to the status.
     recorded_uids = _restore_counts(job.get("status") or {}, state)

@@ -65,8 +65,9 @@ class Zones:
         before = nodes.interval_s()
         self._zone_of[name] = zone
         nodes.ready[name] = is_ready
-        nodes.count_ready += is_ready
-        self._count_ready += is_ready
+        if is_ready:
+            nodes.count_ready += 1
+            self._count_ready += 1
         return affected + self._affected_nodes(nodes, before, was_disrupted)
 
     def remove(self, name: str) -> list[str]:
@@ -78,8 +79,9 @@ class Zones:
         is_ready = nodes.ready.pop(name)
         if nodes.evicted_node == name:
             nodes.evicted_node = ""
-        nodes.count_ready -= is_ready
-        self._count_ready -= is_ready
+        if is_ready:
+            nodes.count_ready -= 1
+            self._count_ready -= 1
         if not nodes.ready:
             del self._zones[zone]
         return self._affected_nodes(nodes, before, was_disrupted)

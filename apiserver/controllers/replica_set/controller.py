@@ -76,7 +76,9 @@ class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
         missing = self._unavailable_counts.get(key)
         if missing is None or not is_progress_update(old, pod):
             return True
-        self._unavailable_counts[key] = missing = missing - (is_ready(pod) and not is_ready(old))
+        if is_ready(pod) and not is_ready(old):
+            missing -= 1
+            self._unavailable_counts[key] = missing
         delay_s = self._write_delay_s(key)
         if missing <= 0 or delay_s <= 0:
             return True
@@ -118,7 +120,7 @@ class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
                 failure = error
         status = self._build_status(owner, counted, failure, now_s)
         if self.counts_terminating and is_enabled("DeploymentReplicaSetTerminatingReplicas"):
-            status["terminatingReplicas"] = sum(replica.is_terminating for replica in replicas)
+            status["terminatingReplicas"] = sum(1 for replica in replicas if replica.is_terminating)
         if batch_period_s(len(active)) and not owner["spec"].get("minReadySeconds"):
             self._unavailable_counts[key] = len(active) - status.get("availableReplicas", 0)
         if without_zeros(status) != without_zeros(owner.get("status") or {}):
@@ -165,12 +167,13 @@ class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
     ) -> api.ReplicaSetStatus:
         min_ready_s = owner["spec"].get("minReadySeconds") or 0
         ready = [replica.pod for replica in active if replica.is_ready]
+        available = ready
+        if min_ready_s:
+            available = [pod for pod in ready if is_available(pod, min_ready_s, now_s)]
         counts: api.ReplicaSetStatus = {
-            "fullyLabeledReplicas": sum(replica.has_all_labels for replica in active),
+            "fullyLabeledReplicas": sum(1 for replica in active if replica.has_all_labels),
             "readyReplicas": len(ready),
-            "availableReplicas": sum(is_available(pod, min_ready_s, now_s) for pod in ready)
-            if min_ready_s
-            else len(ready),
+            "availableReplicas": len(available),
         }
         status: api.ReplicaSetStatus = {"replicas": len(active), **without_zeros(counts)}
         status["observedGeneration"] = owner["metadata"].get("generation", 0)

@@ -133,9 +133,11 @@ def choose_zones(zones: list[str], shares: dict[str, float]) -> list[str]:
         receivers.append(receiver)
     chosen = []
     for zone in zones:
-        is_given = givers[zone] > 0
-        givers[zone] -= is_given
-        chosen.append(receivers.pop(0) if is_given else zone)
+        if givers[zone] > 0:
+            givers[zone] -= 1
+            chosen.append(receivers.pop(0))
+        else:
+            chosen.append(zone)
     return chosen
 
 

@@ -269,7 +269,8 @@ class _Sync:
         pods = []
         for ordinal in range(start, start + replicas_of(self._owner)):
             pods.append(self._pod_or_new(ordinal))
-            missing -= not is_created(pods[-1])
+            if not is_created(pods[-1]):
+                missing -= 1
             if not missing:
                 break
         return pods
@@ -409,11 +410,14 @@ def _status(
         counts["replicas"] += 1
         if is_running_and_ready(pod):
             counts["readyReplicas"] += 1
-            counts["availableReplicas"] += is_available(pod, min_ready_s, now_s)
+            if is_available(pod, min_ready_s, now_s):
+                counts["availableReplicas"] += 1
         # A replaced pod leaves currentReplicas at once. Otherwise its successor could get the old revision again, forever.
         if not is_deleting(pod) and pod["metadata"]["name"] not in replaced:
-            counts["currentReplicas"] += revision_of(pod) == current_name
-            counts["updatedReplicas"] += revision_of(pod) == update_name
+            if revision_of(pod) == current_name:
+                counts["currentReplicas"] += 1
+            if revision_of(pod) == update_name:
+                counts["updatedReplicas"] += 1
     wanted = replicas_of(owner)
     rolling = (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete"
     reached = counts["replicas"] == counts["readyReplicas"] == counts["updatedReplicas"] == wanted

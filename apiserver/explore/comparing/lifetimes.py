@@ -83,7 +83,9 @@ def is_transient(name: ObjectName, run: Lifetimes, references: Sequence[Lifetime
         return False
     if "*" not in name.name:
         return not usual.initial and not usual.creates
-    surplus = sum(count > max(reference.find_peak(step) for reference in references) for step, count in run.creates)
+    surplus = sum(
+        1 for step, count in run.creates if count > max(reference.find_peak(step) for reference in references)
+    )
     return surplus >= extra
 
 

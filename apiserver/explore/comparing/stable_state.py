@@ -108,5 +108,8 @@ class StableState:
                     for used in start.inputs:
                         if not self._find_exclusion(used.source):
                             source = self.names.translate(used.source)
-                            counts[name, source, used.is_refreshed] += used.is_outdated(self.state.objects)
+                            key = (name, source, used.is_refreshed)
+                            counts.setdefault(key, 0)
+                            if used.is_outdated(self.state.objects):
+                                counts[key] += 1
         return counts

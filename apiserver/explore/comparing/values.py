@@ -12,8 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from difflib import SequenceMatcher
-from itertools import groupby, takewhile
-from operator import eq
+from itertools import groupby
 from typing import NamedTuple
 
 from apiserver.diagnosis.differences import MAX_VALUE_CHARS
@@ -138,9 +137,17 @@ class ExpectedValue:
         literals = {word.token.stable for word in self._slots if word and word.is_literal}
         actual = [token.text if token.stable in literals else token.stable for token in value.tokens]
         slot, position = self._find_mismatch(value) or (0, 0)
-        same = sum(takewhile(bool, map(eq, "".join(actual[position:]), "".join(usual[slot:]))))
+        same = _count_common_prefix("".join(actual[position:]), "".join(usual[slot:]))
         shown, wanted = _excerpt(actual, position, same), _excerpt(usual, slot, same)
         return f"{value.quote(shown)} instead of {self._first.quote(wanted)}"
+
+
+def _count_common_prefix(first: str, second: str) -> int:
+    limit = min(len(first), len(second))
+    length = 0
+    while length < limit and first[length] == second[length]:
+        length += 1
+    return length
 
 
 def _excerpt(words: Sequence[str], position: int, offset: int) -> str:
@@ -150,7 +157,9 @@ def _excerpt(words: Sequence[str], position: int, offset: int) -> str:
         return text
     start = max(0, sum(map(len, words[:position])) + offset - CONTEXT_CHARS)
     end = start + MAX_VALUE_CHARS
-    return "…" * (start > 0) + text[start:end] + "…" * (end < len(text))
+    before = "…" if start > 0 else ""
+    after = "…" if end < len(text) else ""
+    return before + text[start:end] + after
 
 
 def _key(token: Token) -> tuple[str, str]:
@@ -177,8 +186,12 @@ def _align(runs: Sequence[Sequence[Token]]) -> list[list[Token] | None]:
                 insertions.add(start)
     aligned: list[list[Token] | None] = []
     for at, column in enumerate(columns):
-        aligned += [None] * (at in insertions) + [column if len(column) == len(runs) else None]
-    return aligned + [None] * (len(first) in insertions)
+        if at in insertions:
+            aligned.append(None)
+        aligned.append(column if len(column) == len(runs) else None)
+    if len(first) in insertions:
+        aligned.append(None)
+    return aligned
 
 
 def _learn_word(column: Sequence[Token] | None, values: Sequence[Value]) -> _Slot:

@@ -82,7 +82,9 @@ def locate_points(traces: Sequence[Trace]) -> dict[Point, Location]:
             step = trace.observations[request.number].step
             earlier = 0
             if point.occurrence > 1 and not point.has_step:
-                earlier = sum(other.step < step and other.counts_for(point) for other in trace.observations.values())
+                earlier = sum(
+                    1 for other in trace.observations.values() if other.step < step and other.counts_for(point)
+                )
             locations[point].add(Location(step, earlier))
     return {point: candidates.pop() for point, candidates in locations.items() if len(candidates) == 1}
 
@@ -142,7 +144,10 @@ class _History:
         return FieldWrite(change.path) if is_random else change
 
     def _count_references(self, change: FieldWrite) -> int:
-        return sum(change.value in values if change.value else bool(values) for values in self._values[change.path])
+        histories = self._values[change.path]
+        if change.value:
+            return sum(1 for values in histories if change.value in values)
+        return sum(1 for values in histories if values)
 
     def _rank(self, change: FieldWrite) -> tuple[object, ...]:
         histories = self._values[change.path]

@@ -166,7 +166,8 @@ class PointTracker:
         if self._awaited is None:  # a concurrent request was the point
             return
         point, callback = self._awaited
-        self._count += observation.counts_for(point)
+        if observation.counts_for(point):
+            self._count += 1
         if self._count == point.occurrence:
             self._awaited, self.hit_number = None, number
             callback({**match_target(point), "process": process, "nth": 1})

@@ -121,7 +121,8 @@ class AcceptedChanges:
                 self.left_out.append((change.field, rejection))
             else:
                 self.changes.append(change)
-                accepted += not change.in_sample
+                if not change.in_sample:
+                    accepted += 1
 
     async def _reject(self, client: Client, change: Change) -> str | None:
         try:

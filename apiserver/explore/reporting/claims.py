@@ -155,9 +155,9 @@ def _list_right(exploration: Exploration) -> list[Run]:
 
 def _claim_references(exploration: Exploration) -> Claim:
     """A first reference that has failed is a run of the property `convergence`, and is right only if it is accepted."""
-    passed = sum(run.verdict == "passed" for run in exploration.references)
-    passed += sum(trial.kind == "convergence" for trial in _collect_trials(exploration.accepted) if trial)
-    wrong = sum(not alarm.runs for alarm in exploration.alarms)
+    passed = sum(1 for run in exploration.references if run.verdict == "passed")
+    passed += sum(1 for trial in _collect_trials(exploration.accepted) if trial and trial.kind == "convergence")
+    wrong = sum(1 for alarm in exploration.alarms if not alarm.runs)
     crashes = [warning for warning in exploration.warnings if not warning.runs and warning.tolerance == UNCONFIRMED.id]
     gap = f"a failure could not be confirmed: {crashes[0].symptoms[0]}" if crashes else ""
     return ExploreStatement.WORKS.claim(right=max(passed - wrong, 0), wrong=wrong, undecided=len(crashes), gap=gap)
@@ -175,7 +175,7 @@ def _build_claim(subject: str, exploration: Exploration) -> Claim:
     """Returns the claim for a property, a kind of fault or the id of a run."""
     right = [run for run in _list_right(exploration) if _is_about(subject, run.trial)]
     undecided = [run.trial for run in _list_undecided(exploration) if run.trial and _is_about(subject, run.trial)]
-    wrong = sum(_is_about(subject, trial) for trial in _collect_trials(exploration.alarms))
+    wrong = sum(1 for trial in _collect_trials(exploration.alarms) if _is_about(subject, trial))
     omissions = [
         reason
         for fault, reason in exploration.left_out
@@ -189,9 +189,9 @@ def _build_claim(subject: str, exploration: Exploration) -> Claim:
         gap = _explain_lack_of_evidence(subject, exploration, omissions)
 
     details = []
-    if tolerated := sum(run.verdict != "passed" for run in right):
+    if tolerated := sum(1 for run in right if run.verdict != "passed"):
         details.append(f"{tolerated} right with a warning or an accepted alarm")
-    runs = sum(_is_about(subject, run.trial) for run in exploration.runs)
+    runs = sum(1 for run in exploration.runs if _is_about(subject, run.trial))
     if uncounted := runs - len(right) - wrong - len(undecided):
         details.append(f"{pluralize(uncounted, 'further run')} proved nothing")
 

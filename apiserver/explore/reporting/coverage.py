@@ -19,7 +19,7 @@ def count_verdicts(runs: Iterable[Run]) -> str:
     """Returns a phrase such as "21 passed (2 of them late), 3 failed"."""
     runs = list(runs)
     verdicts = Counter(run.verdict for run in runs)
-    late = sum(run.verdict == "passed" and run.is_late for run in runs)
+    late = sum(1 for run in runs if run.verdict == "passed" and run.is_late)
     counts = {
         f"passed ({late} of them late)" if late else "passed": verdicts["passed"],
         "failed": sum(verdicts[verdict] for verdict in FAILURES),

@@ -21,4 +21,4 @@ def section(heading: str, lines: Sequence[str]) -> list[str]:
 
 def pluralize(count: int, noun: str) -> str:
     """Returns a number with its noun, such as "1 run" or "2 runs"."""
-    return f"{count} {noun}{'s' * (count != 1)}"
+    return f"1 {noun}" if count == 1 else f"{count} {noun}s"

@@ -38,7 +38,7 @@ def show_progress() -> Iterator[Progress]:
 
 
 def _describe_status(finished: Collection[Run], planned: int, waiting: int) -> str:
-    failed = sum(run.verdict in FAILURES for run in finished)
+    failed = sum(1 for run in finished if run.verdict in FAILURES)
     counts = [f"{count} {what}" for count, what in ((failed, "failed"), (waiting, "waiting for a retry")) if count]
     return ", ".join([f"{len(finished)} of {planned} runs", *counts])
 
@@ -54,7 +54,7 @@ class Lines:
 
     def __call__(self, finished: Collection[Run], planned: int, waiting: int) -> None:
         self._status = _describe_status(finished, planned, waiting)
-        number = sum(run.trial in self._shown for run in finished)
+        number = sum(1 for run in finished if run.trial in self._shown)
         for run in finished:
             if run.trial is not None and run.trial not in self._shown:
                 self._shown.add(run.trial)

@@ -138,7 +138,8 @@ def summarize(exploration: Exploration) -> str:
     ]
     reason = explain_outcome(exploration).partition("\n")[0]
     headline = "; ".join(filter(None, [reason, ", ".join(findings)])) or "no alarms"
-    verdicts, checks = count_verdicts(exploration.runs), sum(run.check is not None for run in exploration.runs)
+    verdicts = count_verdicts(exploration.runs)
+    checks = sum(1 for run in exploration.runs if run.check is not None)
     runs = f"{pluralize(len(exploration.runs) - checks, 'run')} with a fault in {exploration.duration_s:.0f} s"
     if checks:
         runs = f"{pluralize(checks, 'check')} of properties and {runs}"
@@ -152,7 +153,7 @@ def summarize(exploration: Exploration) -> str:
 
 def _count(trials: Sequence[PlannedFault | Check]) -> str:
     """Returns a phrase such as "2 checks and 1 fault"."""
-    checks = sum(isinstance(trial, Check) for trial in trials)
+    checks = sum(1 for trial in trials if isinstance(trial, Check))
     counts = ((checks, "check"), (len(trials) - checks, "fault"))
     return " and ".join(pluralize(count, noun) for count, noun in counts if count) or "0 faults"
 

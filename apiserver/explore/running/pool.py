@@ -90,8 +90,8 @@ class ClusterPool:
         if len(self._running) >= MAX_WAITING + (self._jobs or self._cores):
             return False
         if self._jobs is None:
-            return sum(driver.is_busy for driver in self._running) < self._cores
-        return sum(not driver.is_waiting for driver in self._running) < self._jobs
+            return sum(1 for driver in self._running if driver.is_busy) < self._cores
+        return sum(1 for driver in self._running if not driver.is_waiting) < self._jobs
 
     async def run(self, experiment: Experiment, on_interim: OnInterim | None = None) -> Recording:
         """Runs an experiment as soon as there is room. Raises ExplorationError if the operator cannot run at all."""

@@ -96,7 +96,7 @@ class Trials:
     @property
     def begun(self) -> int:
         """The number of trials that have begun."""
-        return sum(armed.has_begun for armed in self.armed)
+        return sum(1 for armed in self.armed if armed.has_begun)
 
     @property
     def is_lasting(self) -> bool:

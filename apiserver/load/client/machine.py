@@ -148,7 +148,8 @@ class Measurement:
         self._time_s = sample.time_s
         for change in sample.changes:
             self.changes[change.verb] += 1
-            self.unselected += not change.is_selected
+            if not change.is_selected:
+                self.unselected += 1
         self._unrecovered.extend(time_s for _, time_s in sample.incidents)
         if sample.open_watches != self.open_watches[-1][1]:
             self.open_watches.append((sample.time_s - self.first.time_s, sample.open_watches))

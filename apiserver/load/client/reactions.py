@@ -166,7 +166,8 @@ class ClientRequests:
         else:  # such as the write of a timer, which is no sign of an unfinished first pass
             self._written_copies.add(index)
         if not answered:
-            self.untied += bool(earlier)
+            if earlier:
+                self.untied += 1
             self._add_attempt(request, index, Attempt.UNTIED if has_effect else Attempt.NO_EFFECT, arrived_s)
             return None
         self.backlog.add_reaction(index, answered)
@@ -262,7 +263,7 @@ class ClientRequests:
         observed = [int(value) for path, value in fields if path[-1] == "observedGeneration" and value.isdecimal()]
         if is_copy and observed and changes[-1].generation:
             self.backlog.reports_generations = True
-            return max(created, sum(change.generation <= max(observed) for change in changes))
+            return max(created, sum(1 for change in changes if change.generation <= max(observed)))
         if self._condition is not None:
             if has_effect and changes[-1].value is not None and _format_value(changes[-1].value) in values:
                 self._has_shown_values = True

@@ -91,8 +91,10 @@ def check_object_count(value: Any, bound: int) -> None:
     left, stack = MAX_OBJECTS, [value]
     while stack:
         container = stack.pop()
-        inner = container.values() if isinstance(container, dict) else container
-        left -= isinstance(container, dict)
+        inner = container
+        if isinstance(container, dict):
+            inner = container.values()
+            left -= 1
         if left < 0:
             raise too_large(f"Request entity too large: limit is {MAX_OBJECTS} objects")
         stack += [one for one in inner if isinstance(one, dict | list)]

@@ -88,7 +88,7 @@ class Monitoring:
     async def _describe_kubelet(self) -> web.Response:
         trackers = [tracker for worker in self._workers.values() for tracker in worker.state_machine.trackers.values()]
         states = Counter(tracker.current.state for tracker in trackers if tracker.current is not None)
-        running = sum(worker.state_machine.sandbox is not None for worker in self._workers.values())
+        running = sum(1 for worker in self._workers.values() if worker.state_machine.sandbox is not None)
         return _respond(
             _gauge("kubelet_node_name", "The node's name. The count is always 1.", ("node",), {(self._node,): 1}),
             _gauge("kubelet_running_pods", "Number of pods that have a running pod sandbox.", (), {(): running}),

@@ -257,6 +257,6 @@ def _validate_extenders(extenders: list[decoded.Extender]) -> Causes:
             if name in seen:
                 yield invalid(path, name, "duplicate extender managed resource name")
             seen.append(name)
-    if (binders := sum("bindVerb" in extender for extender in extenders)) > 1:
+    if (binders := sum(1 for extender in extenders if "bindVerb" in extender)) > 1:
         rule = "only one extender can implement bind"
         yield invalid("extenders", f"found {binders} extenders implementing bind", rule)

@@ -130,7 +130,7 @@ class TaintToleration:
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         soft = [taint for taint in node.taints if taint.get("effect") == "PreferNoSchedule"]
-        return sum(not tolerates(pod.tolerations, taint) for taint in soft)
+        return sum(1 for taint in soft if not tolerates(pod.tolerations, taint))
 
     def normalize_scores(self, state: CycleState, pod: PodInfo, scores: dict[str, int]) -> None:
         normalize_to_max(scores, reverse=True)

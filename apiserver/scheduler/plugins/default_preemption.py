@@ -85,7 +85,7 @@ def select_victims(
         if check(node_copy) is not None:
             node_copy.remove_pod(other.key)
             victims.append(other)
-    violations = sum(victim in protected for victim in victims)
+    violations = sum(1 for victim in victims if victim in protected)
     return Candidate(node.name, tuple(sorted(victims, key=_importance)), violations)
 
 

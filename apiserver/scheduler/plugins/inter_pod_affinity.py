@@ -184,7 +184,8 @@ class InterPodAffinity(ClusterPlugin):
     def set_namespace(self, namespace: api.Namespace) -> None:
         name, labels = namespace["metadata"]["name"], namespace["metadata"].get("labels") or {}
         # The pods of a namespace may arrive before it. They were then counted as if it had no labels.
-        self._relabeled += self._namespaces.get(name, {}) != labels
+        if self._namespaces.get(name, {}) != labels:
+            self._relabeled += 1
         self._namespaces[name] = labels
 
     def _drop_namespace(self, namespace: api.Namespace) -> None:

@@ -250,8 +250,9 @@ def drop_duplicate_owners(obj: Object, warn: Callable[[str], object], *, is_muta
             kept[key] = owner
     if duplicates:
         obj["metadata"] = {**metadata, "ownerReferences": list(kept.values())}
+        when = " after mutating admission happens" if is_mutated else ""
         warn(
-            f".metadata.ownerReferences contains duplicate entries{' after mutating admission happens' * is_mutated}; "
+            f".metadata.ownerReferences contains duplicate entries{when}; "
             "API server dedups owner references in 1.20+, and may reject such requests as early as 1.24; please fix "
             f"your requests; duplicate UID(s) observed: {', '.join(map(str, duplicates))}"
         )

@@ -260,7 +260,7 @@ class History:
         self._own = {change[0]: change for change in changes if change[0] > 0}
         if len(self._own) == len(changes):
             return
-        self.uncheckable = sum(change[0] > 0 for change in changes) - len(self._own)
+        self.uncheckable = sum(1 for change in changes if change[0] > 0) - len(self._own)
         # Only one writer deletes a key, and it has one write of that key in flight. So its log has the order of the server.
         last_revisions: dict[int, int] = {}
         for change in changes:

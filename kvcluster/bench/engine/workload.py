@@ -65,7 +65,7 @@ class ModelWorkload(BenchWorkload):
         self._model = model = plan.build_model()
         roles = assign_roles(plan, model)
         self._role = role = roles[context.index]
-        self._writer_count = sum(other.is_writer for other in roles)
+        self._writer_count = sum(1 for other in roles if other.is_writer)
         writer_index = context.index - (len(roles) - self._writer_count)
         self._peers = Peers(context)
         self._tasks = make_tasks(context.interrupt)
@@ -261,7 +261,7 @@ class ModelWorkload(BenchWorkload):
                 async with asyncio.timeout(timeout_s):
                     newest = await self._driver.revision()
             except (LoadError, TimeoutError):
-                unconfirmed = sum(listing.revision > self._revision for log in logs for listing in log.listings())
+                unconfirmed = sum(1 for log in logs for listing in log.listings() if listing.revision > self._revision)
             if newest >= highest:  # a watcher may have listed again since the server's response
                 newest = math.inf
         tally = check_lists(logs, history, acknowledgments, newest)

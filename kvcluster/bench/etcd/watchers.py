@@ -89,7 +89,7 @@ class EtcdWatchers:
             async with asyncio.timeout(max(plan.timeout_s, len(self._watchers) / CONFIRMATIONS_PER_S)):
                 await confirmed
         except TimeoutError:
-            count = sum(watcher.is_confirmed for watcher in self._watchers)
+            count = sum(1 for watcher in self._watchers if watcher.is_confirmed)
             raise LoadError(f"{count} of {len(self._watchers)} watchers were confirmed in time") from None
 
     def disconnect(self, *, relist: bool = False) -> None:

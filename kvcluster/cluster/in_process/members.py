@@ -262,7 +262,7 @@ class LocalMembers:
         return iter([member for member in self.all if not member.is_removed])
 
     def __len__(self) -> int:
-        return sum(not member.is_removed for member in self.all)
+        return sum(1 for member in self.all if not member.is_removed)
 
     def __getitem__(self, member: MemberRef) -> LocalMember:
         """Returns a member by number, name or role. Raises ValueError if there is none."""
@@ -308,7 +308,7 @@ class LocalMembers:
         leader = self[number]
         learner_ids = {record.id for record in leader.running.member.members() if record.is_learner}
         voters = [member for member in self if member.config.id not in learner_ids]
-        following = sum(self._follows(voter, leader) for voter in voters)
+        following = sum(1 for voter in voters if self._follows(voter, leader))
         return number if following > len(voters) // 2 else None
 
     def _follows(self, member: LocalMember, leader: LocalMember) -> bool:

@@ -261,7 +261,7 @@ class RequestFaults:
 
 def _count_watches(matcher: RequestMatcher, member: str, stream: ServerWatchStream) -> int:
     """Returns the number of matching watches on a stream of a member."""
-    count = sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges)
+    count = sum(1 for keys in stream.ranges if matcher.covers_keys([KeyRange(*keys)]))
     if count and matcher.covers_member(member) and matcher.covers_client(identify(stream.call)):
         return count
     return 0

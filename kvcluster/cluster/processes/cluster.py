@@ -468,7 +468,8 @@ class ProcessCluster(ClusterMethods[str]):
                 return True
             started = self._spawn(process)
         # The lock is released first, because the member may need another one that a concurrent command is about to start.
-        if sum(map(is_running, self.members)) > len(self.members) // 2:  # otherwise there is no leader yet
+        running_count = sum(1 for member in self.members if is_running(member))
+        if running_count > len(self.members) // 2:  # otherwise there is no leader yet
             await wait_ready([started], self._ready_s, self._children.wait_exited)
         return False
 
@@ -511,7 +512,7 @@ class ProcessCluster(ClusterMethods[str]):
     def _count_votes(self, learners: Collection[str], *, exclude: str = "") -> tuple[int, int]:
         """Returns the number of voters that are running and not paused, and the number of all voters."""
         voters = [member for member in self.members if member.name not in learners]
-        return sum(member.name != exclude and is_responsive(member) for member in voters), len(voters)
+        return sum(1 for member in voters if member.name != exclude and is_responsive(member)), len(voters)
 
     def _advise_on_quorum(self, member: MemberProcess, learners: Collection[str]) -> str:
         """Says how to get enough other members to replace this one. A new cluster loses the data, so it is the last resort."""
@@ -524,7 +525,7 @@ class ProcessCluster(ClusterMethods[str]):
         if paused and len(others) - len(exited) >= needed:
             return f"First run: {suggest('kvcluster resume', *paused)}"
         # An exited member can start if it has its data, or if a quorum that includes this member is left to replace it.
-        has_quorum = sum(is_running(voter) or self._planner.has_data(voter.name) for voter in voters) >= needed
+        has_quorum = sum(1 for voter in voters if is_running(voter) or self._planner.has_data(voter.name)) >= needed
         if exited and has_quorum and len(others) >= needed:
             return f"First run: {suggest('kvcluster start', *exited)}"
         return self._advise_new_cluster()
@@ -681,7 +682,7 @@ class ProcessCluster(ClusterMethods[str]):
                         )
                     rows = [row for row in await self.status() if row.name not in learners]
                     for row in rows:
-                        followers = sum(other.leader == row.id for other in rows)
+                        followers = sum(1 for other in rows if other.leader == row.id)
                         if row.is_leader and row.name not in ignored and followers >= needed:
                             return row.name
                     await unpatched.sleep(POLL_S)

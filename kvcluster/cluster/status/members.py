@@ -97,7 +97,8 @@ def describe_down_members(rows: Sequence[MemberStatus]) -> list[str]:
 def describe_lost_quorum(rows: Sequence[MemberStatus]) -> str:
     """Returns "no quorum: …" if too few voting members respond; otherwise ""."""
     voters = [row for row in rows if row.state != "learner"]
-    responding, needed = sum(row.state not in _DOWN for row in voters), len(voters) // 2 + 1
+    responding = sum(1 for row in voters if row.state not in _DOWN)
+    needed = len(voters) // 2 + 1
     if not voters or responding >= needed:
         return ""
     return f"no quorum: {responding} of {len(voters)} members respond, {needed} {'is' if needed == 1 else 'are'} needed"

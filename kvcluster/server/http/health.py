@@ -49,8 +49,10 @@ class HealthChecks:
         excluded = request.query_values("exclude")
         if request.path == "/health":
             response = await self._serve_health(request.query_values("serializable")[:1] == ["true"], excluded)
-            self._driver.health_successes += response.status == 200
-            self._driver.health_failures += response.status != 200
+            if response.status == 200:
+                self._driver.health_successes += 1
+            else:
+                self._driver.health_failures += 1
             return response
         probe, _, check = request.path[1:].partition("/")
         names = (check,) if check else self._probes[f"/{probe}"]

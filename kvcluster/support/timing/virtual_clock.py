@@ -113,7 +113,8 @@ class _Selector(selectors.DefaultSelector):
             if not self._loop.computations and self._loop.when_idle():
                 return []
             ready = super().select(timeout)
-        self._loop.io_count += bool(ready)
+        if ready:
+            self._loop.io_count += 1
         return ready
 
 

@@ -175,10 +175,14 @@ class _Estimator:
         if node.type.name == TYPE.name and not node.target.type.parameters and (name := dotted_name(node)):
             return _Estimate(1, path=_NO_PATH.append(name))  # such as google.protobuf.Timestamp
         target = self.estimate(node.target)
-        if node.is_test or node.is_optional:
-            return _Estimate(target.cost + node.is_optional)
-        has_cost = node.target.type.name == MAP or isinstance(node.target.type, StructType)
-        return _Estimate(target.cost + has_cost, path=target.path.append(node.name))
+        if node.is_optional:
+            return _Estimate(target.cost + 1)
+        if node.is_test:
+            return _Estimate(target.cost)
+        cost = target.cost
+        if node.target.type.name == MAP or isinstance(node.target.type, StructType):
+            cost += 1
+        return _Estimate(cost, path=target.path.append(node.name))
 
     # ---- calls ----
 
@@ -278,7 +282,9 @@ class _Estimator:
         value = self.estimate(node.value)
         if node.optional:  # value.hasValue() ? optional.of(cel.bind(name, value.value(), body)) : optional.none()
             body = self._estimate_in_scope(node.body, {node.name: _Estimate(1)})
-            cost = 2 * (value.cost + 1) + LIST_COST + body.cost + (node.optional == "optMap")
+            cost = 2 * (value.cost + 1) + LIST_COST + body.cost
+            if node.optional == "optMap":
+                cost += 1
             size = ONE if _is_scalar(node.type) else UNKNOWN
             return _Estimate(cost, size if node.optional == "optMap" else size.union(body.size or UNKNOWN))
         variable = _Estimate(1, None, value.path, value.elements, self._find_size(node.value, value))

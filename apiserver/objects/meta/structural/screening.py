@@ -213,8 +213,15 @@ def _integer_limits(schema: Schema) -> tuple[int, int] | None:
     """Returns the lowest and the highest valid integer, or None if the range does not decide which ones are valid."""
     if schema.multiple_of is not None or not all(is_in_range(limit, schema) for limit in limits_of(schema).values()):
         return None
-    lowest = MIN_INT64 if schema.minimum is None else to_int64(float(schema.minimum)) + schema.exclusive_minimum
-    highest = MAX_INT64 if schema.maximum is None else to_int64(float(schema.maximum)) - schema.exclusive_maximum
+    lowest, highest = MIN_INT64, MAX_INT64
+    if schema.minimum is not None:
+        lowest = to_int64(float(schema.minimum))
+        if schema.exclusive_minimum:
+            lowest += 1
+    if schema.maximum is not None:
+        highest = to_int64(float(schema.maximum))
+        if schema.exclusive_maximum:
+            highest -= 1
     if schema.has_range and schema.format == "int32":
         return max(lowest, MIN_INT32), min(highest, MAX_INT32)
     return lowest, highest

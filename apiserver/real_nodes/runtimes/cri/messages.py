@@ -129,7 +129,7 @@ def build_container(
             for device in config.devices
         ],
         labels={**config.labels, NODE_LABEL: node},
-        annotations={**config.annotations, STREAMS_ANNOTATION: "tty " * config.tty + "stdin" * config.stdin},
+        annotations={**config.annotations, STREAMS_ANNOTATION: _format_streams(config)},
         log_path=config.log_path,
         stdin=config.stdin,
         stdin_once=config.stdin_once,
@@ -139,6 +139,14 @@ def build_container(
             security_context=_security(config.security, namespaces, image_user),
         ),
     )
+
+
+def _format_streams(config: ContainerConfig) -> str:
+    """Returns the value of STREAMS_ANNOTATION."""
+    streams = "tty " if config.tty else ""
+    if config.stdin:
+        streams += "stdin"
+    return streams
 
 
 def build_resources(limits: Limits, oom_score: int = 0) -> pb.LinuxContainerResources:

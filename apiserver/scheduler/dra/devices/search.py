@@ -78,7 +78,7 @@ class Search:
     def _choose_option(self, position: int) -> Iterator[SearchStep]:
         options, min_sizes = self._options.of_requests, self._options.min_sizes
         claim = options[position][0].request.claim
-        reserved = sum(pick.request.claim == claim for pick in self._usage.picks)
+        reserved = sum(1 for pick in self._usage.picks if pick.request.claim == claim)
         reserved += sum(
             min_sizes[later]
             for later in range(position + 1, len(min_sizes))

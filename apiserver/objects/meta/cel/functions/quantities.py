@@ -97,7 +97,9 @@ def _as_float(quantity: Quantity) -> float:
 
 
 def _compare(one: Any, other: Any) -> int:
-    return int(one > other) - int(one < other)
+    if one > other:
+        return 1
+    return -1 if one < other else 0
 
 
 # Semantic versions ----------------------------------------------------------------------------------------------------

@@ -99,7 +99,8 @@ def _zone_offset_s(run: Evaluation, zone: str, seconds: int) -> int:
     try:
         loaded = _load_zone(zone)
     finally:
-        run.work(ZONE_WORK * (_load_zone.cache_info().misses > misses))
+        was_cached = _load_zone.cache_info().misses == misses
+        run.work(0 if was_cached else ZONE_WORK)
     in_range = min(max(seconds, -4 * _CYCLE_S), 20 * _CYCLE_S)
     return (datetime.fromtimestamp(in_range, loaded).utcoffset() or timedelta()) // timedelta(seconds=1)
 

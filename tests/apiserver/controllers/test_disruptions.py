@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from apiserver.errors import ignoring
+from apiserver.objects.meta import format_time
 from tests.apiserver.controllers.conftest import CONTAINERS, owned_by
 from tests.helpers.repetitions import integration_after_rows
 
@@ -107,6 +108,9 @@ async def test_the_scale_of_a_custom_kind_is_read(world):
     await add_pdb(world, maxUnavailable=3)
     await world.settle()
     assert await counts(world) == (1, 1, 0, 3)
+    await world.client.patch("example.com/v1/proxies", "web", {"spec": {"replicas": 0}}, "default", patch_type="merge")
+    await change_pdb(world, maxUnavailable=1)
+    assert await counts(world) == (0, 1, 0, 0)
 
 
 async def test_a_pod_being_evicted_counts_as_disrupted_for_two_minutes(world):
@@ -129,6 +133,92 @@ async def test_a_pod_being_evicted_counts_as_disrupted_for_two_minutes(world):
     await world.client.delete("pods", "web-1", "default")
     await world.settle()
     assert (await counts(world))[:2] == (1, 2)
+
+
+async def change_pdb(world, **spec) -> None:
+    """Replaces the numbers of the PDB, and waits for its new status."""
+    patch = {"spec": {"minAvailable": None, "maxUnavailable": None, **spec}}
+    await world.client.patch(PDBS, "budget", patch, "default", patch_type="merge")
+    await world.settle()
+
+
+async def test_percentages_are_rounded_up_and_no_count_is_negative(world):
+    owner = await add_replica_set(world, 3)
+    for number in range(3):
+        await world.add_pod(f"web-{number}", metadata=owned_by(owner, controller=True))
+    await world.add_pod("not-ready", ready=False, metadata=owned_by(owner, controller=True))
+    await add_pdb(world, minAvailable=1)
+    await world.run("disruption-controller")
+    for spec, expected in [
+        ({"minAvailable": "34%"}, (1, 3, 2, 3)),
+        ({"maxUnavailable": "34%"}, (2, 3, 1, 3)),
+        ({"maxUnavailable": 0}, (0, 3, 3, 3)),
+        ({"maxUnavailable": 5}, (3, 3, 0, 3)),
+        ({"minAvailable": 5}, (0, 3, 5, 4)),
+        ({}, (0, 3, 0, 0)),
+    ]:
+        await change_pdb(world, **spec)
+        assert await counts(world) == expected, spec
+        assert await condition(world) == (("True", "SufficientPods") if expected[0] else ("False", "InsufficientPods"))
+    assert not await world.events()
+
+
+async def test_one_unmanaged_pod_gives_a_warning_only_if_the_scale_is_needed(world):
+    await world.add_pod("managed", metadata=owned_by(await add_replica_set(world, 1), controller=True))
+    await world.add_pod("bare")
+    await add_pdb(world, minAvailable=1)
+    await world.run("disruption-controller")
+    await world.settle()
+    assert not await world.events()
+    await change_pdb(world, minAvailable="100%")
+    assert await counts(world) == (1, 2, 1, 1)
+    assert [reason for reason, _ in await world.events()] == ["UnmanagedPods"]
+
+
+async def test_a_pdb_without_a_selector_matches_no_pod(world):
+    await world.add_pod("web-0")
+    await add_pdb(world, minAvailable=0, selector=None)
+    await world.run("disruption-controller")
+    await world.settle()
+    assert await counts(world) == (0, 0, 0, 0)
+    assert await world.events() == [("NoPods", "No matching pods found")]
+
+
+@pytest.mark.parametrize(
+    ("api_version", "kind", "message"),
+    [
+        ("apps/v1", "ReplicaSet", 'found no controllers for pod "other"'),
+        ("batch/v1", "Job", "jobs.batch does not implement the scale subresource"),
+    ],
+)
+async def test_no_eviction_is_allowed_while_the_scale_is_unknown(world, api_version, kind, message):
+    await world.add_pod("web-0", metadata=owned_by(await add_replica_set(world, 1), controller=True))
+    await add_pdb(world, maxUnavailable=1)
+    await world.run("disruption-controller")
+    await world.settle()
+    assert await counts(world) == (1, 1, 0, 1)
+    owner = {"apiVersion": api_version, "kind": kind, "metadata": {"name": "other", "uid": "1"}}
+    await world.add_pod("other", metadata=owned_by(owner, controller=True))
+    await world.settle()
+    assert await counts(world) == (0, 1, 0, 1)
+    assert await condition(world) == ("False", "SyncFailed")
+    assert message in dict(await world.events())["CalculateExpectedPodCountFailed"]
+
+
+async def test_each_disrupted_pod_expires_at_its_own_time(world):
+    for name in ("first", "second"):
+        await world.add_pod(name)
+    await add_pdb(world, minAvailable=0)
+    now_s = world.clock.now_s()
+    disrupted = {"absent": format_time(now_s), "first": format_time(now_s - 60), "second": format_time(now_s)}
+    await world.client.patch_status(PDBS, "budget", {"status": {"disruptedPods": disrupted}}, "default")
+    await world.run("disruption-controller")
+    await world.settle()
+    for delay_s, healthy in [(59, 0), (3, 1), (60, 2)]:
+        world.clock.advance(delay_s)
+        await world.settle()
+        assert (await counts(world))[1] == healthy
+    assert [reason for reason, _ in await world.events()] == ["NotDeleted", "NotDeleted"]
 
 
 async def test_a_deleted_pvc_is_kept_while_a_pod_uses_it(world):

@@ -11,7 +11,7 @@ import threading
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import wraps
 from random import Random
 from typing import Any
@@ -34,7 +34,7 @@ from kvcluster import (
 )
 from kvcluster.client import sync
 from kvcluster.client.concurrency import CLEANUP_TIMEOUT_S, SHORT_CLEANUP_TIMEOUT_S
-from kvcluster.errors import ConnectionLostError
+from kvcluster.errors import ConnectionLostError, LeaseNotFoundError, PermissionDeniedError, StoppedError
 from tests.helpers.repetitions import divide_seeds
 from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.failover.virtual import block_loop, in_virtual_time
@@ -372,7 +372,102 @@ async def test_a_waiting_candidate_cannot_proclaim_but_can_be_withdrawn(store: A
                 await campaign
 
 
+@with_virtual_store
+async def test_a_deadlock_is_found_among_several_locks_and_is_named(store: Any):
+    async with store.lock(b"other"), store.lock(NAME):
+        with pytest.raises(RuntimeError, match="this task would wait for itself, because it holds b'jobs'"):
+            await hold_for(lambda: store.lock(NAME), 0)
+
+
+@pytest.mark.parametrize("obstacle", ["waiter", "cleanup"])
+@with_virtual_store
+async def test_try_acquire_does_not_share_the_key_with_a_waiter_or_a_cleanup(store: Any, obstacle: str):
+    client = mock.Mock(wraps=store)
+    async with Session(client) as session:
+        await (holder := Lock(session, NAME)).acquire()
+        if obstacle == "waiter":
+            task = asyncio.create_task(hold_for(lambda: Lock(session, NAME), 0))
+        else:
+            client.delete_if = hang
+            task = asyncio.create_task(holder.release())
+        await asyncio.sleep(1)
+        assert not await Lock(session, NAME).try_acquire()
+    await asyncio.gather(task, return_exceptions=True)
+
+
+@with_virtual_store
+async def test_a_waiter_notices_a_deletion_that_arrives_together_with_a_put(store: Any):
+    async with store.lead(NAME, b"first") as leader:
+
+        async def watch_late(*arguments: Any, **options: Any) -> Any:
+            await leader.proclaim(b"second")
+            await store.delete(leader.key)
+            return await store.watch(*arguments, **options)
+
+        async with Session(mock.Mock(wraps=store, watch=watch_late)) as session, asyncio.timeout(1):
+            await Lock(session, NAME).acquire()
+
+
+@with_virtual_store
+async def test_a_block_of_a_shared_lock_releases_its_own_key_while_a_former_holder_is_inside(store: Any):
+    async with Session(store) as session:
+        shared = Lock(session, NAME)
+        async with shared:
+            await store.delete(shared.key)
+            await asyncio.create_task(hold_for(lambda: shared, 0))
+            assert not await list_queue(store)
+
+
+@with_virtual_store
+async def test_a_leader_whose_key_is_gone_cannot_proclaim(store: Any):
+    async with store.lead(NAME, b"first") as leader:
+        await store.delete(leader.key)
+        with pytest.raises(NotLeader):
+            await leader.proclaim(b"second")
+        assert not await list_queue(store)
+
+
+@with_virtual_store
+async def test_resigning_for_another_task_does_not_withdraw_the_next_candidate(store: Any):
+    async with Session(store) as session:
+        election = Election(session, NAME)
+        await election.campaign(b"first")
+        campaign = asyncio.create_task(election.campaign(b"second"))
+        await asyncio.sleep(1)
+        await asyncio.create_task(election.resign())
+        await campaign
+        assert (await election.leader()).value == b"second"
+
+
 # ---- leases ----
+
+
+@pytest.mark.parametrize("is_given", [False, True])
+@with_virtual_store
+async def test_the_end_of_a_session_ends_only_its_own_lease_and_its_locks(store: Any, is_given: bool):
+    lease = (await store.grant(60)).id if is_given else 0
+    async with Session(store, ttl_s=1, lease=lease) as session:
+        await (lock := Lock(session, NAME)).acquire()
+    assert bool(lock.key) == bool(await list_queue(store)) == is_given
+
+
+@pytest.mark.parametrize(("age_s", "is_renewed"), [(2, False), (6, True)])
+@with_virtual_store
+async def test_a_session_renews_a_lease_first_if_half_of_its_ttl_has_passed(store: Any, age_s: int, is_renewed: bool):
+    lease = await store.grant(9)
+    await asyncio.sleep(age_s)
+    client = mock.Mock(wraps=store)
+    async with Session(client, lease=lease.id):
+        assert client.keep_alive_once.called == is_renewed
+
+
+@with_virtual_store
+async def test_a_session_does_not_begin_if_its_lease_ends_before_the_first_renewal(store: Any):
+    lease = await store.grant(9)
+    await asyncio.sleep(6)
+    client = mock.Mock(wraps=store, keep_alive_once=mock.AsyncMock(side_effect=LeaseNotFoundError))
+    with pytest.raises(LeaseLost):
+        await Session(client, lease=lease.id).__aenter__()
 
 
 @with_virtual_store
@@ -500,6 +595,31 @@ async def test_a_failed_revocation_is_retried_and_is_no_loss(store: Any, is_appl
     async with store.lock(NAME):
         store.revoke = fail_once
     assert not await list_queue(store)
+
+
+@pytest.mark.parametrize(
+    ("step", "error", "is_retried"),
+    [
+        ("confirm_leader", ConnectionLostError(maybe_sent=True), True),
+        ("confirm_leader", StoppedError(), False),
+        ("revoke", ConnectionLostError(maybe_sent=False), True),
+        ("revoke", PermissionDeniedError(), False),
+    ],
+)
+@with_virtual_store
+async def test_a_revocation_without_an_effect_is_retried_only_if_a_member_failed(
+    store: Any, step: str, error: Exception, is_retried: bool, monkeypatch: pytest.MonkeyPatch
+):
+    """Only a retry finds that the lease is gone. The first attempt cannot have revoked it, so that is a loss."""
+    client = mock.Mock(wraps=store)
+    with pytest.raises(LeaseLost) if is_retried else nullcontext():
+        async with Session(client) as session:
+            await store.revoke(session.lease)
+            if step == "revoke":
+                client.revoke = mock.AsyncMock(wraps=store.revoke, side_effect=[error, mock.DEFAULT])
+            else:
+                confirm_leader = mock.AsyncMock(side_effect=[error, None])
+                monkeypatch.setattr("kvcluster.client.concurrency.confirm_leader", confirm_leader)
 
 
 # ---- cancellation ----

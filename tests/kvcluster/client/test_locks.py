@@ -11,7 +11,7 @@ import threading
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, nullcontext, suppress
 from functools import wraps
 from random import Random
 from typing import Any
@@ -439,7 +439,41 @@ async def test_resigning_for_another_task_does_not_withdraw_the_next_candidate(s
         assert (await election.leader()).value == b"second"
 
 
+@with_virtual_store
+async def test_tasks_that_hand_a_lock_around_may_each_release_for_the_other(store: Any):
+    async def release_and_acquire() -> None:
+        await lock.release()
+        await lock.acquire()
+        await asyncio.sleep(2)
+
+    async with Session(store) as session:
+        await (lock := Lock(session, NAME)).acquire()
+        other = asyncio.create_task(release_and_acquire())
+        await asyncio.sleep(1)
+        await lock.release()
+        assert not await list_queue(store)
+        await other
+
+
+@with_virtual_store
+async def test_a_slow_observer_misses_no_value(store: Any):
+    async with store.lead(NAME, b"first") as leader, aclosing(Election(Session(store), NAME).observe()) as observed:
+        assert (await anext(observed)).value == b"first"
+        await leader.proclaim(b"second")
+        await leader.proclaim(b"third")
+        assert [(await anext(observed)).value for _ in range(2)] == [b"second", b"third"]
+
+
 # ---- leases ----
+
+
+@with_virtual_store
+async def test_the_end_of_a_session_interrupts_a_holder_at_once(store: Any):
+    async with Session(store, lease=(await store.grant(600)).id) as session:
+        holder = asyncio.create_task(hold_for(lambda: Lock(session, NAME), 60))
+        await asyncio.sleep(1)
+    with pytest.raises(LeaseLost, match="its session has ended"):
+        await asyncio.wait_for(holder, 1)
 
 
 @pytest.mark.parametrize("is_given", [False, True])

@@ -64,8 +64,11 @@ def test_the_cache_of_a_plugin_keeps_fewer_signatures_if_their_partitions_are_la
         entries = 0
 
     cache = ResultCache(lambda pod: Results())
+    sizes = []
     for signature in range(200):
         results = cache.get(signature, None)
         results.entries = entries  # results grow after the lookup
         assert cache.get(signature, None) is results
-    assert len(cache) == kept
+        sizes.append(len(cache))
+    assert max(sizes) == kept
+    assert min(sizes[kept:]) >= kept * 3 // 4, "a full cache drops a quarter"

@@ -19,8 +19,10 @@ def test_each_gate_that_is_on_in_some_version_has_exactly_one_state():
 
 
 def test_each_implemented_gate_names_its_code():
+    """Real nodes are an application, so tests/apiserver/real_nodes/test_named_files.py checks their gates."""
     root = Path(apiserver.__file__).parent
-    assert [name for name, module in IMPLEMENTED.items() if not (root / module).is_file()] == []
+    in_core = {name: module for name, module in IMPLEMENTED.items() if not module.startswith("real_nodes/")}
+    assert [name for name, module in in_core.items() if not (root / module).is_file()] == []
 
 
 def test_an_invisible_gate_guards_nothing():

@@ -87,9 +87,16 @@ def test_each_field_is_accounted_for_once():
     assert sorted(list_fields() - list_recorded_fields()) == sorted([*TESTED_ELSEWHERE, *WITHOUT_EFFECT])
 
 
+def is_named_by_its_test(field: str) -> bool:
+    source = (ROOT / "tests/apiserver" / TESTED_ELSEWHERE[field]).read_text()
+    return re.search(rf"\b{field.partition('.')[2]}\b", source) is not None
+
+
 def test_the_other_tests_name_their_fields():
+    """Real nodes are an application, so tests/apiserver/real_nodes/test_named_files.py checks their tests."""
     for field, path in TESTED_ELSEWHERE.items():
-        assert re.search(rf"\b{field.partition('.')[2]}\b", (ROOT / "tests/apiserver" / path).read_text()), field
+        if not path.startswith("real_nodes/"):
+            assert is_named_by_its_test(field), field
 
 
 def test_the_limits_name_the_fields_that_a_user_would_miss():

@@ -15,7 +15,7 @@ def test_only_one_module_prints():
     found = [
         f"{path.relative_to(ROOT)}:{number}"
         for directory in ("kvcluster/cli", "apiserver/cli")
-        for path in sorted((ROOT / directory).glob("*.py"))
+        for path in sorted((ROOT / directory).rglob("*.py"))
         for number, line in enumerate(path.read_text().splitlines(), 1)
         if PRINTS.search(line) and "handlers=handlers" not in line
     ]

@@ -60,7 +60,8 @@ _shared: dict[AppliedObjects, list[bytes]] = {}
 def load_applied(manifests: Manifests) -> AppliedObjects:
     """Returns the objects of manifests, which are parsed unless their contents are known. Raises ManifestError."""
     sources = read_sources(manifests)
-    for applied, known in list(_shared.items()):  # comparing is faster than hashing
+    # The clusters of other threads may add entries. Only `copy` is atomic; listing the items may run the garbage collector.
+    for applied, known in _shared.copy().items():  # comparing is faster than hashing
         if known == sources:
             return applied
     applied = AppliedObjects(load_manifests(manifests, allow_empty=False))

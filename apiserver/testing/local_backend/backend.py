@@ -3,7 +3,7 @@
 It is the backend of `AsyncLocalCluster` (local_async.py), in the caller's event loop or in the thread of a `LocalCluster`.
 Our commands use it directly. It assembles the parts in apiserver/cluster/.
 
-The class itself holds only the settings, which never change after the start. Each other subject has a collaborator, which
+The class itself validates the settings, and starts and stops the cluster. Each other subject has a collaborator, which
 callers use directly: `backend.snapshots.reset()`. A restore keeps the collaborators and the *front* of the cluster, which has
 its addresses and credentials. It replaces the members of the store, and the ControlPlane (apiserver/cluster/control_plane.py).
 So a client keeps its URL and its kubeconfig across `reset`, although it then talks to a new API server.

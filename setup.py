@@ -75,7 +75,7 @@ The two packages are skipped, because they import nearly all others."""
 
 def compile_options() -> dict[str, Any]:
     if not {"bdist_wheel", "editable_wheel", "build_ext"} & set(sys.argv):  # pip asks first what it must install
-        return {"setup_requires": ["mypy>=1.13,<3"]}
+        return {"setup_requires": ["mypy>=1.14,<3"]}
     from mypyc.build import mypycify
 
     interpreted = {Path(directory, f"{name}.py") for directory, names in INTERPRETED.items() for name in names.split()}

@@ -8,6 +8,7 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/wa
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import Literal
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
@@ -143,6 +144,9 @@ _MAX_COMPARED = 100
 """The maximum number of earlier files of a volume to compare a file with. Without it, there could be billions of pairs."""
 
 
+_LISTING_KINDS: tuple[Literal["configMap", "secret", "downwardAPI"], ...] = ("configMap", "secret", "downwardAPI")
+"""The volume sources that list their files in `items`."""
+
 _warnings_cache: ResultCache[list[str]] = ResultCache()
 
 
@@ -179,9 +183,7 @@ def warnings_for_volumes(volumes: list[api.Volume], path: str) -> list[str]:
 
 def _warnings_for_files(volume: api.Volume) -> Iterator[str]:
     """Warns about files whose paths overlap, and about empty sources of a projected volume."""
-    listing_kinds = [
-        kind for kind in ("configMap", "secret", "downwardAPI") if kind in volume and volume[kind].get("items")
-    ]
+    listing_kinds = [kind for kind in _LISTING_KINDS if kind in volume and volume[kind].get("items")]
     if not listing_kinds and "projected" not in volume:
         return
     name = f"volume {shown(volume.get('name', ''))}"

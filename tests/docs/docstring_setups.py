@@ -88,7 +88,10 @@ SETUPS = {
     "apiserver.testing.local": SITE,
     "apiserver.controllers.manager": CLUSTER,
     "apiserver.diagnosis.changes": CLUSTER + "await fleet.node('node-0').cordon()",
-    "apiserver.diagnosis.history": CLUSTER,
+    "apiserver.diagnosis.history": """
+import apiserver
+cluster = await stack.enter_async_context(apiserver.AsyncLocalCluster())
+""",
     "apiserver.nodes.simulated.faults.device_handle": CLUSTER,
     "apiserver.nodes.simulated.faults.node_handle": CLUSTER,
     "apiserver.nodes.simulated.faults.pod_rules": CLUSTER,

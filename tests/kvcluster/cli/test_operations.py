@@ -122,7 +122,7 @@ def test_no_empty_cluster_starts_beside_the_data_of_etcd(kvcluster: Command, mem
     assert "contains etcd data: use --from-snapshot" in kvcluster("up --data-dir data --base-port 0", code=1)
 
 
-def test_no_member_starts_if_one_has_data_that_needs_a_migration(kvcluster: Command):
+def test_no_member_starts_if_one_has_data_in_a_retired_format(kvcluster: Command):
     with Cluster() as original:
         kvcluster(f"snapshot save backup.db --endpoints {original.url}")
     peer_urls = {f"m{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(free_ports(3))}

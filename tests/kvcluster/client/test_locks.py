@@ -345,6 +345,14 @@ async def test_a_second_release_does_not_free_the_next_task(store: Any, recipe: 
 
 
 @with_virtual_store
+async def test_a_campaign_with_a_string_as_its_value_is_rejected_before_it_queues(store: Any):
+    async with Session(store) as session:
+        with pytest.raises(TypeError, match="value 'me': expected bytes"):
+            await Election(session, NAME).campaign("me")
+        assert await list_queue(store) == []
+
+
+@with_virtual_store
 async def test_the_next_task_gets_a_new_fencing_token_after_a_failed_release(store: Any):
     client = mock.Mock(wraps=store)
     client.delete_if = mock.AsyncMock(wraps=store.delete_if, side_effect=[TimeoutError, mock.DEFAULT])

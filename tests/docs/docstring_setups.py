@@ -95,7 +95,7 @@ cluster = await stack.enter_async_context(apiserver.AsyncLocalCluster())
     "apiserver.nodes.simulated.faults.device_handle": CLUSTER,
     "apiserver.nodes.simulated.faults.node_handle": CLUSTER,
     "apiserver.nodes.simulated.faults.pod_rules": CLUSTER,
-    "apiserver.objects.kinds.declare": TABLES + "\ndef _default(obj): ...",
+    "apiserver.objects.kinds.declare": TABLES + "\nfrom apiserver.objects import api\ndef _default(obj): ...",
     "apiserver.objects.kinds.decoding": "from apiserver.objects.kinds.core.pod import RESOURCE as PODS\nbody = b'{}'",
     "apiserver.objects.meta.structural.jsonpath": "obj = {'status': {'conditions': [{'type': 'Ready', 'status': 'True'}]}}",
     "apiserver.objects.meta.typed": POD + "from apiserver.objects.kinds.schemas import find_type",

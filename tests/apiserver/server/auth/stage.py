@@ -47,8 +47,21 @@ from tests.apiserver.servers import running
 from tests.helpers.waiting import WAIT_S
 
 AUTHENTICATION = "authentication.k8s.io/v1"
+
+
+def generate_rsa_key():
+    """Returns a key whose private exponent has 256 bytes, as in the recordings.
+
+    A few random keys have a shorter one. Its base64 needs no padding, so a case that adds padding would change nothing.
+    """
+    while True:
+        key = rsa.generate_private_key(65537, 2048)
+        if key.private_numbers().d.bit_length() > 255 * 8:
+            return key
+
+
 KEY_TYPES = {
-    "rsa": ("RS256", lambda: rsa.generate_private_key(65537, 2048)),
+    "rsa": ("RS256", generate_rsa_key),
     "p256": ("ES256", lambda: ec.generate_private_key(ec.SECP256R1())),
     "p384": ("ES384", lambda: ec.generate_private_key(ec.SECP384R1())),
     "ed": ("EdDSA", ed25519.Ed25519PrivateKey.generate),

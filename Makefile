@@ -193,6 +193,7 @@ sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)
 torture: $(TEST_STAMP)  ## Inject faults into members, API servers and connections under load, and check every response (ROUNDS=100, REQUESTS=20000)
 	$(BIN)/python -m tests.torture --rounds $(or $(ROUNDS),100)
 	$(BIN)/python -m tests.torture --rounds $(or $(ROUNDS),100) --disks
+	$(BIN)/python -m tests.kvcluster.failover.locks
 	$(BIN)/python -m tests.connections --rounds $(or $(ROUNDS),100)
 	$(BIN)/python -m tests.connections --rounds $(or $(ROUNDS),100) --lasting --parallel 3
 	$(BIN)/python -m tests.histories faults --requests $(or $(REQUESTS),20000) --servers 1

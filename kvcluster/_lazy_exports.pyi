@@ -37,7 +37,6 @@ from kvcluster.client.interface import WatchBatch as WatchBatch
 from kvcluster.client.interface import Watcher as Watcher
 from kvcluster.client.interface import prefix_end as prefix_end
 from kvcluster.client.keepalive import KeepAlive as KeepAlive
-from kvcluster.client.keepalive import LeaseLost as LeaseLost
 from kvcluster.client.keepalive import keep_alive as keep_alive
 from kvcluster.client.namespace import Namespaced as Namespaced
 from kvcluster.client.opening import Opening as Opening
@@ -59,6 +58,7 @@ from kvcluster.cluster.in_process.request_matching import Match as Match
 from kvcluster.cluster.in_process.request_matching import WatchMatch as WatchMatch
 from kvcluster.config import ServerConfig as ServerConfig
 from kvcluster.embedded import EmbeddedClient as EmbeddedClient
+from kvcluster.errors import LeaseLost as LeaseLost
 from kvcluster.server.server import Server as Server
 from kvcluster.support.configuration.tls_files import TlsFiles as TlsFiles
 from kvcluster.support.faults.handles import AsyncFault as AsyncFault

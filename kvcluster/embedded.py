@@ -168,6 +168,7 @@ class EmbeddedClient(UnaryCalls):
         progress_interval_s: float = PROGRESS_INTERVAL_S,
         max_txn_ops: int = MAX_TXN_OPS,
     ) -> None:
+        super().__init__()
         self._find = find
         self._follows_leader = follows_leader
         self._timeout_s = timeout_s
@@ -187,10 +188,16 @@ class EmbeddedClient(UnaryCalls):
         await self.close()
 
     async def close(self) -> None:
-        """Closes the watches; later calls raise ClientClosedError. The member keeps running. Idempotent."""
-        self._closed = True
-        for watcher in list(self._watchers):
-            await watcher.close()
+        """Ends the blocks of `lock` and `lead` as `Client.close` describes, and then closes the watches.
+
+        Later calls raise ClientClosedError. The member keeps running. It is idempotent.
+        """
+        try:
+            await self._lease_owner.close()
+        finally:
+            self._closed = True
+            for watcher in list(self._watchers):
+                await watcher.close()
 
     async def wait_stopped(self) -> None:
         """Returns once the `Server` or the whole cluster has stopped, so that no call can succeed any more."""

@@ -48,6 +48,7 @@ __all__ = [
     "LeaderTransferTimeoutError",
     "LearnerNotReadyError",
     "LeaseExistsError",
+    "LeaseLost",
     "LeaseNotFoundError",
     "LeaseProvidedError",
     "LeaseTtlTooLargeError",
@@ -566,6 +567,14 @@ class ConnectionLostError(KvClusterError, ConnectionError):
     def __init__(self, message: str | None = None, *, maybe_sent: bool = False) -> None:
         super().__init__(message)
         self.maybe_sent = maybe_sent
+
+
+class LeaseLost(KvClusterError):
+    """The lease of a lock, a session or `keep_alive` can no longer be relied on. The message says why.
+
+    The lease expired or was revoked, no renewal succeeded for a whole TTL, or the client was closed. If the cause is the stop
+    of an embedded `Server` or cluster, the error is also a StoppedError.
+    """
 
 
 def __dir__() -> list[str]:

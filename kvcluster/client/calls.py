@@ -18,7 +18,7 @@ from kvcluster import pb
 from kvcluster.client import codec
 from kvcluster.client.admin import READ, READWRITE, WRITE, Alarm, AlarmType, Permission, PermissionType
 from kvcluster.client.concurrency import Election, Lock, Origin
-from kvcluster.client.holding import hold_leadership, hold_lock
+from kvcluster.client.holding import Holding
 from kvcluster.client.interface import (
     DEFAULT_TTL_S,
     Client,
@@ -37,6 +37,7 @@ from kvcluster.client.interface import (
     resolve_deleted_range,
     resolve_range,
 )
+from kvcluster.client.ownership import LeaseOwner
 from kvcluster.errors import LeaseNotFoundError
 from kvcluster.support.configuration.argument_types import check_choice, checked
 
@@ -57,6 +58,10 @@ Response = TypeVar("Response", bound=ProtoMessage)
 
 class UnaryCalls(Client):
     """Implements the unary RPCs of all services. A subclass provides the transport (`_call`), `watch` and `close`."""
+
+    def __init__(self) -> None:
+        self._lease_owner = LeaseOwner()
+        """The subclass closes it first, while calls still work."""
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
         """Sends one request and returns the response, or raises the server's error. Reads are safe to retry."""
@@ -154,12 +159,16 @@ class UnaryCalls(Client):
     # -- Locks and elections ----------------------------------------------------------------------------------------
 
     @checked
-    def lock(self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Lock]:
-        return hold_lock(self, Origin(self), name, ttl_s)
+    def lock(
+        self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S, timeout_s: float | None = None
+    ) -> AbstractAsyncContextManager[Lock]:
+        return Holding(self, Origin(self), Lock, name, ttl_s=ttl_s, timeout_s=timeout_s)
 
     @checked
-    def lead(self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Election]:
-        return hold_leadership(self, Origin(self), name, value, ttl_s)
+    def lead(
+        self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S, timeout_s: float | None = None
+    ) -> AbstractAsyncContextManager[Election]:
+        return Holding(self, Origin(self), Election, name, value, ttl_s=ttl_s, timeout_s=timeout_s)
 
     # -- Cluster: listing, adding, removing and changing members ------------------------------------------------------
 

@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from kvcluster.client.interruption import Block
-from kvcluster.client.keepalive import LeaseLost
+from kvcluster.errors import LeaseLost
 
 T = TypeVar("T")
 

@@ -37,7 +37,7 @@ from typing import NamedTuple
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from kvcluster.client.claims import Claim, SharedClaims, State, Turns, choose_exiting
-from kvcluster.client.errors import is_endpoint_failure, is_retryable
+from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import (
     DEFAULT_TTL_S,
     Client,
@@ -49,9 +49,23 @@ from kvcluster.client.interface import (
     prefix_end,
 )
 from kvcluster.client.interruption import Block, current_task
-from kvcluster.client.keepalive import KeepAlive, LeaseLost, build_gone_error
+from kvcluster.client.keepalive import KeepAlive, build_gone_error
 from kvcluster.client.leader import confirm_leader
-from kvcluster.errors import CompactedError, KvClusterError, LeaseNotFoundError, PermissionDeniedError, StoppedError
+from kvcluster.client.ownership import (
+    CLEANUP_RETRY_S,
+    CLEANUP_TIMEOUT_S,
+    SHORT_CLEANUP_TIMEOUT_S,
+    OpenLease,
+    find_lease_owner,
+)
+from kvcluster.errors import (
+    CompactedError,
+    KvClusterError,
+    LeaseLost,
+    LeaseNotFoundError,
+    PermissionDeniedError,
+    StoppedError,
+)
 from kvcluster.support.concurrency.lifecycle import finish, wait_until
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.argument_types import checked
@@ -59,16 +73,6 @@ from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
-
-CLEANUP_RETRY_S = 1.0
-"""The backoff after a failure to remove an abandoned key. It is etcd's default election timeout."""
-CLEANUP_TIMEOUT_S = 5.0
-"""How long the end of an `async with` block waits for the store, to delete a key or to revoke a lease.
-
-It outlasts an election, and leaves half of the 10 s that Docker gives a process after SIGTERM.
-"""
-SHORT_CLEANUP_TIMEOUT_S = 1.0
-"""The same, while an earlier cleanup of the session is overdue. So nested blocks do not add up their timeouts."""
 
 
 class SessionExpired(LeaseLost):
@@ -116,6 +120,7 @@ class Session:
     embedded `Server` or cluster stops, the error is raised at once, and is also a StoppedError.
 
     The end of the block raises no other error of the store. It waits for the store for up to 5 s, even if it is cancelled.
+    After that, the client retries the revocation in the background, until the TTL has passed or the client is closed.
 
     Example:
 
@@ -142,6 +147,10 @@ class Session:
         self._ttl_s = ttl_s
         self._owns_lease = not lease
         self._origin: Origin | None = None
+        """Set for the session of `client.lock` or `client.lead`."""
+        self._lease_owner = find_lease_owner(client)
+        self._open_lease: OpenLease | None = None
+        """Set while the block runs, unless the lease was given."""
         self._keep_alive = KeepAlive(client, lease, ttl_s, interrupt=True)
         """It also records the loss of a given lease while the session is not entered."""
         self._turns: dict[bytes, Turns] = {}
@@ -163,6 +172,7 @@ class Session:
     async def __aenter__(self) -> Session:
         if self._is_open:
             raise RuntimeError("this Session is already open; enter it once, and share it between tasks")
+        self._lease_owner.check_open()
         loop = asyncio.get_running_loop()
         if self._owns_lease:
             await confirm_leader(self.client)
@@ -183,9 +193,12 @@ class Session:
             except LeaseNotFoundError:
                 raise build_gone_error(info.id) from None
 
+        self._lease_owner.check_open()  # the new lease has no key yet, so it blocks nobody until it expires
         self.lease = info.id
         self._keep_alive = KeepAlive(self.client, self.lease, info.granted_ttl_s, interrupt=True)
         self._keep_alive._start(renewed_s)
+        if self._owns_lease:
+            self._open_lease = self._lease_owner.add(self._keep_alive, is_lock=self._origin is not None)
         self._is_open = True
         return self
 
@@ -199,47 +212,35 @@ class Session:
         body.close()
         for block in list(self._keep_alive._blocks):
             block.interrupt(LeaseLost(f"lease {self.lease:x} is no longer renewed: its session has ended"))
-        ending = self._ending = Tasks(self._on_cleanup_failed).start(self._end_lease(), "end of a session")
+        open_lease, self._open_lease = self._open_lease, None
+        ending = self._ending = Tasks(self._on_cleanup_failed).start(self._end_lease(open_lease), "end of a session")
         await body.end(exc, partial(finish, ending))
 
-    async def _end_lease(self) -> LeaseLost | None:
+    async def _end_lease(self, open_lease: OpenLease | None) -> LeaseLost | None:
         """Revokes the session's own lease. Returns the loss if the store no longer had the lease."""
         timeout_s = self._cleanup_timeout_s
         for turns in self._turns.values():
             if turns.current is not None and turns.current.retry is not None:
                 turns.current.retry.cancel()
-        if self._owns_lease:
-            await self._tasks.stop()  # their keys end with the lease
-        await self._keep_alive._tasks.wait()
 
-        loss = None
-        with suppress(*STORE_ERRORS):  # the lease then expires by itself
-            async with asyncio.timeout(timeout_s):
-                loss = await (self._revoke() if self._owns_lease else self._check_lease())
+        if open_lease is None:
+            await self._keep_alive._tasks.wait()
+            with suppress(*STORE_ERRORS):  # an outage is no evidence of a loss
+                async with asyncio.timeout(timeout_s):
+                    return await self._check_lease()
+            return None
+
+        try:
+            await self._tasks.stop()  # their keys end with the lease
+            await self._keep_alive._tasks.wait()
+            was_gone = await self._lease_owner.revoke(self.client, open_lease, timeout_s)
+        finally:
+            open_lease.ended.set_result(None)
+        loss = self._record_gone() if was_gone else None
         for turns in list(self._turns.values()):
-            if self._owns_lease and turns.current is not None and turns.current.state is not State.WAITING:
+            if turns.current is not None and turns.current.state is not State.WAITING:
                 self._end_claim(turns.current)
         return loss
-
-    async def _revoke(self) -> LeaseLost | None:
-        """Retries while members fail, because the locks would otherwise be held for the rest of the TTL."""
-        may_have_revoked = False
-        while True:
-            is_sent = False
-            try:
-                await confirm_leader(self.client)
-                is_sent = True
-                await self.client.revoke(self.lease)
-                return None
-            except LeaseNotFoundError:
-                return None if may_have_revoked else self._record_gone()
-            except STORE_ERRORS as error:
-                has_no_member = isinstance(error, StoppedError) and not is_sent  # a read would have failed over
-                if has_no_member or not is_endpoint_failure(error):
-                    raise
-                if is_sent and not is_retryable(error, is_read=False):
-                    may_have_revoked = True
-            await unpatched.sleep(CLEANUP_RETRY_S)
 
     async def _check_lease(self) -> LeaseLost | None:
         """Asks the store for the lease, and returns the loss if it is gone."""
@@ -624,7 +625,7 @@ class _Contender:
         try:
             return await self._claim(value, waits, is_block)
         except LeaseLost as loss:
-            if isinstance(loss, SessionExpired | StoppedError):
+            if isinstance(loss, SessionExpired | StoppedError | ClientClosedError):
                 raise
             raise SessionExpired(f"{SessionExpired.message}: {loss}") from loss
 

@@ -575,7 +575,9 @@ class Client(Protocol):
 
     # -- locks and elections ------------------------------------------------------------------------------------------
 
-    def lock(self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Any]:
+    def lock(
+        self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S, timeout_s: float | None = None
+    ) -> AbstractAsyncContextManager[Any]:
         """Holds a distributed lock during an `async with` block. Entering waits until the lock is free.
 
         Each use has a lease of its own, so it excludes other tasks, threads and processes, and `etcdctl lock`. If the lease
@@ -584,31 +586,39 @@ class Client(Protocol):
         Args:
             name: The name of the lock. Any key that begins with the name and a slash counts as a contender.
             ttl_s: The TTL of the lease in seconds. If the holder crashes, the lock is free after at most this time.
+            timeout_s: How many seconds to wait for the lock. It does not limit the block. With 0, the lock is tried once;
+                with None, the wait has no limit.
 
         Returns:
             An async context manager, which gives the `Lock`. Use its `compare_owner` to fence writes.
 
         Raises:
-            LeaseLost: The lease was lost while waiting or inside the block.
+            LeaseLost: The lease was lost or the client was closed, while waiting or inside the block.
             RuntimeError: The task still holds this lock through the same client, and would wait for itself.
-            ValueError: `ttl_s` is not above 0.
+            TimeoutError: `timeout_s` has passed. The contender has left the queue.
+            ValueError: `ttl_s` is not above 0, or `timeout_s` is below 0.
         """
 
-    def lead(self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Any]:
+    def lead(
+        self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S, timeout_s: float | None = None
+    ) -> AbstractAsyncContextManager[Any]:
         """Is the leader of an election during an `async with` block. It works like `lock`, and excludes `etcdctl elect`.
 
         Args:
             name: The name of the election. Any key that begins with the name and a slash counts as a candidate.
             value: The value that observers see while this candidate leads.
             ttl_s: The TTL of the lease in seconds. If the leader crashes, the next one leads after at most this time.
+            timeout_s: How many seconds to wait for the leadership. It does not limit the block. With 0, the leadership is
+                tried once; with None, the wait has no limit.
 
         Returns:
             An async context manager, which gives the `Election`. Use its `compare_leader` to fence writes.
 
         Raises:
-            LeaseLost: The lease was lost while waiting or inside the block.
+            LeaseLost: The lease was lost or the client was closed, while waiting or inside the block.
             RuntimeError: The task still leads through the same client, and would wait for itself.
-            ValueError: `ttl_s` is not above 0.
+            TimeoutError: `timeout_s` has passed. The contender has left the queue.
+            ValueError: `ttl_s` is not above 0, or `timeout_s` is below 0.
         """
 
     # -- the cluster and the connection -------------------------------------------------------------------------------
@@ -620,7 +630,12 @@ class Client(Protocol):
         """Returns all members of the cluster."""
 
     async def close(self) -> None:
-        """Closes all watches and connections."""
+        """Ends the blocks of `lock` and `lead`, and then closes all watches and connections.
+
+        Those blocks are cancelled and raise LeaseLost. `close` waits up to 5 s until they have ended and their locks are free.
+        It never frees a lock whose holder still runs, such as a thread or the caller itself. That lock is logged, and stays
+        held until its TTL has passed.
+        """
 
 
 def prefix_end(prefix: bytes) -> bytes:

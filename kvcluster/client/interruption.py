@@ -2,14 +2,17 @@
 
 As in `asyncio.timeout`, the task is cancelled, and the end of the block turns that cancellation into an error. Any other
 cancellation propagates. If several nested blocks of one task are interrupted, the outermost one raises.
+
+`Task.cancelling()` alone cannot tell whose cancellation has ended a block. Before Python 3.13, a TaskGroup whose child has
+failed leaves that count too high for good. So each of our cancellations also carries a message that marks it as ours.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from weakref import WeakKeyDictionary
 
 from kvcluster.errors import KvClusterError
@@ -17,8 +20,33 @@ from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
-_postponed: WeakKeyDictionary[asyncio.Task[object], list[Block]] = WeakKeyDictionary()
-"""The tasks that are cleaning up after a block, each with the outer blocks that were interrupted meanwhile."""
+CANCEL_AGAIN_S = 5.0
+"""A block that is still open this long after its interruption is cancelled again, because it may have swallowed the first one.
+
+It is the time that a `finally` clause gets. It equals the time for which the end of a block waits for the store.
+"""
+
+
+class _TaskState:
+    """What the blocks of one task share."""
+
+    def __init__(self) -> None:
+        self.own_requests = 0
+        """How many of the requests in `Task.cancelling()` are interruptions."""
+        self.grace_until_s = 0.0
+        """No interruption is repeated before this time of the event loop."""
+        self.postponed: list[Block] | None = None
+        """While the task cleans up after a block: the outer blocks that were interrupted meanwhile."""
+
+
+_states: WeakKeyDictionary[asyncio.Task[object], _TaskState] = WeakKeyDictionary()
+
+
+class _Interruption(str):
+    """The message of one of our cancellations."""
+
+    other_requests: int
+    """How many cancellations others had requested of the task by then."""
 
 
 def current_task() -> asyncio.Task[object]:
@@ -42,15 +70,30 @@ class Block:
 
     def __init__(self, open_blocks: dict[Block, None]) -> None:
         self.task = current_task()
-        self.reason: KvClusterError | None = None
-        self._earlier_cancellations = self.task.cancelling()
-        self._has_cancelled = False
+        self.reason: Exception | None = None
+        self._state = _states.setdefault(self.task, _TaskState())
+        self._own_requests_at_entry = self._state.own_requests
+        self._other_requests_at_entry = self._count_other_requests()
+        self._other_requests_seen = self._other_requests_at_entry
+        self._requests = 0
+        """How often this block has cancelled the task."""
+        self._repetition: asyncio.TimerHandle | None = None
         self._open_blocks = open_blocks
         open_blocks[self] = None
 
-    def interrupt(self, reason: KvClusterError) -> None:
-        """Cancels the block's task, unless the block is closed or was interrupted before."""
-        if self.reason is not None or self not in self._open_blocks:
+    @property
+    def is_open(self) -> bool:
+        """Whether the task still needs the lease."""
+        return self in self._open_blocks
+
+    @property
+    def is_task_cancelled(self) -> bool:
+        """Whether anyone has cancelled the task since it entered the block."""
+        return self.task.cancelling() > self._own_requests_at_entry + self._other_requests_at_entry
+
+    def interrupt(self, reason: Exception) -> None:
+        """Cancels the block's task until the block ends, unless the block is closed or was interrupted before."""
+        if self.reason is not None or not self.is_open:
             return
         self.reason = reason
         if self.task is asyncio.current_task():
@@ -62,8 +105,12 @@ class Block:
     def close(self) -> None:
         """Prevents later interruptions, because the task no longer needs the lease."""
         self._open_blocks.pop(self, None)
+        if self._repetition is not None:
+            self._repetition.cancel()
 
-    async def end(self, error: BaseException | None, clean_up: Callable[[], Awaitable[KvClusterError | None]]) -> None:
+    async def end(
+        self, error: BaseException | None, clean_up: Callable[[], Awaitable[KvClusterError | None]] | None = None
+    ) -> None:
         """Closes the block and cleans up. Returns if the block's own outcome stands.
 
         Args:
@@ -71,23 +118,28 @@ class Block:
             clean_up: Returns the loss of the lease, if it learns of one.
 
         Raises:
-            KvClusterError: The reason of the interruption or the loss. It never replaces another exception of the block.
+            Exception: The reason of the interruption or the loss. It never replaces another exception of the block.
             asyncio.CancelledError: The task was cancelled for another reason during the cleanup.
         """
         self.close()
         is_own_cancellation = False
-        if self._has_cancelled and self.task is current_task():
-            is_only_request = self.task.uncancel() <= self._earlier_cancellations
-            is_own_cancellation = is_only_request and isinstance(error, asyncio.CancelledError)
+        if self._requests and self.task is current_task():
+            is_interruption = isinstance(error, asyncio.CancelledError) and self._is_interruption(error)
+            for _ in range(self._requests):
+                self.task.uncancel()
+            self._state.own_requests -= self._requests
+            is_own_cancellation = is_interruption and self._state.own_requests <= self._own_requests_at_entry
 
         with _postponing_interruptions() as outer_blocks:
             try:
-                loss = await clean_up()
+                loss = None if clean_up is None else await clean_up()
             except asyncio.CancelledError:
                 # Whoever has cancelled the task would discard a bug of the block without a trace.
-                if isinstance(error, Exception) and not isinstance(error, KvClusterError):
+                if isinstance(error, Exception) and not isinstance(error, KvClusterError | TimeoutError):
                     log.warning("a block failed, and its task was cancelled during the cleanup", exc_info=error)
                 raise
+        if self._requests and not is_own_cancellation:
+            self._begin_grace()  # for the `finally` of an outer block, which begins only now
 
         reason = self.reason or loss
         if reason is not None and (error is None or is_own_cancellation):
@@ -96,23 +148,101 @@ class Block:
         if error is None and outer_blocks:
             await unpatched.sleep(0)  # the interruption arrives here, before the outer block does any more work
 
+    def _count_other_requests(self) -> int:
+        return self.task.cancelling() - self._state.own_requests
+
+    def _is_interruption(self, error: asyncio.CancelledError) -> bool:
+        """Returns whether only interruptions have caused `error`, and no cancellation from outside."""
+        messages = _list_cancel_messages(error)
+        interruptions = [message for message in messages if isinstance(message, _Interruption)]
+        other_requests_before = interruptions[-1].other_requests if interruptions else self._other_requests_seen
+        if self._count_other_requests() > other_requests_before:
+            return False
+        if other_requests_before <= self._other_requests_at_entry:
+            return True
+        # The task was cancelled before the interruption. That is over, unless its CancelledError is still on its way out.
+        return len(interruptions) == len(messages)
+
     def _cancel_task(self) -> None:
-        if self not in self._open_blocks:
+        if not self.is_open or self.task.done():
             return
-        if self.task in _postponed:
-            _postponed[self.task].append(self)
-        else:
-            self._has_cancelled = self.task.cancel()
+        if self._state.postponed is not None:
+            self._state.postponed.append(self)
+            return
+        loop = self.task.get_loop()
+        if (other_requests := self._count_other_requests()) != self._other_requests_seen:
+            # That cancellation may not have reached the task yet, and ours would then replace its message.
+            self._other_requests_seen = other_requests
+            loop.call_soon(self._cancel_task)
+            return
+
+        message = _Interruption(self.reason)
+        message.other_requests = other_requests
+        self.task.cancel(message)
+        self._requests += 1
+        self._state.own_requests += 1
+        self._begin_grace()
+        self._schedule_repetition()
+
+    def _begin_grace(self) -> None:
+        self._state.grace_until_s = self.task.get_loop().time() + CANCEL_AGAIN_S
+
+    def _schedule_repetition(self) -> None:
+        due_s = self._state.grace_until_s
+
+        def repeat() -> None:
+            if self._state.grace_until_s > due_s:  # another block of the task was interrupted meanwhile
+                self._schedule_repetition()
+            else:
+                self._cancel_task()
+
+        self._repetition = self.task.get_loop().call_at(due_s, repeat)
+
+
+def _list_cancel_messages(error: BaseException | None) -> list[object]:
+    """Returns the message of each cancellation that is still propagating when `error` is raised, the newest first."""
+    messages = []
+    seen: set[int] = set()  # users' code can build a cycle of contexts
+    is_converted = False
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        if isinstance(error, asyncio.CancelledError) and not is_converted:
+            messages.append(error.args[0] if error.args else None)
+        # `asyncio.timeout` and TaskGroup raise these in the place of their own cancellation.
+        is_converted = isinstance(error, TimeoutError | BaseExceptionGroup)
+        error = error.__context__
+    return messages
 
 
 @contextmanager
 def _postponing_interruptions() -> Iterator[list[Block]]:
     """Keeps interruptions from the current task, where they would replace an exception that is on its way out."""
     task = current_task()
-    blocks = _postponed[task] = []
+    state = _states.setdefault(task, _TaskState())
+    blocks: list[Block] = []
+    state.postponed = blocks
     try:
         yield blocks
     finally:
-        del _postponed[task]
+        state.postponed = None
         for block in blocks:
             task.get_loop().call_soon(block._cancel_task)
+
+
+@asynccontextmanager
+async def time_limit(timeout_s: float | None, message: str) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, but its TimeoutError has a message, and it also works after a TaskGroup has failed in the task."""
+    if timeout_s is None:
+        yield
+        return
+    block = Block({})
+    timer = asyncio.get_running_loop().call_later(timeout_s, block.interrupt, TimeoutError(message))
+    try:
+        yield
+    except BaseException as error:
+        await block.end(error)
+        raise
+    else:
+        await block.end(None)
+    finally:
+        timer.cancel()

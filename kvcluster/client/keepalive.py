@@ -29,21 +29,23 @@ from typing import Protocol, runtime_checkable
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Client, LeaseInfo
 from kvcluster.client.interruption import Block
-from kvcluster.errors import KvClusterError, LeaseNotFoundError, StoppedError
+from kvcluster.errors import LeaseLost, LeaseNotFoundError, StoppedError
 from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS
 
 
-class LeaseLost(KvClusterError):
-    """The lease expired or was revoked, or no renewal succeeded for a whole TTL. The message says which.
-
-    If the cause is the stop of an embedded `Server` or cluster, the error is also a StoppedError.
-    """
-
-
 class _LeaseLostAtStop(LeaseLost, StoppedError):
     """The client's own server has stopped, so the lease cannot be renewed any more."""
+
+
+class _LeaseLostAtClose(LeaseLost, ClientClosedError):
+    """The client was closed, so the lease cannot be renewed any more."""
+
+
+def build_closed_error(lease: int) -> LeaseLost:
+    """Returns the error for a lease whose client was closed."""
+    return _LeaseLostAtClose(f"lease {lease:x} cannot be kept alive: {ClientClosedError.message}")
 
 
 def build_gone_error(lease: int) -> LeaseLost:
@@ -157,9 +159,14 @@ class KeepAlive:
         self._tasks.cancel()
         self._has_ended.set()
 
+    @property
+    def _expiry_s(self) -> float:
+        """The time of the event loop from which the lease may have expired."""
+        return self._renewed_s + self._ttl_s
+
     def _is_overdue(self) -> bool:
         loop = self._loop  # the thread of a blocking client's caller reads it too
-        return loop is not None and loop.time() >= self._renewed_s + self._ttl_s
+        return loop is not None and loop.time() >= self._expiry_s
 
     def _check_ttl(self) -> None:
         """Notices a TTL that has passed while the event loop was blocked, so that `_run` has had no turn."""
@@ -184,7 +191,7 @@ class KeepAlive:
         while True:
             interval_s = self._ttl_s / 10 if self._failure else self._ttl_s / 3
             due_s = started_s + interval_s
-            expiry_s = self._renewed_s + self._ttl_s
+            expiry_s = self._expiry_s
             self._has_result.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(min(due_s, expiry_s)):
@@ -198,8 +205,8 @@ class KeepAlive:
                 info = await self._client.keep_alive_once(self.id)
         except LeaseNotFoundError:
             self._set_lost(build_gone_error(self.id))
-        except ClientClosedError as cause:
-            self._set_lost(LeaseLost(f"lease {self.id:x} cannot be kept alive: {cause}"))
+        except ClientClosedError:
+            self._set_lost(build_closed_error(self.id))
         except STORE_ERRORS as cause:
             if started_s >= self._renewed_s:
                 self._failure = str(cause) or "no response"
@@ -222,6 +229,10 @@ class KeepAlive:
 
     def _set_lost(self, reason: LeaseLost) -> None:
         self._tasks.cancel()
+        self._announce_loss(reason)
+
+    def _announce_loss(self, reason: LeaseLost) -> None:
+        """Interrupts all that depends on the lease. It does not stop the renewals."""
         if self._loss is not None:
             return
         self._loss = reason

@@ -15,7 +15,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any, Unpack, cast
 
 from kvcluster.client.concurrency import Election, Lock, Origin
-from kvcluster.client.holding import hold_leadership, hold_lock
+from kvcluster.client.holding import Holding
 from kvcluster.client.interface import (
     DEFAULT_TTL_S,
     Client,
@@ -44,6 +44,7 @@ from kvcluster.client.interface import (
 )
 from kvcluster.client.keepalive import wait_stopped
 from kvcluster.client.opening import opening
+from kvcluster.client.ownership import find_lease_owner
 from kvcluster.errors import EmptyKeyError
 from kvcluster.support.configuration.argument_types import checked
 
@@ -65,6 +66,7 @@ class Namespaced:
         if not prefix:
             raise ValueError("a namespace needs a non-empty prefix")
         self._client = client
+        self._lease_owner = find_lease_owner(client)
         self._prefix = prefix
 
     # ---- keys ----
@@ -219,14 +221,18 @@ class Namespaced:
         return info._replace(keys=own)
 
     @checked
-    def lock(self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Lock]:
+    def lock(
+        self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S, timeout_s: float | None = None
+    ) -> AbstractAsyncContextManager[Lock]:
         """Holds a lock of the namespace during an `async with` block, like `Client.lock`."""
-        return hold_lock(cast(Client, self), self._find_origin(), name, ttl_s)
+        return Holding(cast(Client, self), self._find_origin(), Lock, name, ttl_s=ttl_s, timeout_s=timeout_s)
 
     @checked
-    def lead(self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[Election]:
+    def lead(
+        self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S, timeout_s: float | None = None
+    ) -> AbstractAsyncContextManager[Election]:
         """Is the leader of an election of the namespace during an `async with` block, like `Client.lead`."""
-        return hold_leadership(cast(Client, self), self._find_origin(), name, value, ttl_s)
+        return Holding(cast(Client, self), self._find_origin(), Election, name, value, ttl_s=ttl_s, timeout_s=timeout_s)
 
     async def wait_stopped(self) -> None:
         """Waits like `EmbeddedClient.wait_stopped`. With a remote client it never returns."""

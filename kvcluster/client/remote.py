@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
+from functools import partial
 
 from kvcluster import pb
 from kvcluster.client.calls import UnaryCalls
@@ -26,11 +27,12 @@ from kvcluster.client.endpoints import TlsConfig
 from kvcluster.client.errors import TOKEN_ERRORS
 from kvcluster.client.interface import Watcher, resolve_range
 from kvcluster.client.leader import needs_leader
+from kvcluster.client.login import Login
 from kvcluster.client.opening import opening
 from kvcluster.client.pool import ChannelPool, build_pool
 from kvcluster.client.retry import call_hedged, call_with_retry
 from kvcluster.client.watch import WatchSession
-from kvcluster.errors import AuthNotEnabledError, ConnectionLostError
+from kvcluster.errors import ConnectionLostError
 from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.configuration.argument_types import checked
 
@@ -42,6 +44,12 @@ _KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 DEFAULT_TIMEOUT_S = 7.0
 """The timeout of one call, including retries. It equals etcd's request timeout: 5 s + 2 election timeouts."""
+MAX_TOKEN_RETRIES = 3
+"""How often a call is retried with a newer token. After that, it raises the server's error.
+
+One retry is not enough: the token that another call has fetched may be invalid again, for example after a second change
+of a role.
+"""
 
 
 @opening
@@ -83,8 +91,8 @@ async def connect(
     client = RemoteClient(pool, timeout_s=timeout_s, user=user, password=password)
     try:
         await client._find_channel()
-        if user:
-            await client._log_in()
+        if client._login is not None:
+            await client._login.renew(client._login.count)
     except BaseException:
         await client.close()
         raise
@@ -105,12 +113,12 @@ class RemoteClient(UnaryCalls):
     def __init__(
         self, pool: ChannelPool, *, timeout_s: float = DEFAULT_TIMEOUT_S, user: str = "", password: str = ""
     ) -> None:
-        self._user = user
-        self._password = password
+        super().__init__()
+        self._login = Login(partial(self.authenticate, user, password), pool.metadata) if user else None
         self._pool = pool
         self.timeout_s = timeout_s
         """The timeout of each call, in seconds."""
-        self._watches = WatchSession(pool, self._log_in if user else None)
+        self._watches = WatchSession(pool, self._login)
 
     async def __aenter__(self) -> RemoteClient:
         return self
@@ -119,20 +127,32 @@ class RemoteClient(UnaryCalls):
         await self.close()
 
     async def close(self) -> None:
-        """Closes all watches and connections; calls in flight fail. Idempotent. A cancellation does not stop it."""
-        await finish(self._close())
+        """Ends the blocks of `lock` and `lead` as `Client.close` describes, and then closes all watches and connections.
+
+        Calls in flight fail. It is idempotent, and a cancellation does not stop it.
+        """
+        try:
+            await self._lease_owner.close()
+        finally:
+            await finish(self._close())
 
     async def _close(self) -> None:
         await self._watches.close()
         await self._pool.close()
+        if self._login is not None:
+            await self._login.close()
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
-        try:
-            return await self._attempt(path, payload, is_read)
-        except TOKEN_ERRORS:
-            if not self._user or path == _AUTHENTICATE:
-                raise
-        await self._log_in()
+        if self._login is not None and path != _AUTHENTICATE:
+            is_token_fresh = False
+            for _ in range(MAX_TOKEN_RETRIES):
+                logins = self._login.count
+                try:
+                    return await self._attempt(path, payload, is_read)
+                except TOKEN_ERRORS:
+                    if is_token_fresh and not self._login.has_newer_token(logins):
+                        raise  # another login would not help
+                is_token_fresh = await self._login.renew(logins)
         return await self._attempt(path, payload, is_read)
 
     async def _attempt(self, path: str, payload: bytes, is_read: bool) -> bytes:
@@ -161,14 +181,6 @@ class RemoteClient(UnaryCalls):
             if is_down and (timeout := self._pool.find_timeout()) is not None:
                 raise timeout from timeout.__cause__
             raise
-
-    async def _log_in(self) -> None:
-        """Fetches a new auth token, unless authentication is disabled."""
-        self._pool.metadata.pop("token", None)
-        try:
-            self._pool.metadata["token"] = await self.authenticate(self._user, self._password)
-        except AuthNotEnabledError:
-            pass
 
     async def snapshot(self) -> AsyncIterator[bytes]:
         """Streams a snapshot of the store, as a file for `snapshot restore`. Raises EtcdError, ConnectionLostError."""

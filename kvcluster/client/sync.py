@@ -146,7 +146,11 @@ class SyncClient:
         self.close()
 
     def close(self) -> None:
-        """Closes all watches and connections. Idempotent."""
+        """Closes all watches and connections. Idempotent.
+
+        A thread that waits for a lock leaves the queue. A thread that is inside its block cannot be interrupted, so its lock
+        stays held until the TTL has passed.
+        """
         self._thread.stop(self._inner.close)
 
     @checked
@@ -177,7 +181,9 @@ class SyncClient:
         return SyncWatcher(self._thread, self._thread.run(self._inner.watch, key, range_end, prefix=prefix, **options))
 
     @checked
-    def lock(self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractContextManager[SyncLock]:
+    def lock(
+        self, name: bytes, *, ttl_s: int = DEFAULT_TTL_S, timeout_s: float | None = None
+    ) -> AbstractContextManager[SyncLock]:
         """Holds a distributed lock during a `with` block, like `Client.lock`. The lease is renewed in the background.
 
         A thread cannot be interrupted. So long work checks `is_lost`, and the end of the block raises LeaseLost.
@@ -185,30 +191,37 @@ class SyncClient:
         Args:
             name: The name of the lock. Any key that begins with the name and a slash counts as a contender.
             ttl_s: The TTL of the lease in seconds. If the holder crashes, the lock is free after at most this time.
+            timeout_s: How many seconds to wait for the lock. It does not limit the block. With 0, the lock is tried once;
+                with None, the wait has no limit.
 
         Returns:
             A context manager, which gives a `SyncLock`.
 
         Raises:
-            LeaseLost: The lease was lost while waiting or inside the block.
+            LeaseLost: The lease was lost or the client was closed, while waiting or inside the block.
             RuntimeError: The thread still holds this lock through the same client, and would wait for itself.
-            ValueError: `ttl_s` is not above 0.
+            TimeoutError: `timeout_s` has passed. The contender has left the queue.
+            ValueError: `ttl_s` is not above 0, or `timeout_s` is below 0.
         """
-        return SyncHolding(self._thread, self._inner.lock(name, ttl_s=ttl_s), SyncLock)
+        return SyncHolding(self._thread, self._inner.lock(name, ttl_s=ttl_s, timeout_s=timeout_s), SyncLock)
 
     @checked
-    def lead(self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractContextManager[SyncElection]:
+    def lead(
+        self, name: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S, timeout_s: float | None = None
+    ) -> AbstractContextManager[SyncElection]:
         """Is the leader of an election during a `with` block. It works like `lock`, and raises the same errors.
 
         Args:
             name: The name of the election. Any key that begins with the name and a slash counts as a candidate.
             value: The value that observers see while this candidate leads.
             ttl_s: The TTL of the lease in seconds. If the leader crashes, the next one leads after at most this time.
+            timeout_s: How many seconds to wait for the leadership. It does not limit the block. With 0, the leadership is
+                tried once; with None, the wait has no limit.
 
         Returns:
             A context manager, which gives a `SyncElection`.
         """
-        return SyncHolding(self._thread, self._inner.lead(name, value, ttl_s=ttl_s), SyncElection)
+        return SyncHolding(self._thread, self._inner.lead(name, value, ttl_s=ttl_s, timeout_s=timeout_s), SyncElection)
 
     get = blocking(RemoteClient.get)
     range = blocking(RemoteClient.range)

@@ -16,7 +16,7 @@ from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.holding import Holding
 from kvcluster.client.interface import Compare, KeyValue
 from kvcluster.client.interruption import current_task
-from kvcluster.client.keepalive import LeaseLost
+from kvcluster.errors import LeaseLost
 from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.support.configuration.argument_types import checked

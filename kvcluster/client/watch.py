@@ -37,7 +37,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable
 
 from kvcluster import pb
 from kvcluster.client.channel import REQUIRE_LEADER, Channel
@@ -50,6 +49,7 @@ from kvcluster.client.errors import (
     is_endpoint_failure,
 )
 from kvcluster.client.interface import Event, WatchBatch, Watcher
+from kvcluster.client.login import Login
 from kvcluster.client.pool import ChannelPool
 from kvcluster.client.queue import WatchQueue
 from kvcluster.client.retry import Backoff, is_rejected_by_learner
@@ -245,7 +245,7 @@ class _Stream:
                 self._cancel_id(response.watch_id)
         elif response.canceled:
             error = error_from_cancel_reason(response.cancel_reason, response.compact_revision)
-            if isinstance(error, TOKEN_ERRORS) and self._session.log_in is not None:
+            if isinstance(error, TOKEN_ERRORS) and self._session.login is not None:
                 self.close()
                 self.on_end(error)
             else:
@@ -298,9 +298,9 @@ def _is_resumable(error: Exception | None) -> bool:
 class WatchSession:
     """All watches of one client. While there are any, a task keeps a stream open for them."""
 
-    def __init__(self, pool: ChannelPool, log_in: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Creates a session. For a client with a password, `log_in` fetches a new token for the pool."""
-        self.log_in = log_in
+    def __init__(self, pool: ChannelPool, login: Login | None = None) -> None:
+        """Creates a session. A client with a password passes its `login`, which renews the pool's token."""
+        self.login = login
         self._pool = pool
         self._watchers: dict[RemoteWatcher, None] = {}
         self._stream: _Stream | None = None
@@ -377,12 +377,15 @@ class WatchSession:
     async def _run(self) -> None:
         """Opens a stream, and reopens it after a failure, as long as there are watchers."""
         error: Exception | None = None
+        logins = 0  # when the last stream was opened, which keeps the token of that moment
         while self._watchers:
             channel: Channel | None = None
             try:
-                if self.log_in is not None and isinstance(error, TOKEN_ERRORS):
-                    await self.log_in()
+                if self.login is not None and isinstance(error, TOKEN_ERRORS):
+                    await self.login.renew(logins)
                 channel = await self._pool.acquire()
+                if self.login is not None:
+                    logins = self.login.count
                 error = await self._serve(_Stream(self, channel, self._choose_create_timeout_s()))
             except STORE_ERRORS as cause:
                 error = cause
@@ -401,7 +404,7 @@ class WatchSession:
         if self._streams:  # an overdue stream may still serve the watches
             return True
         if isinstance(error, TOKEN_ERRORS):
-            return self.log_in is not None
+            return self.login is not None
         return _is_resumable(error) or is_rejected_by_learner(error, self._pool)
 
     def _choose_create_timeout_s(self) -> float | None:

@@ -21,7 +21,8 @@ from functools import partial
 from typing import TypeVar
 
 from kvcluster.client import RemoteClient, connect
-from kvcluster.client.keepalive import LeaseLost, keep_alive
+from kvcluster.client.keepalive import keep_alive
+from kvcluster.errors import LeaseLost
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 from tests.connections.etcdctl import Etcdctl
 from tests.connections.members import CALL_ERRORS, Member, retry

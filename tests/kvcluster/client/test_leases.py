@@ -9,7 +9,8 @@ import pytest
 from kvcluster import errors
 from kvcluster.client import Client
 from kvcluster.client.interface import LeaseInfo
-from kvcluster.client.keepalive import LeaseLost, keep_alive
+from kvcluster.client.keepalive import keep_alive
+from kvcluster.errors import LeaseLost
 
 from .conftest import Key
 

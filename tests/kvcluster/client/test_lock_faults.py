@@ -30,8 +30,7 @@ from kvcluster.client.concurrency import (
     Session,
     _fence_keys,
 )
-from kvcluster.client.keepalive import LeaseLost
-from kvcluster.errors import CompactedError
+from kvcluster.errors import CompactedError, LeaseLost
 from kvcluster.support.concurrency.failed_checks import TaskFailedError
 from tests.helpers.repetitions import divide_seeds
 from tests.kvcluster.failover.virtual import in_virtual_time

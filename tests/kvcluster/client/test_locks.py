@@ -661,7 +661,7 @@ async def test_a_revocation_without_an_effect_is_retried_only_if_a_member_failed
                 client.revoke = mock.AsyncMock(wraps=store.revoke, side_effect=[error, mock.DEFAULT])
             else:
                 confirm_leader = mock.AsyncMock(side_effect=[error, None])
-                monkeypatch.setattr("kvcluster.client.concurrency.confirm_leader", confirm_leader)
+                monkeypatch.setattr("kvcluster.client.ownership.confirm_leader", confirm_leader)
 
 
 # ---- cancellation ----

@@ -17,10 +17,11 @@ from kvcluster import errors, pb
 from kvcluster.client import parse_endpoints
 from kvcluster.client.endpoints import Endpoint
 from kvcluster.client.interface import LeaseInfo
-from kvcluster.client.keepalive import LeaseLost, keep_alive
+from kvcluster.client.keepalive import keep_alive
 from kvcluster.client.leader import PROBE_KEY
 from kvcluster.client.pool import ChannelPool
 from kvcluster.client.remote import RemoteClient
+from kvcluster.errors import LeaseLost
 from tests.kvcluster.failover.virtual import in_virtual_time
 
 TIMEOUT_S = 0.3

@@ -1,0 +1,252 @@
+"""A client owns the leases of its sessions, from the grant until the store has confirmed the revocation.
+
+    OPEN ──the block ends──▶ REVOKING ──the store confirms──▶ gone
+      │                         │ the TTL passes, the store rejects the request, or the client is closed
+      │                         ▼
+      └──the client is closed while the holder still runs──▶ left behind: it is logged, and expires by itself
+
+Only the end of a block starts a revocation. `close` merely interrupts blocks and waits for them, so it cannot free a lock
+whose holder still runs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from contextvars import ContextVar
+
+from kvcluster.client.errors import ClientClosedError, is_endpoint_failure, is_retryable
+from kvcluster.client.interface import Client
+from kvcluster.client.interruption import current_task
+from kvcluster.client.keepalive import KeepAlive, build_closed_error, wait_stopped
+from kvcluster.client.leader import confirm_leader
+from kvcluster.errors import LeaseNotFoundError, StoppedError
+from kvcluster.support.concurrency.lifecycle import finish, wait_until
+from kvcluster.support.concurrency.tasks import Nursery, Tasks, cancel_tasks
+from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.timing import unpatched
+
+log = logging.getLogger(__name__)
+
+CLEANUP_RETRY_S = 1.0
+"""The backoff after a failure to remove an abandoned key or lease. It is etcd's default election timeout."""
+CLEANUP_TIMEOUT_S = 5.0
+"""How long the end of an `async with` block waits for the store, to delete a key or to revoke a lease. So does `close`.
+
+It outlasts an election, and leaves half of the 10 s that Docker gives a process after SIGTERM.
+"""
+SHORT_CLEANUP_TIMEOUT_S = 1.0
+"""The same, while an earlier cleanup is overdue. So nested blocks and `close` do not add up their timeouts."""
+REVOKE_AGAIN_S = 2.0
+"""After this time without a response, a revocation is sent again. It is the longest election with etcd's defaults.
+
+A follower that has forwarded the request to a dead leader would report that only after 7 s.
+"""
+
+_enclosing_leases: ContextVar[tuple[OpenLease, ...]] = ContextVar("kvcluster_enclosing_leases", default=())
+"""The blocks that the current task has entered, or inside which it was created. Some of them may have ended since."""
+
+
+class OpenLease:
+    """The lease of a session whose block has not ended.
+
+    Attributes:
+        keep_alive: Renews the lease, and knows the block.
+        is_lock: Whether the block is one of `lock` or `lead`. Its task is then the only holder, so `close` may interrupt it.
+        ended: Done once the block has ended and has stopped waiting for its revocation.
+    """
+
+    def __init__(self, keep_alive: KeepAlive, *, is_lock: bool) -> None:
+        assert keep_alive._body is not None
+        self.keep_alive = keep_alive
+        self.is_lock = is_lock
+        self.block = keep_alive._body
+        self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def will_end(self) -> bool:
+        """Returns whether it is worth waiting for the end of the block, after `close` has interrupted the locks."""
+        if not self.block.is_open:
+            return True
+        # The task that has entered the block of a thread, or of an async fixture, has ended. Nothing interrupts such a holder.
+        if self.block.task.done() or self.block.task is current_task():
+            return False
+        return self.is_lock or self.block.is_task_cancelled
+
+
+class LeaseOwner:
+    """The leases of the sessions of one client, and the tasks that revoke them."""
+
+    def __init__(self) -> None:
+        self._open: dict[OpenLease, None] = {}
+        self._revocations = Tasks(
+            on_failure=lambda error: None
+        )  # the end of the block raises it, if it is still waiting
+        self._is_closing = False
+        self._is_closed = False
+
+    def check_open(self) -> None:
+        """Raises ClientClosedError once `close` has begun, so that no new block can outlast it."""
+        if self._is_closing:
+            raise ClientClosedError
+
+    def add(self, keep_alive: KeepAlive, *, is_lock: bool) -> OpenLease:
+        """Takes over a lease whose block the calling task has just entered."""
+        lease = OpenLease(keep_alive, is_lock=is_lock)
+        self._open[lease] = None
+        lease.ended.add_done_callback(lambda _: self._open.pop(lease, None))
+        still_open = [outer for outer in _enclosing_leases.get() if outer.block.is_open]
+        _enclosing_leases.set((*still_open, lease))
+        return lease
+
+    async def revoke(self, client: Client, lease: OpenLease, timeout_s: float) -> bool:
+        """Revokes a lease whose block has ended. After `timeout_s`, the revocation continues in the background.
+
+        Returns:
+            Whether the store has said that the lease was already gone when the block ended.
+        """
+        if self._is_closed:  # `close` has logged the lease
+            return False
+        revocation = self._revocations.start(_Revocation(client, lease.keep_alive).run(), "revocation of a lease")
+        await asyncio.wait([revocation], timeout=timeout_s)
+        return revocation.done() and not revocation.cancelled() and revocation.result()
+
+    async def close(self) -> None:
+        """Interrupts the blocks of locks, and waits for their revocations. A cancellation is raised only afterward."""
+        self._is_closing = True
+        loop = asyncio.get_running_loop()
+        # A client may be closed after its own event loop has ended. Nothing in that loop can be awaited.
+        leases = [lease for lease in self._open if lease.ended.get_loop() is loop]
+        awaited = [lease for lease in leases if lease.will_end()]
+        deadline_s = loop.time() + (CLEANUP_TIMEOUT_S if awaited else SHORT_CLEANUP_TIMEOUT_S)
+
+        # The leases are still renewed, because their holders run until their `finally` clauses have ended.
+        for lease in awaited:
+            if lease.is_lock and lease.block.is_open:
+                lease.keep_alive._announce_loss(build_closed_error(lease.keep_alive.id))
+
+        try:
+            await _wait_ended(awaited, deadline_s)
+        except asyncio.CancelledError:
+            # The caller may be a task that one of the blocks awaits, as in `asyncio.wait_for(client.close(), 10)`.
+            # Such a block has passed its interruption on to the caller, and cannot end before the caller does.
+            enclosing = _enclosing_leases.get()
+            awaited = [lease for lease in awaited if not (lease in enclosing and lease.block.is_open)]
+            raise
+        finally:
+            if self._open or self._revocations:
+                await finish(self._finish_closing(awaited, deadline_s))
+
+    async def _finish_closing(self, awaited: list[OpenLease], deadline_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        await _wait_ended(awaited, deadline_s)
+        for revocation in self._list_revocations(loop):
+            await wait_until(revocation, deadline_s)
+        self._is_closed = True
+
+        for lease in [lease for lease in self._open if lease.ended.get_loop() is loop]:
+            del self._open[lease]
+            if lease.block.is_open:
+                _log_left_behind(lease.keep_alive, "the client was closed while its holder was still running")
+                if lease.is_lock:
+                    lease.keep_alive._set_lost(build_closed_error(lease.keep_alive.id))
+        await cancel_tasks(self._list_revocations(loop))
+
+    def _list_revocations(self, loop: asyncio.AbstractEventLoop) -> list[asyncio.Task[bool]]:
+        return [revocation for revocation in self._revocations if revocation.get_loop() is loop]
+
+
+def find_lease_owner(client: object) -> LeaseOwner:
+    """Returns the owner of a client's leases.
+
+    A user's own implementation of `Client` has none. Its revocations still end with the TTL or with its first ClientClosedError.
+    """
+    owner = getattr(client, "_lease_owner", None)
+    return owner if isinstance(owner, LeaseOwner) else LeaseOwner()
+
+
+async def _wait_ended(leases: list[OpenLease], deadline_s: float) -> None:
+    if leases:
+        timeout_s = deadline_s - asyncio.get_running_loop().time()
+        await asyncio.wait([lease.ended for lease in leases], timeout=timeout_s)
+
+
+def _log_left_behind(keep_alive: KeepAlive, reason: str) -> None:
+    log.warning(
+        "lease %x was not revoked, so its locks may stay held until its TTL of %g s has passed: %s",
+        keep_alive.id,
+        keep_alive._ttl_s,
+        reason,
+    )
+
+
+class _Revocation:
+    """Revokes one lease, and retries while members fail. A retry is harmless, because the ID of a lease is not used again.
+
+    An attempt without a response stays in flight beside the next one, because the store may only be slow.
+    """
+
+    def __init__(self, client: Client, keep_alive: KeepAlive) -> None:
+        self._client = client
+        self._keep_alive = keep_alive
+        self._outcome: asyncio.Future[bool | Exception] = asyncio.get_running_loop().create_future()
+        self._last_failure = "no response"
+        self._possible_effects = 0
+        """How many of the requests that were sent may have revoked the lease."""
+
+    async def run(self) -> bool:
+        """Returns whether the lease was gone before this revocation. Logs a lease that it cannot revoke."""
+        timeout_s = max(self._keep_alive._ttl_s, CLEANUP_TIMEOUT_S)
+        try:
+            async with Nursery() as nursery:
+                nursery.start(self._send_attempts(nursery), "attempts to revoke a lease", is_daemon=True)
+                nursery.start(self._end_at_stop(), "server of a lease", is_daemon=True)
+                await asyncio.wait([self._outcome], timeout=timeout_s)
+        except asyncio.CancelledError:
+            _log_left_behind(self._keep_alive, f"the client was closed first ({self._last_failure})")
+            raise
+
+        if not self._outcome.done():
+            _log_left_behind(self._keep_alive, f"the store was unavailable for {timeout_s:g} s ({self._last_failure})")
+            return False
+        outcome = self._outcome.result()
+        if isinstance(outcome, Exception):
+            _log_left_behind(self._keep_alive, str(outcome))
+            return False
+        return outcome
+
+    async def _send_attempts(self, nursery: Nursery) -> None:
+        while not self._outcome.done():
+            attempt = nursery.start(self._attempt(), "attempt to revoke a lease", is_daemon=True)
+            await asyncio.wait([attempt], timeout=REVOKE_AGAIN_S)
+            if attempt.done():
+                await unpatched.sleep(CLEANUP_RETRY_S)
+
+    async def _attempt(self) -> None:
+        is_sent = False
+        try:
+            await confirm_leader(self._client)
+            is_sent = True
+            self._possible_effects += 1
+            await self._client.revoke(self._keep_alive.id)
+        except LeaseNotFoundError:
+            # Another attempt may have revoked the lease, or it may have expired since the end of the block.
+            may_have_expired = asyncio.get_running_loop().time() >= self._keep_alive._expiry_s
+            self._end(self._possible_effects == 1 and not may_have_expired)
+        except STORE_ERRORS as error:
+            has_no_member = isinstance(error, StoppedError) and not is_sent  # a read would have failed over
+            if has_no_member or not is_endpoint_failure(error):
+                self._end(error)
+            if is_sent and is_retryable(error, is_read=False):
+                self._possible_effects -= 1
+            self._last_failure = str(error) or "no response"
+        else:
+            self._end(False)
+
+    async def _end_at_stop(self) -> None:
+        await wait_stopped(self._client)
+        self._end(StoppedError())
+
+    def _end(self, outcome: bool | Exception) -> None:
+        with suppress(asyncio.InvalidStateError):  # the first outcome counts
+            self._outcome.set_result(outcome)

@@ -26,6 +26,7 @@ from apiserver.server import ApiServer
 from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.tls import ApiServerTls
 from apiserver.server.auth import ADMIN_USER, User
+from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.security.pki import (
     KeyPair,
     PkiError,
@@ -303,7 +304,13 @@ async def test_tokens_can_be_verified_with_the_published_keys(secure, bot):
     assert configuration["jwks_uri"] == f"{secure.url}/openid/v1/jwks"
     _, keys = await call(secure, ADMIN_USER, "GET", "/openid/v1/jwks")
     [key] = jwt.PyJWKSet.from_dict(keys).keys
-    claims = jwt.decode(token, key.key, [key.algorithm_name], audience="vault", issuer=configuration["issuer"])
+    claims = jwt.decode(
+        token,
+        bind_key(key.key, key.algorithm_name),
+        [key.algorithm_name],
+        audience="vault",
+        issuer=configuration["issuer"],
+    )
     assert claims["kubernetes.io"]["serviceaccount"]["name"] == "bot"
 
 
@@ -376,7 +383,9 @@ def test_contradictory_settings_are_rejected(config):
 async def test_without_authentication_service_account_tokens_are_still_checked(start):
     server = await start(AccessConfig())
     assert (await whoami(server, token="anything"))[1]["username"] == "system:unsecured"
-    forged = jwt.encode({"iss": "https://kubernetes.default.svc", "sub": "x"}, "k" * 32, algorithm="HS256")
+    forged = jwt.encode(
+        {"iss": "https://kubernetes.default.svc", "sub": "x"}, bind_key(b"k" * 32, "HS256"), algorithm="HS256"
+    )
     assert (await whoami(server, token=forged))[0] == 401
     empty = base64.urlsafe_b64encode(b"{}").decode()
     assert (await whoami(server, token=f"{empty}.{empty}.x"))[0] == 201, "a token of another issuer was rejected"

@@ -303,6 +303,13 @@ def test_the_fixtures_come_with_the_package(kube, etcd):
     assert etcd.get("greeting") == "hello"
 
 
+def test_a_suite_passes_when_warnings_are_errors(directory: Path):
+    shutil.copy(ROOT / "tools/dist_warnings.py", directory / "test_warnings.py")
+    # Through the environment, the setting also applies while pytest loads its plugins, which import kvcluster.
+    printed = run(directory, "PYTHONWARNINGS=error pytest -W error")
+    assert " passed" in printed and "skipped" not in printed
+
+
 # ---- the first steps of the tutorials, as their pages have them ----
 
 

@@ -65,12 +65,17 @@ class Run(Protocol):
     @property
     def interrupted(self) -> str | None: ...
     @property
+    def durability_gap(self) -> str: ...
+    @property
     def has_lost_worker(self) -> bool: ...
 
 
 def find_claims(run: Run) -> list[Claim]:
     """Returns the claims of a run: that it completes, and for a watch test, that its events and its lists are right."""
-    claims = [_claim_completion(run)]
+    completion = _claim_completion(run)
+    if run.durability_gap:  # an operation whose write was lost has not completed
+        completion = completion.with_doubt(run.durability_gap)
+    claims = [completion]
     watch = run.watch or WatchResult()
     if run.plan.workload not in WATCH_WORKLOADS and not watch.violations:
         return claims

@@ -26,7 +26,7 @@ async def observe_member(
         first: A connection to take over. Without one, the member is observed from when it first serves a read.
         on_failed: Called after each report.
     """
-    channel = first or await connect_when_serving(context, endpoint, tls_context)
+    channel = first or await connect_when_serving(context, endpoint, tls_context, reads_back=False)
     while True:
         with contextlib.closing(channel):
             reason = await _wait_until_lost(channel)

@@ -65,6 +65,7 @@ class Result(Record):
         notes: Sentences that every report prints.
         stated_doubts: Doubts that a workload has found itself. `doubts` includes them.
         stated_claims: Claims that do not follow from the other fields, such as those of `--fail-if`. `claims` includes them.
+        durability_gap: Why it is not known whether the acknowledged writes survived a reconnection, or "".
         has_lost_worker: Whether a worker of the load tester has died. That says nothing about the server.
         interrupted: Why the run stopped early, or None. The other fields contain what was measured until then.
         histogram: The latencies as a DDSketch in protobuf, compressed with zlib, in base64.
@@ -97,6 +98,7 @@ class Result(Record):
     notes: list[str] = field(default_factory=list)
     stated_doubts: list[str] = field(default_factory=list)
     stated_claims: list[Claim] = field(default_factory=list)
+    durability_gap: str = ""
     has_lost_worker: bool = False
     interrupted: str | None = None
     histogram: str = ""
@@ -195,6 +197,7 @@ class WorkerResult:
     waited_share: float = 0.0
     longest_delay_s: float = 0.0
     interrupted: str | None = None
+    durability_gap: str = ""
     moves: Sequence[Move] = ()
     extra: Any = None
     cpu_quotas: Sequence[CpuQuota] = ()
@@ -220,9 +223,11 @@ def build_result(
     recordings = [worker.recording for worker in workers]
     merged = merge(recordings)
     error_messages: Counter[str] = Counter()
+    durability_gap = ""
     for worker in workers:
         error_messages.update(worker.recording.error_messages)
         interrupted = interrupted or worker.interrupted
+        durability_gap = durability_gap or worker.durability_gap
 
     # The operations of a watch test are its deliveries, and it lasts from its first write to its last delivery.
     operations = merged.operations
@@ -268,6 +273,7 @@ def build_result(
         incidents=incidents,
         notes=_describe_incidents(incidents, watch),
         interrupted=interrupted,
+        durability_gap=durability_gap,
         has_lost_worker=has_lost_worker,
         histogram=merge_histograms(recordings).encode(),
         started_at=started_at,

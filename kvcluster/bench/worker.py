@@ -160,6 +160,7 @@ async def _measure(
         begun_s=meter.begun_s,
         finished_s=finished_s,
         interrupted=context.interrupted,
+        durability_gap=context.durability.gap,
         moves=context.moves,
         extra=extra,
         cpu_quotas=cpu_quotas,

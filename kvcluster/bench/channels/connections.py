@@ -22,6 +22,7 @@ from kvcluster.support.encoding.varints import read_varint
 from kvcluster.support.security.tls import build_grpc_client_context
 from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, Pipeline, WireLimits
 
+PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"
 STATUS = "/etcdserverpb.Maintenance/Status"
 CONNECT_TIMEOUT_S = 5.0

@@ -1,6 +1,7 @@
 """Opens connections during a run. Each is used only after a read, which also checks the acknowledged writes (durability.py).
 
 A read shows that there is a leader. A follower would forward writes to a dead one, and fail them only after 7 s.
+The read also shows that the member is no learner, which would reject all requests except serializable reads.
 """
 
 from __future__ import annotations
@@ -14,21 +15,19 @@ from typing import Protocol
 
 from kvcluster import pb
 from kvcluster.bench.channels.connections import (
-    RANGE,
     BenchChannel,
     LoadError,
     RevisionReader,
     build_tls_context,
     open_channels,
 )
-from kvcluster.bench.durability import Durability
+from kvcluster.bench.channels.read_back import read, read_back
+from kvcluster.bench.durability import LOST_WRITES, Durability, Fate
 from kvcluster.bench.outage_rule import MemberFailed, Outage, find_check_interval_s
 from kvcluster.bench.plan import Plan
 from kvcluster.support.concurrency.tasks import race
-from kvcluster.wire import CLIENT_LIMITS, WireLimits, codes
+from kvcluster.wire import CLIENT_LIMITS, WireLimits
 
-OUTAGE_CODES = (codes.UNAVAILABLE, codes.DEADLINE_EXCEEDED, codes.CANCELLED, codes.INTERNAL)
-"""A read that fails with one of these may succeed later, so the check of the revision must wait for that."""
 HEAD_START_S = 0.25
 """How long an endpoint is tried before the next one is tried too, as in Happy Eyeballs (RFC 8305)."""
 
@@ -47,23 +46,30 @@ class RunContext(Protocol):
 
 
 async def connect_once(
-    context: RunContext, endpoint: int, limits: WireLimits = CLIENT_LIMITS, *, tls_context: ssl.SSLContext | None
+    context: RunContext,
+    endpoint: int,
+    limits: WireLimits = CLIENT_LIMITS,
+    *,
+    tls_context: ssl.SSLContext | None,
+    reads_back: bool = True,
 ) -> BenchChannel:
     """Returns a connection to the endpoint with this index, after it has served a read. Raises LoadError."""
     (channel,) = await open_channels(context.plan, 1, offset=endpoint, limits=limits, tls_context=tls_context)
     try:
-        await check_member(context, channel)
+        await check_member(context, channel, reads_back=reads_back)
     except BaseException:
         channel.close()
         raise
     return channel
 
 
-async def connect_when_serving(context: RunContext, endpoint: int, tls_context: ssl.SSLContext | None) -> BenchChannel:
+async def connect_when_serving(
+    context: RunContext, endpoint: int, tls_context: ssl.SSLContext | None, *, reads_back: bool = True
+) -> BenchChannel:
     """Waits for an endpoint that the run can do without. The attempts are rare, because the measurement goes on."""
     while True:
         with contextlib.suppress(LoadError):
-            return await connect_once(context, endpoint, tls_context=tls_context)
+            return await connect_once(context, endpoint, tls_context=tls_context, reads_back=reads_back)
         await asyncio.sleep(find_check_interval_s(context.plan.timeout_s))
 
 
@@ -116,22 +122,46 @@ async def connect_to_any(
             channel.close()
 
 
-async def check_member(context: RunContext, channel: BenchChannel) -> None:
-    """Raises LoadError if the member is unavailable, and interrupts the run if the store has lost writes."""
-    plan, floor = context.plan, context.durability.floor
-    # A test of serializable reads needs no quorum. But only a linearizable read tells a follower's lag from a loss.
-    if plan.consistency == "s" and await _fetch_revision(plan, channel, serializable=True) >= floor:
-        return
+async def check_member(context: RunContext, channel: BenchChannel, *, reads_back: bool = True) -> None:
+    """Raises LoadError if the member cannot serve the workload, and interrupts the run if the store has lost writes.
+
+    Args:
+        reads_back: Whether the newest acknowledged write is read back. A connection that replaces no other needs no such check.
+    """
+    plan, durability = context.plan, context.durability
+    floor = durability.floor
+    write = durability.newest_write if reads_back else None
+
+    # A test that sends only serializable reads needs no quorum, and a learner can serve it.
+    # But only a linearizable read tells a follower's lag from a loss.
+    if _reads_only_serializably(plan) and await _fetch_revision(plan, channel, serializable=True) >= floor:
+        if write is None:
+            return
+        verdict = await read_back(channel, write, plan.timeout_s, serializable=True)
+        if verdict.fate is Fate.UNKNOWN:
+            durability.record_gap(verdict.reason)
+        if verdict.fate is not Fate.LOST:
+            return
+
     revision = await _fetch_revision(plan, channel, serializable=False)
-    if loss := context.durability.check(revision, floor):
+    if loss := durability.check(revision, floor):
         context.interrupt(loss)
+    elif write is not None:
+        verdict = await read_back(channel, write, plan.timeout_s, serializable=False)
+        if verdict.fate is Fate.LOST:
+            context.interrupt(f"{LOST_WRITES}: {verdict.reason}")
+        elif verdict.fate is Fate.UNKNOWN:
+            durability.record_gap(verdict.reason)
+
+
+def _reads_only_serializably(plan: Plan) -> bool:
+    has_only_reads = plan.workload == "range" or (plan.workload == "mixed" and plan.read_ratio == 1)
+    return has_only_reads and plan.consistency == "s"
 
 
 async def _fetch_revision(plan: Plan, channel: BenchChannel, *, serializable: bool) -> int:
-    """Returns 0 if the read is rejected. The user may be allowed only to write, and the writes then show a loss."""
+    """Returns 0 if the read is rejected. The user may be allowed only to write, and the writes then show an older revision."""
     key = os.fsencode(plan.range_key) or plan.prefix.encode()
     request = pb.RangeRequest(key=key, count_only=True, serializable=serializable)
-    outcome = await channel.call(RANGE, request.SerializeToString(), plan.timeout_s)
-    if outcome.code in OUTAGE_CODES:
-        raise LoadError(f"{channel.channel.endpoint}: {outcome.details}")
+    outcome = await read(channel, request, plan.timeout_s)
     return RevisionReader().read(outcome.payload)

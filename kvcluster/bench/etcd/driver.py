@@ -33,6 +33,7 @@ from kvcluster.bench.observer import observe_member
 from kvcluster.bench.ownership import check_compaction, check_overwrites
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.client import prefix_end
+from kvcluster.errors import NotSupportedForLearnerError
 from kvcluster.wire import Outcome, codes
 
 MOVE_LEADER = "/etcdserverpb.Maintenance/MoveLeader"
@@ -186,14 +187,14 @@ class EtcdDriver:
         await self._observers.stop()
 
     async def _read_key(self, key: int) -> pb.RangeResponse:
-        """Makes a linearizable read, which waits for the end of an outage. Raises LoadError."""
+        """Makes a linearizable read, which waits for the end of an outage and avoids a learner. Raises LoadError."""
         request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()
         async with self._connect() as channel:
             outcome = await channel.call(RANGE, request, self._plan.timeout_s)
         if outcome.ok:
             return pb.RangeResponse.FromString(outcome.payload)
         reason = f"reading a key failed at {channel.channel.endpoint}: {outcome.details} (code {outcome.code})"
-        if outcome.code != codes.UNAVAILABLE:
+        if outcome.code != codes.UNAVAILABLE and outcome.details != NotSupportedForLearnerError.message:
             raise LoadError(reason)
         with contextlib.closing(await connect_to_any(self._context, reason)) as channel:
             return pb.RangeResponse.FromString(await self._call(channel, RANGE, request, "reading a key"))

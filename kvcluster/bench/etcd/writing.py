@@ -12,7 +12,7 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.channels.connections import RANGE, BenchChannel, RevisionReader, open_channels
 from kvcluster.bench.channels.reconnecting import ReconnectingChannel
-from kvcluster.bench.driver import CREATE, DriverContext, Failure, Grant, PutsDone, WriteDone, make_tasks
+from kvcluster.bench.driver import CREATE, DELETE, DriverContext, Failure, Grant, PutsDone, WriteDone, make_tasks
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.model import Writers
 from kvcluster.bench.observer import observe_member
@@ -119,9 +119,12 @@ class Putter(_Connections):
 
     def _on_responses(self, index: int, tickets: list[int], responses: list[bytes]) -> None:
         self._in_flight[index] -= len(tickets)
+        revisions = list(map(self._revisions.read, responses))
+        newest = max(revisions)
+        self._context.durability.record_write(newest, unary.PUT, self._requests[tickets[revisions.index(newest)]])
         for ticket in tickets:
             del self._requests[ticket]
-        self._done(tickets, list(map(self._revisions.read, responses)))
+        self._done(tickets, revisions)
 
     def _on_failure(self, index: int, channel: BenchChannel, ticket: int, outcome: Outcome) -> None:
         if self._channels[index].should_resend(channel, outcome):
@@ -149,10 +152,13 @@ class LeasePutter(_Connections):
         return Grant(response.ID, response.TTL)
 
     async def put(self, key: int, stamp: int, lease_id: int) -> int | Failure:
-        outcome = await self._call(unary.PUT, self._codec.put_with_lease(key, stamp, lease_id))
+        request = self._codec.put_with_lease(key, stamp, lease_id)
+        outcome = await self._call(unary.PUT, request)
         if outcome.code:
             return _describe(outcome)
-        return int(pb.PutResponse.FromString(outcome.payload).header.revision)
+        revision = int(pb.PutResponse.FromString(outcome.payload).header.revision)
+        self._context.durability.record_write(revision, unary.PUT, request)
+        return revision
 
     async def _call(self, path: str, request: bytes) -> Outcome:
         self._call_count += 1
@@ -171,17 +177,19 @@ class TransactionWriter(_Connections):
     def write(self, ticket: int, verb: int, key: int, stamp: int, revision: int) -> None:
         """A driver.Write."""
         request = self._codec.transaction(verb, key, stamp, revision)
-        self._connection(ticket).call_unary(unary.TXN, request, partial(self._on_txn, ticket, verb, key))
+        self._connection(ticket).call_unary(unary.TXN, request, partial(self._on_txn, ticket, verb, key, request))
 
     def _connection(self, ticket: int) -> ReconnectingChannel:
         return self._channels[ticket % self._conns]
 
-    def _on_txn(self, ticket: int, verb: int, key: int, outcome: Outcome) -> None:
+    def _on_txn(self, ticket: int, verb: int, key: int, transaction: bytes, outcome: Outcome) -> None:
         if outcome.code:
             self._done(ticket, 0, _describe(outcome))
             return
         response = pb.TxnResponse.FromString(outcome.payload)
         if response.succeeded:
+            if verb != DELETE:  # a missing key would not show that its deletion has survived
+                self._context.durability.record_write(response.header.revision, unary.TXN, transaction)
             self._done(ticket, response.header.revision, None)
         elif verb == CREATE:
             request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()

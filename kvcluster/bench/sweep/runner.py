@@ -79,6 +79,9 @@ class Curve:
             sustains = sustains._replace(wrong=1, detail="no step was sustained")
         elif len(proven) < len(sustained):
             sustains = sustains._replace(gap="the result of a sustained step did not pass")
+        # A step with a reconnection fails or is repeated, and neither may hide that the store may have lost writes.
+        if gaps := [step.result.durability_gap for step in self.steps if step.result.durability_gap]:
+            sustains = sustains.with_doubt(gaps[0])
 
         ends = BenchStatement.SEARCH_ENDS.claim(right=1 if self.steps else 0)
         if self.interrupted is None:

@@ -16,6 +16,7 @@ from random import Random
 
 from kvcluster import pb
 from kvcluster.bench.channels.connections import (
+    PUT,
     RANGE,
     BenchChannel,
     LoadError,
@@ -38,7 +39,6 @@ from kvcluster.wire import Outcome
 Source = Callable[[int], tuple[str, bytes]]
 Check = Callable[[int, bytes], str | None]
 
-PUT = "/etcdserverpb.KV/Put"
 TXN = "/etcdserverpb.KV/Txn"
 CACHED_KEYS = 16_384
 """Number of keys, or requests without a value, that a worker keeps. It builds the others each time.
@@ -114,7 +114,8 @@ class Unary(BenchWorkload):
             tls_context = self._channels[0].current.tls_context
             for endpoint in range(sum(counts), len(plan.endpoints)):
                 self._tasks.start(observe_member(self._context, endpoint, tls_context), "observer of a member")
-            self._durability.acknowledge(await race(fill(self._channels[0], self._fill), self._fail_when_stopped()))
+            filling = fill(self._channels[0], self._fill, on_success=self._durability.record_write)
+            self._durability.acknowledge(await race(filling, self._fail_when_stopped()))
 
     async def _fail_when_stopped(self) -> int:
         await self._context.stop.wait()
@@ -165,7 +166,7 @@ class Unary(BenchWorkload):
         for due_ns in due_times_ns:
             caller = self._take_caller()
             path, payload = self._source(caller)
-            done = partial(self._on_outcome, caller, due_ns, path, len(payload), self._durability.floor)
+            done = partial(self._on_outcome, caller, due_ns, path, payload, self._durability.floor)
             channels[caller % len(channels)].call_unary(path, payload, done)
 
     def _check_revision(self, path: str, revision: int, floor: int) -> None:
@@ -178,17 +179,21 @@ class Unary(BenchWorkload):
         else:
             self._is_behind = 0 < revision < floor
 
-    def _on_outcome(self, caller: int, due_ns: int, path: str, sent_bytes: int, floor: int, outcome: Outcome) -> None:
+    def _on_outcome(self, caller: int, due_ns: int, path: str, request: bytes, floor: int, outcome: Outcome) -> None:
         self._idle_callers.append(caller)
         error = None
         if outcome.code:
             error = f"{outcome.details or 'no message'} (code {outcome.code})"
         else:
-            self._check_revision(path, self._revisions.read(outcome.payload), floor)
+            revision = self._revisions.read(outcome.payload)
+            self._check_revision(path, revision, floor)
             if self._check is not None:
                 error = self._check(caller, outcome.payload)
+            # A transaction whose comparison was false has written nothing, and its check returns an error.
+            if error is None and path in (PUT, TXN):
+                self._durability.record_write(revision, path, request)
         if error is None:
-            self._context.recorder.moved_bytes += sent_bytes + len(outcome.payload)
+            self._context.recorder.moved_bytes += len(request) + len(outcome.payload)
             self._succeeded[path].append(due_ns)
         else:
             self._report_successes()  # only the errors after the last success are final
@@ -205,8 +210,17 @@ class Unary(BenchWorkload):
         await self._tasks.stop()
 
 
-async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str = PUT) -> int:
-    """Sends each request once, FILL_AHEAD at a time, and returns the highest revision. Raises LoadError if one fails."""
+async def fill(
+    connection: UnaryConnection,
+    requests: Iterable[bytes],
+    path: str = PUT,
+    *,
+    on_success: Callable[[int, str, bytes], object] = lambda revision, path, request: None,
+) -> int:
+    """Sends each request once, FILL_AHEAD at a time, and returns the highest revision. Raises LoadError if one fails.
+
+    `on_success` gets the revision, the path and the bytes of each request that has succeeded.
+    """
     finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     remaining = iter(requests)
     reader = RevisionReader()
@@ -217,11 +231,11 @@ async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str
         request = next(remaining, None)
         if request is not None:
             in_flight += 1
-            connection.call_unary(path, request, done)
+            connection.call_unary(path, request, partial(done, request))
         elif not in_flight and not finished.done():
             finished.set_result(None)
 
-    def done(outcome: Outcome) -> None:
+    def done(request: bytes, outcome: Outcome) -> None:
         nonlocal in_flight, revision
         in_flight -= 1
         if finished.done():
@@ -229,7 +243,9 @@ async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str
         if outcome.code:
             finished.set_exception(LoadError(f"preparing keys: {outcome.details} (code {outcome.code})"))
         else:
-            revision = max(revision, reader.read(outcome.payload))
+            request_revision = reader.read(outcome.payload)
+            on_success(request_revision, path, request)
+            revision = max(revision, request_revision)
             send()
 
     for _ in range(FILL_AHEAD):

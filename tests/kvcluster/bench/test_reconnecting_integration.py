@@ -15,6 +15,7 @@ from kvcluster import pb
 from kvcluster.bench import Incident, Model, Plan, Readers, Result, Sweep, Watchers, Writers, run_sweep
 from kvcluster.bench.metrics import parse_condition
 from kvcluster.bench.report import build_text
+from kvcluster.errors import CompactedError, NotSupportedForLearnerError, PermissionDeniedError
 from kvcluster.wire import codes, frames
 from kvcluster.wire.method import ServiceCall
 from tests.kvcluster.bench.stub import Queue, Stub, _Connection, in_virtual_time, run_workers
@@ -70,6 +71,10 @@ class StubCluster(Stub):
         self._has_leader = True
         self._revision = 100  # the writes of earlier users
         self._has_leases = True
+        self._learners: set[int] = set()
+        self._may_read = True
+        self._compact_revision = 0
+        self._lost_revisions = range(0)
         self.serving = 0
         """The member that handles the current request."""
         self.served: list[int] = []
@@ -119,6 +124,19 @@ class StubCluster(Stub):
                 connection._transport.abort()
         elif action == "start":
             self._stopped.remove(member)
+        elif action == "start as a learner":
+            self._stopped.remove(member)
+            self._learners.add(member)
+        elif action == "promote":
+            self._learners.remove(member)
+        elif action == "forbid reads":
+            self._may_read = False
+        elif action == "hide a loss":  # by the writes of another client
+            self._lost_revisions = range(self._revision + 1)
+            self._revision += 1000
+        elif action == "restore with a bump":
+            self._revision += 1000
+            self._compact_revision, self.history = self._revision, []
         elif action == "wipe":
             self._revision, self.history = 1, []
             self._has_leases = False
@@ -129,7 +147,29 @@ class StubCluster(Stub):
         loop = asyncio.get_running_loop()
         loop.call_later(REQUEST_TIMEOUT_S, call.fail, codes.UNAVAILABLE, "etcdserver: request timed out")
 
+    def _rejects_as_learner(self, call: ServiceCall) -> bool:
+        if self.serving in self._learners:
+            call.fail(codes.FAILED_PRECONDITION, NotSupportedForLearnerError.message)
+        return self.serving in self._learners
+
+    def _range(self, call: ServiceCall, payload: bytes) -> None:
+        request = pb.RangeRequest.FromString(payload)
+        if not request.serializable and self._rejects_as_learner(call):
+            return
+        if not self._may_read:
+            call.fail(codes.PERMISSION_DENIED, PermissionDeniedError.message)
+        elif 0 < request.revision < self._compact_revision:
+            call.fail(codes.OUT_OF_RANGE, CompactedError.message)
+        elif request.revision or self._compact_revision:  # only the read-back of a write names a revision
+            is_kept = request.revision and request.revision not in self._lost_revisions
+            kvs = [{"key": request.key, "mod_revision": request.revision}] if is_kept else []
+            self._respond(pb.RangeResponse(header={"revision": self._revision}, kvs=kvs), call, payload)
+        else:
+            super()._range(call, payload)
+
     def _respond(self, response: Any, call: ServiceCall, payload: bytes) -> None:
+        if not isinstance(response, pb.RangeResponse) and self._rejects_as_learner(call):
+            return
         self.served.append(self.serving)
         if isinstance(response, pb.TxnResponse):
             self._revision += 1
@@ -146,6 +186,8 @@ class StubCluster(Stub):
         self._requests.add(lambda: call.send(response.SerializeToString()))
 
     def _put(self, call: ServiceCall, payload: bytes) -> None:
+        if self._rejects_as_learner(call):
+            return
         self.served.append(self.serving)
         if self._has_leader:
             super()._put(call, payload)
@@ -316,6 +358,62 @@ def test_clients_return_to_their_member_without_an_error(workload: str):
     result = run(replace(WORKLOADS[workload], rate=15, conns=3), Case(3, actions, incidents=2), cluster)
     assert result.error_messages == {}
     assert Counter(cluster.served[-35:-5]) == {1: 10, 2: 10, 3: 10}
+
+
+@pytest.mark.parametrize("consistency", ["l", "s"])
+@pytest.mark.parametrize("workload", ["put", "range", "txn", "mixed", "watch with a reader"])
+def test_clients_return_to_a_learner_only_after_its_promotion(workload: str, consistency: str):
+    cluster = StubCluster()
+    actions = {2: ("drain",), 3: ("start as a learner",), 7: ("promote",)}
+    plan = replace(WORKLOADS[workload], consistency=consistency)
+    result = run(plan, Case(2, actions, incidents=1), cluster)
+    assert result.error_messages == {}
+    assert set(cluster.served[-3:]) == {1}
+
+
+def test_serializable_reads_reconnect_to_a_learner():
+    run(READING["serializable range"], Case(1, {2: ("kill",), 3: ("start as a learner",)}, incidents=1))
+
+
+WRITING = WORKLOADS | UNWATCHED | READING
+
+
+@pytest.mark.parametrize(
+    "workload", ["put", "txn", "mixed", "range", "serializable range", "watch-latency", "only writers"]
+)
+def test_a_loss_fails_the_run_although_the_revision_has_risen(workload: str):
+    result = run(WRITING[workload], Case(1, {3: ("kill",), 4: ("hide a loss",), 5: ("start",)}, "failed", incidents=1))
+    assert result.interrupted.startswith("the store lost writes: it acknowledged the write of the key 'bench/")
+
+
+BUMPED_RESTORE = {3: ("kill",), 4: ("restore with a bump",), 5: ("start",)}
+
+
+@pytest.mark.parametrize("workload", ["put", "txn", "only writers"])
+def test_a_restore_that_bumps_the_revision_does_not_pass(workload: str):
+    result = run(WRITING[workload], Case(1, BUMPED_RESTORE, "inconclusive", incidents=1))
+    assert result.interrupted is None
+    assert "is compacted, and the key is gone" in build_text(result)
+
+
+def test_a_user_who_may_only_write_gets_an_inconclusive_result_only_after_a_reconnection():
+    plan = replace(PLAN, yes=True)
+    run(plan, Case(3, {0: ("forbid reads",), 0.001: ("freeze", 3), 2: ("thaw", 3)}))
+    result = run(plan, Case(1, {0: ("forbid reads",), 3: ("kill",), 5: ("start",)}, "inconclusive", incidents=1))
+    assert "the user may not read the keys" in build_text(result)
+
+
+def test_a_sweep_does_not_pass_if_a_step_may_have_lost_writes():
+    cluster = StubCluster()
+
+    async def run_step(plan: Plan) -> Result:
+        if plan.rate > 5:
+            for time_s, action in BUMPED_RESTORE.items():
+                asyncio.get_running_loop().call_later(time_s, cluster.act, *action)
+        return await run_workers(replace(plan, endpoints=["127.0.0.1:1"]))
+
+    curve = in_virtual_time(cluster, run_sweep(PLAN, Sweep(start=5, slo=("p99_ms < 1000",)), run=run_step))
+    assert (curve.knee, curve.outcome) == (5, "inconclusive")
 
 
 def test_a_call_on_a_frozen_member_ends_although_its_client_has_returned():

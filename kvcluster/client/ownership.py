@@ -38,6 +38,11 @@ It outlasts an election, and leaves half of the 10 s that Docker gives a process
 """
 SHORT_CLEANUP_TIMEOUT_S = 1.0
 """The same, while an earlier cleanup is overdue. So nested blocks and `close` do not add up their timeouts."""
+CANCELLED_HOLDER_S = CLEANUP_TIMEOUT_S - SHORT_CLEANUP_TIMEOUT_S
+"""How long `close` waits before it interrupts a holder that is already cancelled, and so is probably in its `finally`.
+
+That holder may also have swallowed the cancellation. The rest of the deadline is for its interruption and its revocation.
+"""
 REVOKE_AGAIN_S = 2.0
 """After this time without a response, a revocation is sent again. It is the longest election with etcd's defaults.
 
@@ -72,6 +77,11 @@ class OpenLease:
         if self.block.task.done() or self.block.task is current_task():
             return False
         return self.is_lock or self.block.is_task_cancelled
+
+    def interrupt(self) -> None:
+        """Tells the holder that the client is closing. The lease is still renewed, because the holder's `finally` must run."""
+        if self.block.is_open:
+            self.keep_alive._announce_loss(build_closed_error(self.keep_alive.id))
 
 
 class LeaseOwner:
@@ -120,17 +130,21 @@ class LeaseOwner:
         awaited = [lease for lease in leases if lease.will_end()]
         deadline_s = loop.time() + (CLEANUP_TIMEOUT_S if awaited else SHORT_CLEANUP_TIMEOUT_S)
 
-        # The leases are still renewed, because their holders run until their `finally` clauses have ended.
-        for lease in awaited:
-            if lease.is_lock and lease.block.is_open:
-                lease.keep_alive._announce_loss(build_closed_error(lease.keep_alive.id))
+        locks = [lease for lease in awaited if lease.is_lock]
+        enclosing = _enclosing_leases.get()
+        # A block that encloses the caller may be waiting for this call, so more time would not help it.
+        cancelled_locks = {lease for lease in locks if lease.block.is_task_cancelled and lease not in enclosing}
+        for lease in locks:
+            if lease in cancelled_locks:
+                loop.call_later(CANCELLED_HOLDER_S, lease.interrupt)
+            else:
+                lease.interrupt()
 
         try:
             await _wait_ended(awaited, deadline_s)
         except asyncio.CancelledError:
             # The caller may be a task that one of the blocks awaits, as in `asyncio.wait_for(client.close(), 10)`.
             # Such a block has passed its interruption on to the caller, and cannot end before the caller does.
-            enclosing = _enclosing_leases.get()
             awaited = [lease for lease in awaited if not (lease in enclosing and lease.block.is_open)]
             raise
         finally:

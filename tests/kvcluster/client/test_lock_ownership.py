@@ -137,6 +137,47 @@ def test_a_holder_keeps_its_lock_and_its_client_during_its_cleanup():
             await holder
 
 
+@pytest.mark.parametrize("delay_s", [0, 0.5])
+def test_close_does_not_cut_short_the_cleanup_of_a_cancelled_holder(delay_s: float):
+    @with_two_clients
+    async def _(client: Any, other: Any) -> None:
+        has_cleaned_up = asyncio.Event()
+
+        async def hold() -> None:
+            async with client.lock(NAME):
+                try:
+                    await hang()
+                finally:
+                    await asyncio.sleep(3)
+                    has_cleaned_up.set()
+
+        holder = asyncio.create_task(hold())
+        await asyncio.sleep(1)
+        holder.cancel()
+        if delay_s:
+            await asyncio.sleep(delay_s)
+        await client.close()
+        assert has_cleaned_up.is_set() and not await other.leases()
+        await asyncio.wait([holder])
+        assert holder.cancelled()
+
+
+def test_close_frees_the_lock_of_a_holder_that_only_seems_cancelled():
+    @with_two_clients
+    async def _(client: Any, other: Any) -> None:
+        async def hold() -> None:
+            async with client.lock(NAME):
+                await fail_a_task_group()
+                await hang()
+
+        holder = asyncio.create_task(hold())
+        await asyncio.sleep(1)
+        await client.close()
+        assert not await other.leases()
+        with pytest.raises(LeaseLost):
+            await holder
+
+
 def test_close_leaves_the_lock_of_a_holder_that_does_not_stop(caplog: Any):
     @with_two_clients
     async def _(client: Any, other: Any) -> None:

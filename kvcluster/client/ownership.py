@@ -115,7 +115,9 @@ class LeaseOwner:
         Returns:
             Whether the store has said that the lease was already gone when the block ended.
         """
-        if self._is_closed:  # `close` has logged the lease
+        if self._is_closed:
+            if lease in self._open:  # otherwise `close` has logged the lease
+                _log_left_behind(lease.keep_alive, "the client was closed first")
             return False
         revocation = self._revocations.start(_Revocation(client, lease.keep_alive).run(), "revocation of a lease")
         await asyncio.wait([revocation], timeout=timeout_s)
@@ -131,6 +133,10 @@ class LeaseOwner:
         deadline_s = loop.time() + (CLEANUP_TIMEOUT_S if awaited else SHORT_CLEANUP_TIMEOUT_S)
 
         locks = [lease for lease in awaited if lease.is_lock]
+        # The LeaseLost of a lock also ends the sessions around it.
+        holders = {lease.block.task for lease in locks if lease.block.is_open}
+        awaited += [lease for lease in leases if not lease.will_end() and lease.block.task in holders]
+
         enclosing = _enclosing_leases.get()
         # A block that encloses the caller may be waiting for this call, so more time would not help it.
         cancelled_locks = {lease for lease in locks if lease.block.is_task_cancelled and lease not in enclosing}
@@ -159,8 +165,8 @@ class LeaseOwner:
         self._is_closed = True
 
         for lease in [lease for lease in self._open if lease.ended.get_loop() is loop]:
-            del self._open[lease]
             if lease.block.is_open:
+                del self._open[lease]
                 _log_left_behind(lease.keep_alive, "the client was closed while its holder was still running")
                 if lease.is_lock:
                     lease.keep_alive._set_lost(build_closed_error(lease.keep_alive.id))

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster import AsyncCluster, Namespaced, Session, connect
+from kvcluster import AsyncCluster, Lock, Namespaced, Session, connect
 from kvcluster.client import sync
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.errors import ConnectionLostError, LeaseLost
@@ -253,6 +253,33 @@ def test_close_waits_for_a_session_only_if_it_is_ending(is_cancelled: bool, capl
         assert task.cancelled() or task.result() is None
 
     assert (LEFT_BEHIND in caplog.text) != is_cancelled
+
+
+def test_close_waits_for_a_session_around_an_interrupted_lock():
+    @with_two_clients
+    async def _(client: Any, other: Any) -> None:
+        async def hold() -> None:
+            async with Session(client) as session, Lock(session, b"outer"), client.lock(NAME):
+                await hang()
+
+        holder = asyncio.create_task(hold())
+        await asyncio.sleep(1)
+        await client.close()
+        assert not await other.leases()
+        with pytest.raises(LeaseLost):
+            await holder
+
+
+@pytest.mark.parametrize("turns", range(4))
+def test_a_session_that_ends_during_close_is_revoked_or_logged(turns: int, caplog: Any):
+    @with_two_clients
+    async def _(client: Any, other: Any) -> None:
+        async with Session(client):
+            closing = asyncio.create_task(client.close())
+            for _ in range(turns):
+                await asyncio.sleep(0)
+        await closing
+        assert caplog.text.count(LEFT_BEHIND) == len(await other.leases())
 
 
 def test_close_frees_the_place_of_a_waiting_thread_but_not_the_lock_of_one_inside(etcd_url: str, key: Key, caplog: Any):

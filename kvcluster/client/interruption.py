@@ -63,13 +63,15 @@ class Block:
 
     Args:
         open_blocks: The blocks that the loss of the lease interrupts. This block is among them until it is closed.
+        extends_grace: Whether an interruption of this block delays the repeated cancellations of the task's other blocks.
 
     Attributes:
         reason: The error that the end of the block raises; None unless the block was interrupted.
     """
 
-    def __init__(self, open_blocks: dict[Block, None]) -> None:
+    def __init__(self, open_blocks: dict[Block, None], *, extends_grace: bool = True) -> None:
         self.task = current_task()
+        self._extends_grace = extends_grace
         self.reason: Exception | None = None
         self._state = _states.setdefault(self.task, _TaskState())
         self._own_requests_at_entry = self._state.own_requests
@@ -182,17 +184,16 @@ class Block:
         self._requests += 1
         self._state.own_requests += 1
         self._begin_grace()
-        self._schedule_repetition()
+        self._schedule_repetition(loop.time() + CANCEL_AGAIN_S)
 
     def _begin_grace(self) -> None:
-        self._state.grace_until_s = self.task.get_loop().time() + CANCEL_AGAIN_S
+        if self._extends_grace:
+            self._state.grace_until_s = self.task.get_loop().time() + CANCEL_AGAIN_S
 
-    def _schedule_repetition(self) -> None:
-        due_s = self._state.grace_until_s
-
+    def _schedule_repetition(self, due_s: float) -> None:
         def repeat() -> None:
             if self._state.grace_until_s > due_s:  # another block of the task was interrupted meanwhile
-                self._schedule_repetition()
+                self._schedule_repetition(self._state.grace_until_s)
             else:
                 self._cancel_task()
 
@@ -235,7 +236,7 @@ async def time_limit(timeout_s: float | None, message: str) -> AsyncIterator[Non
     if timeout_s is None:
         yield
         return
-    block = Block({})
+    block = Block({}, extends_grace=False)  # a loop of short waits must not protect a block that has lost its lease
     timer = asyncio.get_running_loop().call_later(timeout_s, block.interrupt, TimeoutError(message))
     try:
         yield

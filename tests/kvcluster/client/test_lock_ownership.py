@@ -369,6 +369,22 @@ async def test_a_block_that_swallows_its_interruption_is_cancelled_every_five_se
     await asyncio.sleep(20)  # no cancellation follows the block
 
 
+@with_virtual_store
+async def test_waits_that_time_out_do_not_delay_the_next_cancellation(store: Any):
+    holder = asyncio.create_task(hold_for(lambda: store.lock(b"busy"), 60))
+    with pytest.raises(LeaseLost):
+        async with store.lock(NAME, ttl_s=TTL_S) as lock:
+            await store.revoke(lease_of(lock))
+            with suppress(asyncio.CancelledError):
+                await hang()
+            swallowed_s = now_s()
+            for _ in range(10):
+                with suppress(TimeoutError):
+                    await hold_for(lambda: store.lock(b"busy", timeout_s=2), 0)
+    assert round(now_s() - swallowed_s) == 5
+    await holder
+
+
 # ---- the limit of a wait ----
 
 

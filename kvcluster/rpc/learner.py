@@ -1,4 +1,6 @@
-"""Restricts a learner to the RPCs that etcd allows it: Status, serializable reads, snapshots and health checks.
+"""Restricts a learner to the RPCs that etcd allows it: Status, serializable reads and snapshots.
+
+As in etcd 3.6.6, it rejects gRPC's health check too, so a load balancer with that check sends it no clients.
 
 Upstream: server/etcdserver/api/v3rpc/interceptor.go.
 """
@@ -15,7 +17,7 @@ from kvcluster.errors import NotSupportedForLearnerError
 from kvcluster.rpc.status import status_of
 from kvcluster.wire import UNARY, RpcMethod, ServiceCall
 
-_ALLOWED: Final = (b"/etcdserverpb.Maintenance/Status", b"/etcdserverpb.Maintenance/Snapshot", b"/grpc.")
+_ALLOWED: Final = (b"/etcdserverpb.Maintenance/Status", b"/etcdserverpb.Maintenance/Snapshot", b"/grpc.reflection.")
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 
 

@@ -324,11 +324,17 @@ async def test_learner_serves_only_serializable_reads_until_promoted(
             with pytest.raises(grpc.aio.AioRpcError, match="not supported for learner"):
                 await stubs.Range(key=b"k")
         assert (await stubs.Status()).isLearner
+        check_health = channel.unary_unary("/grpc.health.v1.Health/Check")
+        with pytest.raises(grpc.aio.AioRpcError, match="not supported for learner"):
+            await check_health(b"")
+        with pytest.raises(grpc.aio.AioRpcError, match="not supported for learner"):
+            await channel.unary_stream("/grpc.health.v1.Health/Watch")(b"").read()
         await cluster.call("MemberPromote", ID=learner.member.id)
         assert not await is_listed_as_learner()
         await learner.driver.until(lambda: not learner.member.is_learner)
         assert (await stubs.MemberList()).members
         assert (await stubs.Range(key=b"k")).count == 1
+        assert await check_health(b"") == b"\x08\x01"  # SERVING
 
 
 async def test_second_learner_is_rejected(cluster: Cluster):

@@ -235,7 +235,7 @@ class UnaryCalls(Client):
         await self._send("Maintenance/Alarm", request)
 
     async def defragment(self) -> None:
-        """Defragments the member's backend. On a kvcluster member it does nothing, because the store is in memory."""
+        """Defragments the member's backend, which releases the space that compactions have freed. Call it for each member."""
         await self._send("Maintenance/Defragment")
 
     async def hash_kv(self, revision: int = 0) -> int:

@@ -193,4 +193,5 @@ def decode_status(response: pb.StatusResponse) -> Status:
     return Status(
         header.cluster_id, header.member_id, header.revision, response.raftTerm, response.version, response.dbSize,
         response.leader, response.raftIndex, response.raftAppliedIndex, response.isLearner, list(response.errors),
+        response.dbSizeInUse,
     )  # fmt: skip

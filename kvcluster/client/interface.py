@@ -316,7 +316,10 @@ class MemberInfo(NamedTuple):
 
 
 class Status(NamedTuple):
-    """The status of one member (etcd's StatusResponse). `leader` is 0 if the member has no leader."""
+    """The status of one member (etcd's StatusResponse). `leader` is 0 if the member has no leader.
+
+    `db_size_bytes` counts toward the quota. `db_size_in_use_bytes` leaves out the space that `defragment` would release.
+    """
 
     cluster_id: int
     member_id: int
@@ -329,6 +332,7 @@ class Status(NamedTuple):
     raft_applied_index: int
     is_learner: bool
     errors: list[str]
+    db_size_in_use_bytes: int
 
 
 class Watcher(Protocol):

@@ -75,7 +75,8 @@ async def _wait_interval(kv: Client, interval_s: float, sleep: Callable[[float],
     for _ in range(CHECKS):
         await sleep(interval_s / CHECKS)
         try:
-            size_bytes = (await kv.status()).db_size_bytes
+            # Not the size of etcd's file, which hides all growth below its earlier peak.
+            size_bytes = (await kv.status()).db_size_in_use_bytes
         except STORE_ERRORS:
             continue  # the compaction will report that the store is unreachable
         smallest_bytes = min(smallest_bytes or size_bytes, size_bytes)

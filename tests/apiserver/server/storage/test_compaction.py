@@ -99,3 +99,12 @@ async def test_the_history_of_a_busy_cluster_is_limited(monkeypatch: pytest.Monk
         passed_s = await pass_intervals(kv, 4, lambda _: None, lambda: kv.put(b"busy", bytes(300_000)))
         assert passed_s < 2 * INTERVAL_S
         assert store.member(0).store.size_bytes < 4_000_000
+
+
+async def test_growth_below_the_peak_of_the_database_file_ends_an_interval(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(compaction, "MAX_GROWTH_BYTES", 100_000)
+    async with AsyncCluster(members=1) as store:
+        kv = store.client()
+        await kv.put(b"busy", bytes(1_000_000))
+        await kv.compact(await store.put("busy", ""), physical=True)
+        assert await pass_intervals(kv, 1, lambda _: None, lambda: kv.put(b"busy", bytes(30_000))) < INTERVAL_S / 2

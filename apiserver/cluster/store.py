@@ -127,6 +127,7 @@ class ClusterStore:
             request_timeout_s=REQUEST_TIMEOUT_S,
             time=clock or "real",
             seed=seed or 0,  # with the same member IDs, a copy of the cluster can restore its snapshots
+            fragments=False,  # nobody would defragment it
             tune_gc=settings.tune_gc,
         )
         self.embedded = store  # before the start, so that `close` stops a store whose start has failed

@@ -56,7 +56,7 @@ class HostedStore(AsyncCluster):
 
     def __init__(self, data_dir: Path, time: Time) -> None:
         # A single member sends no heartbeats, and ticks are most of the cost of an idle store.
-        super().__init__(time=time, seed=MEMBER_SEED, fast_elections=False, tune_gc=True)
+        super().__init__(time=time, seed=MEMBER_SEED, fast_elections=False, fragments=False, tune_gc=True)
         self._data_dir = data_dir
         self._is_serving = False
 

@@ -75,3 +75,9 @@ class State:
             MEMBER_ID_BYTES + sum(map(len, member.peer_urls)) for member in self.membership.members.values()
         )
         return self.store.size_bytes + max(members_bytes, MEMBER_ID_BYTES)
+
+    @property
+    def allocated_bytes(self) -> int:
+        """etcd's `dbSize`: `size_bytes`, and the space that a defragmentation of this member would release."""
+        fragmented_bytes = self.store.allocated_bytes - self.store.size_bytes
+        return self.size_bytes + fragmented_bytes

@@ -86,7 +86,7 @@ class ClusterMethods(ABC, Generic[Id]):
 
     @in_cluster_loop
     async def free_quota(self) -> None:
-        """Disarms all NOSPACE alarms, which reverts `fill_quota`."""
+        """Disarms all NOSPACE alarms, which reverts `fill_quota`, and clears the peak of `dbSize`. See `Cluster.free_quota`."""
         await self.faults.free_quota()
 
     @in_cluster_loop

@@ -31,6 +31,7 @@ from kvcluster.errors import CompactedError, FutureRevisionError
 from kvcluster.mvcc.chunks import ChunkReader
 from kvcluster.mvcc.compaction import Compaction
 from kvcluster.mvcc.deferred_free import DeferredFree
+from kvcluster.mvcc.fragmentation import Fragmentation
 from kvcluster.mvcc.hashing import hash_all, hash_at
 from kvcluster.mvcc.history import Batch, EventHistory, records_of
 from kvcluster.mvcc.index import FROM_KEY, KeyIndex, end_of
@@ -48,7 +49,7 @@ NEVER_COMPACTED: Final = -1
 
 
 class Store:
-    """The versioned key space. Its attributes are read only."""
+    """The versioned key space. Its attributes are read only, except `fragmentation`."""
 
     __slots__ = (
         "revision",
@@ -57,6 +58,7 @@ class Store:
         "step_records",
         "max_small_events",
         "wire_cache",
+        "fragmentation",
         "_pins",
         "_index",
         "_history",
@@ -77,6 +79,8 @@ class Store:
         It is 128 by default, like etcd's --max-txn-ops, so that ordinary transactions of puts are small.
         """
         self.wire_cache = WireCache()
+        self.fragmentation: Fragmentation | None = None
+        """If the owner sets it, `allocated_bytes` keeps its peak. With None, the store never fragments."""
         self._pins: dict[ReadView, None] = {}
         self._index = KeyIndex()
         self._history = EventHistory(first=FIRST_REVISION + 1)
@@ -255,6 +259,7 @@ class Store:
         if target > compaction.revision:
             compaction.begin(target)
         if not compaction.is_done and not self._is_held:
+            self.record_peak()
             return compaction.step(self._index, self._history, budget)
         # A snapshot reads only the current content, so the content from before `adopt` can be freed meanwhile.
         return not is_old_state_read and self._old_state.free(budget)
@@ -284,8 +289,30 @@ class Store:
 
     @property
     def size_bytes(self) -> int:
-        """Size of all stored versions, as counted for the quota. It falls when compaction frees them."""
+        """Size of all stored versions. It falls when compaction frees them."""
         return self._index.size_bytes
+
+    @property
+    def peak_bytes(self) -> int:
+        """The largest size from which the store has shrunk since its last defragmentation; 0 if it never fragments."""
+        return 0 if self.fragmentation is None else self.fragmentation.peak_bytes
+
+    @property
+    def allocated_bytes(self) -> int:
+        """The size that counts toward the quota, like that of etcd's file: `size_bytes`, or its peak."""
+        return max(self.peak_bytes, self._index.size_bytes)
+
+    def record_peak(self) -> None:
+        """Lets the present size count toward the peak. It is called before the size can fall, so writes need not call it."""
+        if self.fragmentation is not None:
+            self.fragmentation.observe(self._index.size_bytes, self.freed_revision)
+
+    def defragment(self) -> None:
+        """Lowers `allocated_bytes` to the size of the versions that are not compacted."""
+        if self.fragmentation is not None:
+            self.fragmentation.clear(self.compacted_revision)
+            # Not in steps: only the stores of tests fragment, and etcd's defragmentation blocks its member too.
+            self.finish_compaction()
 
     def hash(self) -> int:
         """Returns the CRC-32 of everything visible, with the history. It is equal on all members."""
@@ -361,6 +388,7 @@ class Store:
         """
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
+        self.record_peak()
         # Dropping the last reference would free all records at once, which is a long pause in a large store.
         self._old_state.add(self._index, self._history)
         self._index, self._history = decoded.index, decoded.history

@@ -34,11 +34,10 @@ class MaintenanceService:
 
     def status(self, call: ServiceCall, request: pb.StatusRequest) -> None:
         member = self._member
-        size_bytes = member.applier.state.size_bytes
         response = pb.StatusResponse(
             version=SERVER_VERSION,
-            dbSize=size_bytes,
-            dbSizeInUse=size_bytes,
+            dbSize=member.applier.state.allocated_bytes,
+            dbSizeInUse=member.applier.state.size_bytes,
             leader=member.leader,
             raftIndex=member.commit_index,
             raftTerm=member.term,

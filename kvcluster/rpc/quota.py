@@ -3,17 +3,19 @@
 As in etcd, each member checks the quota before a request enters the log, so requests in flight may exceed the limit
 slightly. Writes through members with a higher limit, or without a limit, activate the alarm once they are applied here.
 The alarm stays active until an administrator disarms it, unless a full disk has raised it (server/disk_policy.py). As
-in etcd, the cost of a request is the maximum number of bytes that it may add.
+in etcd, the cost of a request is the maximum number of bytes that it may add, and the space that a compaction has freed
+counts until a defragmentation, if the store fragments (mvcc/fragmentation.py).
 
 Upstream: server/storage/quota.go.
 """
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvcluster.errors import NoSpaceError
 from kvcluster.member import Member, PutFields, TxnPlan, check_access, txn_plan
+from kvcluster.mvcc import VERSION_OVERHEAD_BYTES
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
@@ -30,6 +32,15 @@ So the allowances of up to eight members together fit into the free space.
 """
 
 
+class _Usage(NamedTuple):
+    """A member's store at one tick."""
+
+    put_count: int = 0
+    revision: int = 0
+    size_bytes: int = 0
+    peak_bytes: int = 0
+
+
 class Quota:
     """Checks writes against `limit_bytes` (0: no limit).
 
@@ -43,14 +54,14 @@ class Quota:
     every tick, because clients of other members fill the same store.
     """
 
-    __slots__ = ("allowance_bytes", "_authorizer", "_limit_bytes", "_member", "_put_count")
+    __slots__ = ("allowance_bytes", "_authorizer", "_limit_bytes", "_member", "_usage")
 
     def __init__(self, member: Member, authorizer: RpcAuthorizer, limit_bytes: int) -> None:
         self.allowance_bytes = 0 if limit_bytes else UNLIMITED_BYTES
         self._authorizer = authorizer
         self._limit_bytes = limit_bytes
         self._member = member
-        self._put_count = 0
+        self._usage = _Usage()
 
     def tick(self) -> None:
         """Resets the allowance, and activates the alarm if keys were put since the last tick and the store is full.
@@ -60,14 +71,16 @@ class Quota:
         member = self._member
         if self._limit_bytes or not member.disk.has_space:
             self.allowance_bytes = 0
-        put_count, self._put_count = self._put_count, member.applier.state.put_count
-        if self._limit_bytes and self._put_count != put_count and member.store.size_bytes >= self._limit_bytes:
+        store = member.store
+        before = self._usage
+        self._usage = _Usage(member.applier.state.put_count, store.revision, store.size_bytes, store.peak_bytes)
+        if self._limit_bytes and _has_overflowed(before, self._usage, self._limit_bytes):
             member.raise_no_space()
 
     def is_exceeded_by(self, cost_bytes: int) -> bool:
         """Returns whether a write would exceed the available space. Writes without cost never do."""
         member = self._member
-        free_bytes = (self._limit_bytes or UNLIMITED_BYTES) - member.store.size_bytes
+        free_bytes = (self._limit_bytes or UNLIMITED_BYTES) - member.store.allocated_bytes
         if not cost_bytes or (cost_bytes < free_bytes and member.disk.has_space):
             self.allowance_bytes = max(free_bytes - cost_bytes, 0) // ALLOWANCE_DIVISOR
             return False
@@ -83,6 +96,23 @@ class Quota:
 
         state = self._member.applier.state
         self._authorizer.check(call, lambda auth_info: check_access(state, op, auth_info, request), reject)
+
+
+def _has_overflowed(before: _Usage, after: _Usage, limit_bytes: int) -> bool:
+    """Returns whether a member has applied puts between two ticks for which its quota had no room."""
+    puts = after.put_count - before.put_count
+    if not puts:
+        return False
+    if max(after.size_bytes, after.peak_bytes) >= limit_bytes:
+        return True
+
+    # The peak of a store that was full is just below the limit, and new puts do not raise it. etcd checks the cost of
+    # each put on every member, so a member that was not defragmented raises the alarm for writes through the others.
+    peak_bytes = min(before.peak_bytes, after.peak_bytes)  # a peak from between the ticks may include these puts
+    if not peak_bytes or not 0 < after.revision - before.revision <= puts:
+        return False  # with more revisions than puts, deletes or a leader's snapshot have changed the size too
+    average_put_bytes = (after.size_bytes - before.size_bytes) // puts - VERSION_OVERHEAD_BYTES
+    return peak_bytes + PUT_COST_BYTES + average_put_bytes >= limit_bytes
 
 
 def put_cost(request: PutFields) -> int:

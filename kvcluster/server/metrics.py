@@ -128,7 +128,11 @@ class MemberMetrics:
             ("etcd_server_is_leader", "Whether this member is the leader.", int(member.is_leader)),
             ("etcd_server_is_learner", "Whether this member is a learner.", int(member.is_learner)),
             ("etcd_server_proposals_pending", "Requests that have no response yet.", member.pending_count),
-            ("etcd_mvcc_db_total_size_in_bytes", "Bytes of the replicated state.", member.applier.state.size_bytes),
+            (
+                "etcd_mvcc_db_total_size_in_bytes",
+                "Bytes of the replicated state, and of the space that a defragmentation would release.",
+                member.applier.state.allocated_bytes,
+            ),
             (
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
                 "Bytes of the replicated state.",

@@ -22,6 +22,8 @@ FAILURES = {
     "test_a_lost_lease": "RuntimeError: the lease is lost",
     "test_a_long_defragmentation": "ConnectionFailedError: Service Unavailable",
     "test_a_holder_that_is_cut_off": "assert not True",
+    "test_a_learner_that_starts_late": "LearnerNotReadyError",
+    "test_a_full_quota": "NoSpaceError",
 }
 
 

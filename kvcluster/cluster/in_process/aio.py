@@ -32,6 +32,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Self, Unpack
+from urllib.parse import urlsplit
 
 from kvcluster import pb
 from kvcluster.cluster.in_process.faults import LocalFaults
@@ -43,7 +44,7 @@ from kvcluster.cluster.in_process.settings import DEFAULTS, build_member_fields,
 from kvcluster.cluster.in_process.snapshots import Snapshots
 from kvcluster.cluster.methods import ClusterMethods
 from kvcluster.cluster.replacement import promote
-from kvcluster.cluster.roles import MemberRef
+from kvcluster.cluster.roles import MemberRef, name_of
 from kvcluster.cluster.shortcuts import Shortcuts
 from kvcluster.cluster.status.members import MemberStatus, fill_in_lags, query_status
 from kvcluster.config import ServerConfig
@@ -72,6 +73,7 @@ if TYPE_CHECKING:
 
 MAX_MEMBERS = 9
 """etcd recommends at most seven; two more leave room for replacements. A larger cluster is rejected."""
+MAX_PORT = 65535
 READY_TIMEOUT_S = 10.0
 """Several default election timeouts, even on a busy host. After it, the call fails instead of hanging."""
 LEADER_TIMEOUT_S = 30.0
@@ -113,6 +115,7 @@ class AsyncCluster(ClusterMethods[int]):
         server: ServerConfig = DEFAULTS,
         fast_elections: bool = True,
         request_timeout_s: float | None = None,
+        fragments: bool = True,
         tune_gc: bool = False,
         intercept_requests: bool = False,
         max_logged_requests: int = MAX_REQUESTS,
@@ -134,6 +137,8 @@ class AsyncCluster(ClusterMethods[int]):
                 `heartbeat_interval` or `election_timeout` than the default, neither is shortened.
             request_timeout_s: Seconds of real time after which a request without a quorum times out. None means
                 etcd's: 5 s plus twice the `election_timeout` of `server`, so 7 s by default.
+            fragments: Whether a member's `dbSize` keeps its peak until that member is defragmented, as on etcd. The peak
+                counts toward the quota. With False, a compaction alone frees the quota.
             tune_gc: Tune the garbage collector of the whole process until the cluster stops, for large stores.
                 Long-lived objects, including the caller's, are frozen (gc.freeze), so their reference cycles are not
                 freed meanwhile.
@@ -165,7 +170,7 @@ class AsyncCluster(ClusterMethods[int]):
         self._fast_elections = fast_elections
         self._exits = Tasks(on_failure=lambda error: None)  # the next tick of a member that still runs tries again
         """The stops of the members that failed, or that a client removed."""
-        self._members = LocalMembers(rng, clock, server, self._tick, self._exit_soon)
+        self._members = LocalMembers(rng, clock, server, fragments, self._tick, self._exit_soon)
         self._ledger = Ledger()
         self._request_faults: RequestFaults | None = None
         if intercept_requests:
@@ -354,14 +359,25 @@ class AsyncCluster(ClusterMethods[int]):
         self._wake_waiters()
 
     @in_cluster_loop
-    async def start_member(self, member: MemberRef) -> None:
-        """Starts a stopped member with its previous storage and ports. See `Cluster.start_member`."""
+    async def start_member(self, member: MemberRef, *, port: int | None = None) -> None:
+        """Starts a stopped member, or one that a client has added. See `Cluster.start_member`."""
         self._members.check_loop()
+        if port is not None and not 0 <= port <= MAX_PORT:
+            raise ValueError(f"port must be from 0 to {MAX_PORT}, not {port}")
+        if name_of(member) == name_of(self._members.next_number) and (unstarted := self._members.list_unstarted()):
+            await self._join(self._create_member(unstarted[0].id), port)
+            return
+
         (name,) = self._members.resolve(member, down_state="exited")
         local_member = self._members[name]
         if local_member.driver is not None:
             state = "paused; `resume` continues it" if local_member.driver.is_paused else "running"
             raise ValueError(f"member {member} is {state}")
+        if local_member.has_failed_to_join:
+            await self._join(local_member, port)
+            return
+        if port and port not in [urlsplit(opened.url).port for opened in local_member.ports.opened]:
+            raise ValueError(f"member {name} has run before, and keeps its ports; `listen` opens another one")
         self._members.start(local_member, holds_clients=True)
         try:
             await local_member.reopen_ports()
@@ -651,21 +667,47 @@ class AsyncCluster(ClusterMethods[int]):
     @in_cluster_loop
     async def add_member(self, *, learner: bool = False) -> int:
         """Adds a member as a learner, and promotes it once it has caught up. See `Cluster.add_member`."""
-        first = self._members[await self.wait_leader()]
-        number = self._members.next_number
-        name = f"m{number}"
-        id = (await self._embed_client().member_add([_peer_url(name)], is_learner=True)).id
-        leading = self._find_leader().member
-        records = tuple(record._replace(name=name) if record.id == id else record for record in leading.members())
-        config = replace(first.config, id=id, members=records, joins_cluster_id=leading.cluster_id)
-        driver = self._members.start(self._members.add(config, MemoryStorage()))
-        async with asyncio.timeout(READY_TIMEOUT_S):
-            await driver.until(lambda: id in driver.member.membership.members)
-        if first.ports.opened:
-            await self.listen(number, tls=first.ports.opened[0].tls)
+        await self.wait_leader()
+        peer_url = _peer_url(name_of(self._members.next_number))
+        added = await self._embed_client().member_add([peer_url], is_learner=True)
+        member = self._create_member(added.id)
+        await self._join(member, port=None)
         if not learner:
-            await self.promote(number)
-        return number
+            await self.promote(member.number)
+        return member.number
+
+    def _create_member(self, id: int) -> LocalMember:
+        """Gives the next number and an empty storage to a member that has been added to the membership."""
+        # Not the leader, because a cluster of one member has none after a second voter was added.
+        peer = self._members.find_most_recent()
+        assert peer is not None
+        name = name_of(self._members.next_number)
+        records = tuple(record._replace(name=name) if record.id == id else record for record in peer.members())
+        config = replace(peer.config, id=id, members=records, joins_cluster_id=peer.cluster_id)
+        return self._members.add(config, MemoryStorage())
+
+    async def _join(self, member: LocalMember, port: int | None) -> None:
+        """Starts a new member, waits until the cluster has its name, and opens its client port.
+
+        After an error the member is stopped. It keeps its storage, because the leader may count on its entries.
+        """
+        driver = self._members.start(member)
+        member.has_failed_to_join = False
+        other_ports = [other.ports.opened[0] for other in self._members if other.ports.opened]
+        try:
+            try:
+                async with asyncio.timeout(READY_TIMEOUT_S):
+                    await driver.until(lambda: driver.member.is_published)
+            except TimeoutError:
+                states = self._members.describe()
+                raise TimeoutError(f"member {member.name} did not join in {READY_TIMEOUT_S:g} s ({states})") from None
+            if other_ports or port is not None:
+                await self.listen(member.number, port or 0, tls=other_ports[0].tls if other_ports else None)
+        except (TimeoutError, ConfigError):
+            member.has_failed_to_join = True
+            if member.driver is driver:
+                await self._halt(member)
+            raise
 
     @in_cluster_loop
     async def promote(self, member: MemberRef) -> None:
@@ -788,7 +830,7 @@ class AsyncCluster(ClusterMethods[int]):
 
     @in_cluster_loop
     async def snapshot(self) -> Snapshot:
-        """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
+        """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases, users, and each `dbSize`."""
         return await self.snapshots.create()
 
     @in_cluster_loop

@@ -42,6 +42,11 @@ class LocalFaults(ClusterFaults[int]):
         (name,) = self._members.resolve(member, down_state="paused")
         self._members[name].running.resume()
 
+    async def free_quota(self) -> None:
+        """Defragments all members, and disarms all NOSPACE alarms."""
+        self._members.defragment_all()  # first, or a concurrent write could raise the alarm again
+        await super().free_quota()
+
     def _names(self) -> list[str]:
         return [member.name for member in self._members]
 

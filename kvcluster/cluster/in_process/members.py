@@ -23,7 +23,9 @@ from kvcluster.cluster.status.members import MemberStatus, describe_state
 from kvcluster.config import ServerConfig, parse_retention
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, NoLeaderError, RequestTimeoutError, StoppedError, WrongLoopError
-from kvcluster.member import Member, MemberConfig
+from kvcluster.member import Member, MemberConfig, MemberRecord
+from kvcluster.member.disk_status import DefragmentDone
+from kvcluster.mvcc import Fragmentation
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
@@ -180,8 +182,12 @@ class LocalMember:
         self.config = config
         self.name = config.record.name
         self.storage = storage
+        self.fragmentation = Fragmentation()
+        """The peak of the store's size. Like `storage`, it outlives a stop."""
         self.ports = ClientPorts(server)
         self.is_removed = False
+        self.has_failed_to_join = False
+        """Whether the first start of an added member failed, so that it still lacks its client port."""
         self.driver: Driver | None = None
         self.newest: Member | None = None
         """The Member of the last start, even if it has stopped since."""
@@ -209,6 +215,12 @@ class LocalMember:
         state = describe_state(member.id, member.leader, is_learner=member.is_learner)
         return MemberStatus(self.name, 0, "", True, state, term=member.term)
 
+    def measure_peak_bytes(self) -> int:
+        """Returns the largest size of the member's store since its last defragmentation."""
+        if self.driver is not None:
+            self.driver.member.store.record_peak()
+        return self.fragmentation.peak_bytes
+
     async def reopen_ports(self) -> None:
         """Reopens the member's client ports after a restart. Raises ConfigError if another process has taken a port."""
         if self.ports.opened:
@@ -228,6 +240,7 @@ class LocalMembers:
         rng: The source of seeds for elections.
         clock: The clock for leases, tokens, progress notifications and auto-compaction. None means real time.
         server: The settings of every member.
+        fragments: Whether the size of each store keeps its peak until a defragmentation.
         on_tick: Called with a member after each of its ticks.
         on_failure: Called with a member and its driver after an error stopped that driver.
     """
@@ -237,6 +250,7 @@ class LocalMembers:
         rng: Random,
         clock: VirtualClock | None,
         server: ServerConfig,
+        fragments: bool,
         on_tick: Callable[[LocalMember], object],
         on_failure: Callable[[LocalMember, Driver], object],
     ) -> None:
@@ -251,12 +265,15 @@ class LocalMembers:
         self._rng = rng
         self._clock = clock
         self._server = server
+        self._fragments = fragments
         self._on_tick = on_tick
         self._on_failure = on_failure
         self.intercept: Callable[[str, Driver, bytes, RpcMethod], RpcMethod] | None = None
         """Wraps each method of the members that start from now on (interceptor.py)."""
         self._in_snapshots: dict[int, LocalMember] = {}
         """The members that are part of a snapshot, by ID. A restore brings them back with their names and ports."""
+        self._ids_by_age: list[int] = []
+        """The IDs of the members in the order in which they were added. The replicated membership has no such order."""
 
     def __iter__(self) -> Iterator[LocalMember]:
         return iter([member for member in self.all if not member.is_removed])
@@ -306,10 +323,10 @@ class LocalMembers:
         if number is None:
             return None
         leader = self[number]
-        learner_ids = {record.id for record in leader.running.member.members() if record.is_learner}
-        voters = [member for member in self if member.config.id not in learner_ids]
-        following = sum(1 for voter in voters if self._follows(voter, leader))
-        return number if following > len(voters) // 2 else None
+        # The leader's voters, because a client may have removed some of our members, or added one that is not started.
+        voter_ids = leader.running.member.membership.voters
+        following = sum(1 for member in self if member.config.id in voter_ids and self._follows(member, leader))
+        return number if following > len(voter_ids) // 2 else None
 
     def _follows(self, member: LocalMember, leader: LocalMember) -> bool:
         driver = member.driver
@@ -360,6 +377,52 @@ class LocalMembers:
                 if not state.is_storage_stalled and not state.is_learner:
                     candidates.append(member)
         return max(candidates, key=lambda member: member.running.member.applied_index, default=None)
+
+    def find_most_recent(self) -> Member | None:
+        """Returns the Member that has applied the most entries, even if it has stopped. It needs no quorum."""
+        members = [member.newest for member in self if member.newest is not None]
+        return max(members, key=lambda member: member.applied_index, default=None)
+
+    def list_unstarted(self) -> list[MemberRecord]:
+        """Returns the members that were added to the cluster and have never been started, oldest first."""
+        most_recent = self.find_most_recent()
+        if most_recent is None:
+            return []
+        self._note_added(most_recent)
+        started_ids = {member.config.id for member in self.all}
+        unstarted = [record for record in most_recent.members() if record.id not in started_ids]
+        return sorted(unstarted, key=lambda record: self._ids_by_age.index(record.id))
+
+    def _note_added(self, member: Member) -> None:
+        """Updates the order of the members from the membership that one of them has applied."""
+        membership = member.membership
+        self._ids_by_age = [id for id in self._ids_by_age if id not in membership.removed]
+        self._ids_by_age += [id for id in membership.members if id not in self._ids_by_age]
+
+    def defragment_all(self) -> None:
+        """Defragments every member, including those that are stopped, or have yet to apply the last compaction."""
+        most_recent = self.find_most_recent()
+        if most_recent is None:
+            return
+        for member in self:
+            member.fragmentation.clear(most_recent.store.compacted_revision)
+            if member.driver is not None:
+                member.driver.member.store.defragment()
+
+    def _serve_defragment(self, member: LocalMember, state: Member, done: DefragmentDone) -> None:
+        """Serves a client's Defragment on one member."""
+        # A call without sockets can overtake the message that tells a follower of an acknowledged compaction. On etcd,
+        # only a follower that lags misses it, so here only a fault of the network has that effect.
+        leader = self.leader()
+        if leader is not None and self._follows(member, self[leader]) and not self._is_slowed(member, self[leader]):
+            member.fragmentation.clear(self[leader].running.member.store.compacted_revision)
+        state.store.defragment()
+        done(None)
+
+    def _is_slowed(self, *members: LocalMember) -> bool:
+        """Returns whether messages of any of these members are delayed or lost."""
+        links = self.network.links
+        return any(links.delays_s.get(member.name) or links.losses.get(member.name) for member in members)
 
     def list_client_names(self) -> list[str]:
         """Returns the names of the clients that have a port of their own."""
@@ -419,6 +482,10 @@ class LocalMembers:
         driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
         driver.peers = self.network.register(config.id, driver.deliver, member.name, observer=driver)
         member.driver, member.newest = driver, driver.member
+        if self._fragments:
+            driver.member.store.fragmentation = member.fragmentation
+            driver.member.disk.defragment = partial(self._serve_defragment, member, driver.member)
+        driver.member.on_membership.append(partial(self._note_added, driver.member))
         if holds_clients:
             hold_clients_until_ready(driver)
         self._prepare_services(member)
@@ -492,6 +559,7 @@ class LocalMembers:
         if driver.is_paused:  # otherwise the stop would send the responses that the pause has held back
             member.ports.abort_connections()
         driver.stop()
+        driver.member.store.record_peak()  # a restart drops the compacted records that are not yet freed
         while member.on_stop:
             member.on_stop.pop()()
         await driver.tasks.stop()

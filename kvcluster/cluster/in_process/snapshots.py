@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
 
 from kvcluster.cluster.faults import HasLeader
@@ -11,6 +11,7 @@ from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError
 from kvcluster.member import Keyspace, read_keyspace, replace_keyspace
+from kvcluster.mvcc import Fragmentation
 from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
 from kvcluster.support.process.gc_tuning import GcTuner
 
@@ -22,6 +23,13 @@ MEMBER_BYTES = 512 << 10
 Each `restore` replaces the members, whose objects may be exempt from garbage collection (gc.freeze; see GcTuner). These
 objects are collected when the replaced members add up to about MAX_FROZEN_BYTES.
 """
+
+
+class SnapshotWithPeaks(Snapshot):
+    """The replicated state, and what each member had besides it. A copy from `_replace` has only the replicated state."""
+
+    peak_bytes: Mapping[int, int] | None = None
+    """The peak of each member's store, by ID. A member that a client has added has no entry until it is started."""
 
 
 class Snapshots:
@@ -57,7 +65,9 @@ class Snapshots:
         source.running.member.finish_applying()
         source.running.member.log.snapshot_now()
         self._members.keep_for_snapshot()
-        return source.storage.snapshot()
+        snapshot = SnapshotWithPeaks(*source.storage.snapshot())
+        snapshot.peak_bytes = {member.config.id: member.measure_peak_bytes() for member in self._members}
+        return snapshot
 
     async def restore(self, snapshot: Snapshot) -> None:
         """Restores a snapshot on all members, starts stopped members, ends all faults, and clears the request log.
@@ -65,12 +75,16 @@ class Snapshots:
         See `Cluster.restore`.
         """
         self._members.check_loop()
-        members = self._members.find_by_ids({*snapshot.conf_state.voters, *snapshot.conf_state.learners})
+        ids = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
+        peak_bytes = dict.fromkeys(ids, 0)
+        if isinstance(snapshot, SnapshotWithPeaks) and snapshot.peak_bytes is not None:
+            peak_bytes = {id: size_bytes for id, size_bytes in snapshot.peak_bytes.items() if id in ids}
+        members = self._members.find_by_ids(peak_bytes.keys())
         async with self._lock:
             with self._restoring():
-                await self._restore(snapshot, members)
+                await self._restore(snapshot, members, peak_bytes)
 
-    async def _restore(self, snapshot: Snapshot, members: list[LocalMember]) -> None:
+    async def _restore(self, snapshot: Snapshot, members: list[LocalMember], peak_bytes: Mapping[int, int]) -> None:
         for member in self._members.all:
             if member.driver is not None:
                 await self._members.stop(member)
@@ -80,6 +94,7 @@ class Snapshots:
         self._members.replace_all(members)
         for member in self._members:
             member.storage = MemoryStorage.from_snapshot(snapshot)
+            member.fragmentation = Fragmentation(peak_bytes[member.config.id])
             self._members.start(member)
         self._frozen_bytes += len(self._members) * (MEMBER_BYTES + snapshot.size_bytes)
         if self._gc_tuner is not None and self._frozen_bytes > MAX_FROZEN_BYTES:

@@ -208,19 +208,29 @@ class Cluster:
         self._caller.call(self.aio.stop_member, member)
 
     @checked
-    def start_member(self, member: MemberRef) -> None:
-        """Starts a stopped member with its previous storage and ports.
+    def start_member(self, member: MemberRef, *, port: int | None = None) -> None:
+        """Starts a stopped member, or one that a client has added with MemberAdd.
 
-        As in etcd, the clients of its ports wait until it has caught up with a leader.
+        A stopped member has its previous storage and ports. As in etcd, the clients of its ports wait until it has caught
+        up with a leader.
+
+        A member that a client has added gets the next unused number: `start_member(3)` in a cluster that began with three
+        members. If several wait for their start, the one that was added first is started. Its peer URL can be any,
+        because the members exchange messages in memory. The call returns when MemberList has its name and client URL.
+        A learner stays a learner, so that the client can promote it.
 
         Args:
             member: The member's number or name.
+            port: The client port of an added member, on 127.0.0.1. 0 means any free port. With None, it gets a free port
+                if another member has a port.
 
         Raises:
-            ValueError: The member is running or paused, or the cluster was stopped.
+            ValueError: There is no such member, it is running or paused, or the cluster was stopped. Or `port` is out of
+                range, or is not a port that the stopped member had.
+            TimeoutError: An added member did not join within 10 s, for example without a quorum. It stays stopped.
             ConfigError: Another process has taken its port, or its certificate is invalid. The member stays stopped.
         """
-        self._caller.call(self.aio.start_member, member)
+        self._caller.call(self.aio.start_member, member, port=port)
 
     @checked
     def restart_member(self, member: MemberRef) -> None:
@@ -359,7 +369,10 @@ class Cluster:
 
     @checked
     def free_quota(self) -> None:
-        """Disarms all NOSPACE alarms, which reverts `fill_quota`."""
+        """Disarms all NOSPACE alarms, which reverts `fill_quota`, and clears the peak of `dbSize` on every member.
+
+        It deletes and compacts nothing. If the keys and their history fill the quota, the next write raises the alarm again.
+        """
         self._caller.call(self.aio.free_quota)
 
     @checked
@@ -601,7 +614,7 @@ class Cluster:
 
     @checked
     def snapshot(self) -> Snapshot:
-        """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
+        """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases, users, and each `dbSize`."""
         return self._caller.call(self.aio.snapshot)
 
     @checked

@@ -80,7 +80,7 @@ VALUES: dict[str, st.SearchStrategy[Any]] = {
     "seconds": st.sampled_from([0.003, 30.0]), "minutes": st.just(1), "hours": st.just(0), "days": st.just(0),
     "status": st.sampled_from(["Unavailable", "Internal"]), "message": st.just(""), "timeout_s": st.just(SHORT_S),
     "count": st.just(1), "snapshot": st.none(), "requests": match, "match": match, "watches": st.just({}),
-    "name": st.just("holder"), "optional": st.booleans(), "since": st.none(),
+    "name": st.just("holder"), "optional": st.booleans(), "since": st.none(), "port": st.sampled_from([None, 0]),
 }  # fmt: skip
 """The values of each argument. A method with a new argument fails the test until it is listed."""
 LIFECYCLE = ("start", "stop", "aio")

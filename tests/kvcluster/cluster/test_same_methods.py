@@ -25,6 +25,7 @@ def test_the_classes_have_the_same_methods_and_arguments():
         == {
             "aio",
             "start(…)",
+            "start_member(…)",  # `port` is for a member that a client has added, which needs peers in memory
             "wait_leader(…)",
         }
         | NEED_THE_MEMBERS_IN_THIS_PROCESS

@@ -3,14 +3,17 @@
 As in `asyncio.timeout`, the task is cancelled, and the end of the block turns that cancellation into an error. Any other
 cancellation propagates. If several nested blocks of one task are interrupted, the outermost one raises.
 
-`Task.cancelling()` alone cannot tell whose cancellation has ended a block. Before Python 3.13, a TaskGroup whose child has
-failed leaves that count too high for good. So each of our cancellations also carries a message that marks it as ours.
+`Task.cancelling()` tells whose cancellation has ended a block. But before Python 3.13, a TaskGroup whose child has failed
+leaves that count too high for good. So each of our cancellations also carries a message that marks it as ours. The messages
+miss an outside cancellation that ours has replaced without a trace, as at the exit of anyio's task group. That looks exactly
+like a count that is too high, so the messages are used only where the count cannot be trusted.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from weakref import WeakKeyDictionary
@@ -25,6 +28,8 @@ CANCEL_AGAIN_S = 5.0
 
 It is the time that a `finally` clause gets. It equals the time for which the end of a block waits for the store.
 """
+IS_CANCEL_COUNT_EXACT = sys.version_info >= (3, 13)
+"""Whether a TaskGroup always takes back its own cancellation of the task, so that `Task.cancelling()` can be trusted."""
 
 
 class _TaskState:
@@ -155,6 +160,9 @@ class Block:
 
     def _is_interruption(self, error: asyncio.CancelledError) -> bool:
         """Returns whether only interruptions have caused `error`, and no cancellation from outside."""
+        if IS_CANCEL_COUNT_EXACT:
+            return self._count_other_requests() <= self._other_requests_at_entry
+
         messages = _list_cancel_messages(error)
         interruptions = [message for message in messages if isinstance(message, _Interruption)]
         other_requests_before = interruptions[-1].other_requests if interruptions else self._other_requests_seen

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
+import anyio
 import pytest
 
 from kvcluster import AsyncCluster, Lock, Namespaced, Session, connect
@@ -343,6 +345,31 @@ async def test_a_loss_raises_lease_lost_unless_the_task_is_cancelled(store: Any,
         holder.cancel()
     await asyncio.wait([holder])
     assert isinstance(holder.exception(), LeaseLost) if cancel == "never" else holder.cancelled()
+
+
+@pytest.mark.skipif(sys.version_info < (3, 13), reason="there, this looks like a loss after a failed TaskGroup")
+@with_virtual_store
+async def test_a_cancellation_wins_although_a_task_group_of_anyio_has_replaced_it(store: Any):
+    async def clean_up_slowly() -> None:
+        try:
+            await hang()
+        finally:
+            with anyio.CancelScope(shield=True):
+                await asyncio.sleep(TTL_S)  # long enough for the holder to notice the loss
+
+    async def hold() -> None:
+        async with store.lock(NAME, ttl_s=TTL_S) as lock, anyio.create_task_group() as group:
+            group.start_soon(clean_up_slowly)
+            entered.set_result(lock)
+
+    entered = asyncio.get_running_loop().create_future()
+    holder = asyncio.create_task(hold())
+    lock = await entered
+    await asyncio.sleep(0.1)
+    holder.cancel()
+    await store.revoke(lease_of(lock))
+    await asyncio.wait([holder])
+    assert holder.cancelled()
 
 
 @pytest.mark.parametrize("depth", [1, 2])

@@ -150,6 +150,8 @@ class EmbeddedClient(UnaryCalls):
         timeout_s: The timeout of a read, including retries. The member times out writes (request_timeout_ticks).
         progress_interval_s: The interval of progress notifications, for watches that request them.
         max_txn_ops: The member's limit on the operations in one transaction.
+        checks_quota: Whether writes go through the method table, which rejects a write that does not fit into the quota.
+            Otherwise they are faster, and fail only after a tick has raised the alarm.
 
     Example:
 
@@ -167,6 +169,7 @@ class EmbeddedClient(UnaryCalls):
         timeout_s: float = 7.0,  # etcd's request timeout, as in the remote client
         progress_interval_s: float = PROGRESS_INTERVAL_S,
         max_txn_ops: int = MAX_TXN_OPS,
+        checks_quota: bool = False,
     ) -> None:
         super().__init__()
         self._find = find
@@ -175,6 +178,7 @@ class EmbeddedClient(UnaryCalls):
         self._progress_interval_s = progress_interval_s
         self._watchers: dict[EmbeddedWatcher, None] = {}
         self._max_txn_ops = max_txn_ops
+        self._checks_quota = checks_quota
         self._calls: dict[_Call, None] = {}
         """The calls that wait for a service."""
         self._stopped = asyncio.Event()
@@ -367,7 +371,8 @@ class EmbeddedClient(UnaryCalls):
         what parsing `payload` gives, and must contain nothing that the caller can change. Otherwise the replicas diverge.
 
         While the leader changes, the error is ProposalDroppedError. The caller then takes the path through `_call`, which
-        waits and retries. A coroutine that did so here would slow down every write.
+        waits and retries. A coroutine that did so here would slow down every write. With `checks_quota`, the same error
+        sends every write along that path.
         """
         if self._closed:
             raise ClientClosedError
@@ -376,7 +381,7 @@ class EmbeddedClient(UnaryCalls):
         if loop is not host.loop:
             raise WrongLoopError
         member = host.member
-        if member.leader != member.id and self._follows_leader:
+        if self._checks_quota or (member.leader != member.id and self._follows_leader):
             raise ProposalDroppedError
         future: asyncio.Future[Applied] = loop.create_future()
         auth_info = SYSTEM if member.auth.is_enabled else None

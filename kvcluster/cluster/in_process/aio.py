@@ -572,6 +572,8 @@ class AsyncCluster(ClusterMethods[int]):
             timeout_s=(config.request_timeout_ticks + 2 * config.election_ticks) * config.tick_ms / 1000,
             progress_interval_s=self._server.watch_progress_notify_interval_s,
             max_txn_ops=self._server.max_txn_ops,
+            checks_quota=self._server.quota_backend_bytes
+            > 0,  # a test that sets a quota expects the write itself to fail
         )
         self._clients.add(client)
         return client

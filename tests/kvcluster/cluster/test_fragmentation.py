@@ -8,7 +8,7 @@ from urllib.request import urlopen
 import pytest
 
 from kvcluster import AsyncCluster, Cluster, Server, ServerConfig
-from kvcluster.client import Client
+from kvcluster.client import Client, PutOp
 from kvcluster.client.sync import connect
 from kvcluster.errors import NoSpaceError
 from tests.helpers.waiting import WAIT_S
@@ -137,6 +137,24 @@ def test_a_recovery_from_nospace_needs_a_defragmentation(etcd: Cluster):
         client.defragment()
         client.disarm(*client.alarms())
         client.put(b"a", VALUE)
+
+
+@pytest.mark.parametrize("write", ["put", "put_if", "txn"])
+async def test_the_embedded_client_needs_the_defragmentation_too(write: str):
+    async with AsyncCluster(members=1, server=SMALL_QUOTA) as etcd:
+        client = etcd.client()
+        writes = {
+            "put": lambda: client.put(b"b", VALUE),
+            "put_if": lambda: client.put_if(b"b", VALUE, mod_revision=0),
+            "txn": lambda: client.txn([], [PutOp(b"b", VALUE)]),
+        }
+        await write_and_compact(client)
+        with pytest.raises(NoSpaceError):
+            await writes[write]()
+
+        await client.defragment()
+        await client.disarm(*await client.alarms())
+        await writes[write]()
 
 
 async def test_a_member_that_was_not_defragmented_raises_the_alarm_for_writes_through_another():

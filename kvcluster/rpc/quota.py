@@ -91,6 +91,9 @@ class Quota:
 
         def reject() -> None:
             if self._member.disk.has_space:  # the alarm of a full disk needs more checks (server/disk_policy.py)
+                store = self._member.store
+                if store.fragmentation is not None:
+                    store.fragmentation.observe_rejection(store.allocated_bytes, self._limit_bytes)
                 self._member.raise_no_space()
             call.fail(*status_of(NoSpaceError()))
 
@@ -106,8 +109,9 @@ def _has_overflowed(before: _Usage, after: _Usage, limit_bytes: int) -> bool:
     if max(after.size_bytes, after.peak_bytes) >= limit_bytes:
         return True
 
-    # The peak of a store that was full is just below the limit, and new puts do not raise it. etcd checks the cost of
-    # each put on every member, so a member that was not defragmented raises the alarm for writes through the others.
+    # If another member rejected the writes, the peak here is just below the limit, and new puts do not raise it.
+    # etcd checks the cost of each put on every member, so a member that was not defragmented raises the alarm for
+    # writes through the others.
     peak_bytes = min(before.peak_bytes, after.peak_bytes)  # a peak from between the ticks may include these puts
     if not peak_bytes or not 0 < after.revision - before.revision <= puts:
         return False  # with more revisions than puts, deletes or a leader's snapshot have changed the size too

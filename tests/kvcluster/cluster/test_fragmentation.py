@@ -157,6 +157,34 @@ async def test_the_embedded_client_needs_the_defragmentation_too(write: str):
         await writes[write]()
 
 
+@pytest.mark.parametrize("fragments", [True, False])
+async def test_even_a_small_write_needs_the_defragmentation_of_a_store_that_was_full(fragments: bool):
+    async with AsyncCluster(members=1, server=SMALL_QUOTA, fragments=fragments) as etcd:
+        client = etcd.client()
+        with pytest.raises(NoSpaceError):
+            for _ in range(6):
+                await client.put(b"a", VALUE)
+        await client.compact((await client.status()).revision, physical=True)
+        await client.disarm(*await client.alarms())
+        if fragments:
+            with pytest.raises(NoSpaceError):
+                await client.put(b"probe", b"")
+            await client.defragment()
+            await client.disarm(*await client.alarms())
+        await client.put(b"probe", b"")
+
+
+async def test_one_oversized_write_does_not_fill_the_store():
+    async with AsyncCluster(members=1, server=SMALL_QUOTA) as etcd:
+        client = etcd.client()
+        await client.put(b"a", VALUE)
+        with pytest.raises(NoSpaceError):
+            await client.put(b"a", 5 * VALUE)
+        await client.disarm(*await client.alarms())
+        await client.put(b"a", VALUE)
+        assert await count_values(client) == (2, 2)
+
+
 async def test_a_member_that_was_not_defragmented_raises_the_alarm_for_writes_through_another():
     async with AsyncCluster(members=2, server=SMALL_QUOTA) as etcd:
         client = etcd.client(0)

@@ -354,6 +354,14 @@ class AsyncCluster(ClusterMethods[int]):
             else:
                 await self._halt(member)
 
+    async def _exit_removed_members(self) -> None:
+        """Stops the removed members that would exit at their next tick, and waits until their ports are closed."""
+        for member in self._members:
+            driver = member.driver
+            if driver is not None and not driver.is_paused and self._members.knows_of_removal(member):
+                self._exit_soon(member, driver)
+        await self._exits.wait()
+
     async def _stop(self, member: LocalMember) -> None:
         self._move_watches(await self._members.stop(member))
         self._wake_waiters()
@@ -703,6 +711,8 @@ class AsyncCluster(ClusterMethods[int]):
             except TimeoutError:
                 states = self._members.describe()
                 raise TimeoutError(f"member {member.name} did not join in {READY_TIMEOUT_S:g} s ({states})") from None
+            if port:
+                await self._exit_removed_members()  # the new member may replace one of them, on the same port
             if other_ports or port is not None:
                 await self.listen(member.number, port or 0, tls=other_ports[0].tls if other_ports else None)
         except (TimeoutError, ConfigError):

@@ -119,3 +119,16 @@ async def test_a_client_can_replace_a_member_and_reuse_its_port():
         await client.member_add(["http://m0:2380"], is_learner=True)
         await etcd.start_member(2, port=urlsplit(etcd.urls[0]).port)
         assert etcd.urls[2] == etcd.urls[0]
+
+
+async def test_a_replacement_can_take_the_port_of_a_member_that_the_client_has_just_removed():
+    async with AsyncCluster(
+        members=3, fast_elections=False
+    ) as etcd:  # a removed member exits at a tick, and these are rare
+        port = urlsplit(await etcd.listen(2)).port
+        client = etcd.client(0)
+        await client.member_remove(etcd.member(2).id)
+        await client.member_add([PEER_URL], is_learner=True)
+        await etcd.start_member(3, port=port)
+        assert etcd.urls[3] == f"http://127.0.0.1:{port}"
+        assert not etcd.is_running("m2")

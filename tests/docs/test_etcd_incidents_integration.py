@@ -25,6 +25,11 @@ FAILURES = {
     "test_a_learner_that_starts_late": "LearnerNotReadyError",
     "test_a_full_quota": "NoSpaceError",
 }
+ONE_DEFRAGMENTED_MEMBER = """\
+-            member_client.defragment()
++            client.defragment()
+"""
+"""A second bug for `test_a_full_quota`, which the page describes in words."""
 
 
 def apply_diff(code: str, diff: str) -> str:
@@ -38,8 +43,12 @@ def apply_diff(code: str, diff: str) -> str:
 def test_each_test_finds_its_bug(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     for name, (code, diff) in zip(FAILURES, CODE_AND_BUG.findall(PAGE.read_text()), strict=True):
         (tmp_path / f"{name}.py").write_text(apply_diff(code, diff))
+        if name == "test_a_full_quota":
+            variant = apply_diff(code, ONE_DEFRAGMENTED_MEMBER).replace(name, "test_one_defragmented_member")
+            (tmp_path / "test_one_defragmented_member.py").write_text(variant)
     monkeypatch.setenv("COLUMNS", "300")  # pytest cuts its summary to this width
     run = subprocess.run([*RUN_PYTEST, "--tb=no"], cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
     reasons = dict(re.findall(r"^FAILED \S+::(\w+) - (.*)", run.stdout, re.M))
     for name, reason in FAILURES.items():
         assert reason in reasons.get(name, ""), run.stdout + run.stderr
+    assert "is not defragmented" in reasons.get("test_one_defragmented_member", ""), run.stdout + run.stderr

@@ -59,7 +59,7 @@ class WebhookAuthorizer:
     def __init__(self, settings: WebhookSettings, clock: Clock, egress: Egress) -> None:
         self._settings = settings
         self._clock = clock
-        self._client = WebhookClient(egress, kubeconfig=settings.kubeconfig)
+        self._client = WebhookClient(egress, kubeconfig=settings.kubeconfig, clock=clock)
         self._cache: OrderedDict[bytes, tuple[Decision, float]] = OrderedDict()  # each with its time of expiry
         self._calls_by_user: Counter[str] = Counter()
         self._warned_s = -math.inf

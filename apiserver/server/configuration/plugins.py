@@ -66,6 +66,7 @@ class StoredWebhooks:
     ) -> None:
         self._addresses = addresses
         self._egress = egress
+        self._clock = registry.clock
         self._calls: Any = None  # a WebhookClient, whose module loads aiohttp
         mutating = _Configured("mutate", lambda: admission.Webhooks(self.call, registry.versions_of, decide))
         validating = _Configured("validate", lambda: admission.Webhooks(self.call, registry.versions_of, decide))
@@ -81,7 +82,7 @@ class StoredWebhooks:
         if self._calls is None:
             from apiserver.server.configuration.webhook_calls import WebhookClient  # noqa: PLC0415 - aiohttp is slow to load
 
-            self._calls = WebhookClient(self._egress, self._addresses)
+            self._calls = WebhookClient(self._egress, self._addresses, clock=self._clock)
         return await self._calls(client, review, timeout_s, may_fail=may_fail)
 
     async def close(self) -> None:

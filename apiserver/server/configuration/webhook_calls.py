@@ -25,6 +25,7 @@ from apiserver.objects.meta import DEADLINE, AnyObject, Object, encode, go_quote
 from apiserver.objects.meta.codec import decode_yaml
 from apiserver.objects.meta.offloading import offload, yaml_weight
 from apiserver.server.admission.webhooks import CallError
+from apiserver.server.configuration.webhook_certificates import CertificateExpiries
 from apiserver.server.configuration.webhook_credentials import WebhookCredentials
 from apiserver.server.upstreams import Egress, ServiceAddresses, Upstream, open_session, tls_context, tls_context_of
 from apiserver.server.upstreams.responses import (
@@ -36,6 +37,7 @@ from apiserver.server.upstreams.responses import (
 )
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.clock import Clock, SystemClock
 from kvcluster.support.timing.holds import Callees
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
@@ -91,14 +93,21 @@ class WebhookClient:
     """An HTTP client for webhooks, with a connection pool. It must be closed.
 
     `addresses` finds the webhooks behind Services. `kubeconfig` has the TLS settings and the credentials for all calls.
+    `clock` is the cluster's clock. It only causes a warning, because certificates are verified with the real time.
     """
 
     def __init__(
-        self, egress: Egress, addresses: ServiceAddresses | None = None, kubeconfig: Kubeconfig | None = None
+        self,
+        egress: Egress,
+        addresses: ServiceAddresses | None = None,
+        kubeconfig: Kubeconfig | None = None,
+        *,
+        clock: Clock | None = None,
     ) -> None:
         self._egress = egress
         self._addresses = addresses
         self._credentials = None if kubeconfig is None else WebhookCredentials(kubeconfig)
+        self._expiries = CertificateExpiries(clock or SystemClock())
         self._is_closed = False
         self._callees = Callees(serves_requests=True)
         self._idle: list[tuple[tuple[object, ...], aiohttp.ClientSession]] = []  # each with one connection
@@ -187,12 +196,14 @@ class WebhookClient:
         if index is not None:
             session = self._idle.pop(index)[1]
         else:
-            session = open_session(upstream, tls, keeps_connections=True, proxy=proxy)
+            on_connect = partial(self._expiries.record, upstream)
+            session = open_session(upstream, tls, keeps_connections=True, proxy=proxy, on_connect=on_connect)
         try:
             response = await _request(session, url, body, headers)
         except BaseException:
             await session.close()
             raise
+        self._expiries.warn_if_expired(upstream)
         if response.status == 401 and self._credentials is not None:
             self._credentials.reject(kubeconfig)
         self._idle.append((key, session))

@@ -110,18 +110,31 @@ async def connect_pod(path: str, pod: str, port: int, purpose: str = "") -> sock
 
 
 def open_session(
-    upstream: Upstream, tls: ssl.SSLContext | None = None, *, keeps_connections: bool = False, proxy: str = ""
+    upstream: Upstream,
+    tls: ssl.SSLContext | None = None,
+    *,
+    keeps_connections: bool = False,
+    proxy: str = "",
+    on_connect: Callable[[asyncio.Transport], None] | None = None,
 ) -> aiohttp.ClientSession:
     """Opens an HTTP session for URLs that begin with `upstream.url`. The caller must close it.
 
     `tls` comes from `tls_context`. `keeps_connections` enables keep-alive for some seconds. Requests raise
-    aiohttp.ClientError, and have no timeout. `proxy` is the URL of an HTTP proxy to connect through.
+    aiohttp.ClientError, and have no timeout. `proxy` is the URL of an HTTP proxy to connect through. `on_connect` gets
+    each new connection after its TLS handshake, unless the connection is through a proxy.
     """
     from apiserver.server.upstreams.sessions import new_proxy_session, new_session  # noqa: PLC0415 - aiohttp is slow to load
 
     if proxy:
         return new_proxy_session(proxy, tls or tls_context())
-    return new_session(partial(connect, upstream, tls), keeps_connections=keeps_connections)
+
+    async def connect_and_report(factory: Callable[[], P]) -> tuple[asyncio.Transport, P]:
+        transport, protocol = await connect(upstream, tls, factory)
+        if on_connect is not None:
+            on_connect(transport)
+        return transport, protocol
+
+    return new_session(connect_and_report, keeps_connections=keeps_connections)
 
 
 async def connect(

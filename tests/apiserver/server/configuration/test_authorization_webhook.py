@@ -31,7 +31,7 @@ AUTHORIZED_TTL_S, UNAUTHORIZED_TTL_S = 300, 30
 def post(monkeypatch) -> mock.AsyncMock:
     """Gets each call of the webhook. It allows everything, unless a test sets another response."""
     post = mock.AsyncMock(return_value=ALLOW)
-    monkeypatch.setattr(authorization_webhook, "WebhookClient", lambda egress, kubeconfig: post)
+    monkeypatch.setattr(authorization_webhook, "WebhookClient", lambda egress, kubeconfig, clock: post)
     return post
 
 

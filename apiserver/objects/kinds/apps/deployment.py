@@ -138,4 +138,5 @@ RESOURCE = declare(
         "terminatingReplicas", "collisionCount",
     ),
     warn=warnings_for_template(names_pods=True),
+    client_timestamps=("status.conditions.*.lastUpdateTime",),  # for progressDeadlineSeconds
 )  # fmt: skip

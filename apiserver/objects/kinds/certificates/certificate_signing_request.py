@@ -208,4 +208,5 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,
+    client_timestamps=("status.conditions.*.lastUpdateTime",),  # for the cleaner
 )

@@ -55,6 +55,7 @@ nav:
   - Tutorials: [testing.md, explore.md, explore-scenario.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md]
   - How-to guides:
       - Tests:
+          - virtual-time.md
           - faults.md
           - launching-pods.md
           - custom-resources.md

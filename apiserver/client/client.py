@@ -27,7 +27,7 @@ from apiserver.errors import StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import AnyObject, Object, format_time
 from kvcluster.support.configuration.argument_types import check_choice, checked
-from kvcluster.support.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.timers import LoopClock, TimerClock, for_step
 
 if TYPE_CHECKING:
     import typing_extensions  # type checkers include it; `typing` has defaults only since Python 3.13
@@ -285,7 +285,7 @@ class Client:
             retry_after_s = read_retry_after_s(response)
             if response.status != 429 or retry_after_s is None:
                 raise build_status_error(response.status, decode_body(response.body), response.body)
-            await self._clock.sleep(retry_after_s)
+            await for_step(self._clock, retry_after_s).sleep(retry_after_s)
         items, _ = await self.list_all(resource, namespace)
         return items
 
@@ -831,7 +831,7 @@ class Client:
             retry_after_s = read_retry_after_s(response)
             if retry_after_s is None:
                 break
-            await self._clock.sleep(retry_after_s)
+            await for_step(self._clock, retry_after_s).sleep(retry_after_s)
         if self.on_warning is not None:
             for warning in _WARNING.findall(response.headers.get("Warning", "")):
                 self.on_warning(re.sub(r"\\(.)", r"\1", warning))

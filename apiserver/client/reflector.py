@@ -37,7 +37,7 @@ from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusErro
 from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.user_code import is_raised_by_own_code
 from kvcluster.support.timing.clock import backoff_s
-from kvcluster.support.timing.timers import TimerClock, TimerHandle
+from kvcluster.support.timing.timers import TimerClock, TimerHandle, for_step
 
 log = logging.getLogger(__name__)
 
@@ -97,7 +97,9 @@ class LaggingReceiver:
         self._pending.clear()
 
     def _defer(self, deliver: Callable[[], None]) -> None:
-        self._pending.append((self._clock.call_later(self._lag_s, self._deliver_oldest), deliver))
+        self._pending.append(
+            (for_step(self._clock, self._lag_s).call_later(self._lag_s, self._deliver_oldest), deliver)
+        )
 
     def _deliver_oldest(self) -> None:
         """Each timer takes the oldest entry, because asyncio runs timers with equal times in any order."""
@@ -130,8 +132,8 @@ class ReflectorBackoff:
             self._failures = 0
         self._last_s = now_s
         self._failures += 1
-        delay_s = backoff_s(self._failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S)
-        await self._clock.sleep(delay_s * (1.0 + self._random()))
+        delay_s = backoff_s(self._failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S) * (1.0 + self._random())
+        await for_step(self._clock, delay_s).sleep(delay_s)
 
 
 class Reflector:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import aclosing, suppress
@@ -12,6 +13,7 @@ from apiserver.client.resources import ResourceLike
 from apiserver.client.responses import WatchStream, read_unshielded
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.support.predicates import is_true
+from kvcluster.support.timing.parking import find_parking
 
 log = logging.getLogger(__name__)
 
@@ -29,6 +31,7 @@ async def wait_for(
 
     It has no timeout of its own: use asyncio.timeout. Raises StatusError from the server.
     """
+    find_parking(asyncio.get_running_loop()).end()  # the awaited state may need a brief step of a manual clock
     changes = watch_objects(client, resource, namespace, label_selector=label_selector, field_selector=field_selector)
     async with aclosing(changes):
         async for by_key in changes:

@@ -15,15 +15,16 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Hashable
-from typing import Generic, TypeVar
+from collections.abc import Awaitable, Callable, Hashable, Iterator
+from typing import Generic, NamedTuple, TypeVar
 
 from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusError
 from kvcluster.support.concurrency.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.concurrency.tasks import Nursery, StrayCancellationError, track_cancellation
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.timing.clock import backoff_s
-from kvcluster.support.timing.timers import TimerClock, TimerHandle
+from kvcluster.support.timing.moves import ROUNDING_S
+from kvcluster.support.timing.timers import BRIEF_S, TimerClock, TimerHandle, for_step
 
 Key = TypeVar("Key", bound=Hashable)
 
@@ -43,11 +44,17 @@ class QueueClosedError(Exception):
     """Raised by `get` on a closed, empty queue."""
 
 
+class _Delay(NamedTuple):
+    due_s: float
+    timer: TimerHandle
+    is_brief: bool
+
+
 class WorkQueue(Generic[Key]):
     """A deduplicating queue of keys to reconcile, with delays and per-key exponential backoff.
 
     Informer handlers call `add`. Workers call `get`, and always `done`; `run` does both. `len(queue)` is the number of
-    waiting keys.
+    waiting keys, and iterating yields them. `key in queue` is also true for a key that was added again while it is processed.
 
     Args:
         clock: Times the delays.
@@ -75,12 +82,18 @@ class WorkQueue(Generic[Key]):
         self._dirty: set[Key] = set()
         self._processing: set[Key] = set()
         self._failures: dict[Key, int] = {}
-        self._delayed: dict[Key, tuple[float, TimerHandle]] = {}
+        self._delayed: dict[Key, _Delay] = {}
         self._getters: deque[asyncio.Future[None]] = deque()
         self._closed = False
 
     def __len__(self) -> int:
         return len(self._waiting)
+
+    def __iter__(self) -> Iterator[Key]:
+        return iter(self._waiting)
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._dirty
 
     def add(self, key: Key) -> None:
         """Queues the key unless it is waiting already. If it is being processed, it is queued at `done`."""
@@ -90,13 +103,15 @@ class WorkQueue(Generic[Key]):
         if key not in self._processing:
             self._push(key)
 
-    def add_after(self, key: Key, delay_s: float, *, is_routine: bool = False) -> None:
+    def add_after(self, key: Key, delay_s: float, *, is_routine: bool = False, is_brief: bool = False) -> None:
         """Adds a key after a delay, unless it is already due earlier.
 
         Args:
             key: The key to add.
             delay_s: The delay in seconds.
             is_routine: Whether this is a background timer that no caller waits for (see `TimerClock.routine`).
+            is_brief: Whether this is a batch or a retry, which a manual clock passes without an `advance` if it lasts at most a
+                second. Do not set it for a delay that can repeat itself forever, because the clock would run away.
         """
         if self._closed:
             return
@@ -104,13 +119,20 @@ class WorkQueue(Generic[Key]):
             self.add(key)
             return
         due_s = self._clock.monotonic_s() + delay_s
+        is_brief = is_brief and not is_routine and delay_s <= BRIEF_S + ROUNDING_S
         pending = self._delayed.get(key)
         if pending is not None:
-            if pending[0] <= due_s:
+            if pending.due_s <= due_s and (pending.is_brief or not is_brief):
                 return
-            pending[1].cancel()
+            # One timer stands for both delays. If one of them is a brief step, the clock must not stop before the earlier one.
+            pending.timer.cancel()
+            is_brief = is_brief or pending.is_brief
+            if pending.due_s < due_s:
+                due_s, delay_s = pending.due_s, pending.due_s - self._clock.monotonic_s()
         clock = self._clock.routine if is_routine else self._clock
-        self._delayed[key] = (due_s, clock.call_later(delay_s, self._on_delay_elapsed, key))
+        if is_brief:
+            clock = for_step(self._clock, BRIEF_S)
+        self._delayed[key] = _Delay(due_s, clock.call_later(delay_s, self._on_delay_elapsed, key), is_brief)
 
     def add_rate_limited(self, key: Key, *, is_routine: bool = False) -> None:
         """Adds the key after its backoff, which grows with each call. Call it when a reconcile fails.
@@ -120,7 +142,9 @@ class WorkQueue(Generic[Key]):
             is_routine: As for `add_after`.
         """
         failures = self._failures[key] = self._failures.get(key, 0) + 1
-        self.add_after(key, backoff_s(failures, self._base_delay_s, self._max_delay_s), is_routine=is_routine)
+        self.add_after(
+            key, backoff_s(failures, self._base_delay_s, self._max_delay_s), is_routine=is_routine, is_brief=True
+        )
 
     def forget(self, key: Key) -> None:
         """Resets the key's backoff. Call it when a reconcile succeeds."""
@@ -149,7 +173,7 @@ class WorkQueue(Generic[Key]):
         self._processing.add(key)
         pending = self._delayed.pop(key, None)
         if pending is not None:
-            pending[1].cancel()
+            pending.timer.cancel()
         return key
 
     def done(self, key: Key) -> None:
@@ -161,8 +185,8 @@ class WorkQueue(Generic[Key]):
     def close(self) -> None:
         """Rejects further keys, drops delayed ones, and wakes every waiting `get`."""
         self._closed = True
-        for _, timer in self._delayed.values():
-            timer.cancel()
+        for delay in self._delayed.values():
+            delay.timer.cancel()
         self._delayed.clear()
         while self._getters:
             self._wake_one()
@@ -221,6 +245,7 @@ class WorkQueue(Generic[Key]):
             except QueueClosedError:
                 return
             on_busy()
+            failures_before = self.failures(key)
             try:
                 try:
                     await handle(key)
@@ -237,7 +262,9 @@ class WorkQueue(Generic[Key]):
                 if isinstance(error, ServerUnreachableError) or (isinstance(error, StatusError) and error.code >= 500):
                     self.add_after(key, OUTAGE_DELAY_S)
             else:
-                self.forget(key)
+                # A handler that calls `add_rate_limited` itself keeps its backoff, as with Requeue in controller-runtime.
+                if self.failures(key) <= failures_before:
+                    self.forget(key)
             finally:
                 self.done(key)
 

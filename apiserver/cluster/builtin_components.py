@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.applications import load_hook
 from apiserver.client import Client, Informer, ResourceName, TimerClock
+from apiserver.cluster.clock_reports import ClockReporter
 from apiserver.cluster.components import Component, Components
 from apiserver.cluster.dormancy import Dormancy, Listed
 from apiserver.cluster.initial_state import aggregate_roles, refresh_nodes, store_initial_objects
@@ -242,6 +243,8 @@ class BuiltinComponents:
 
             self.gate = ObserverGate(self.server, self.clock, self.supervisor.on_fail)
             self.intercept_requests().requests.on_response = self.gate.on_response
+        if isinstance(self.clock, VirtualClock):
+            ClockReporter(self.server, self.clock)
         if isinstance(self.clock, VirtualClock) and self.fault_injector is not None:
             agents = {f"{CONTROLLERS_AGENT}/{name}" for name in self._list_custom_controllers()}
             observers = Observers(

@@ -22,7 +22,7 @@ from apiserver.server.http import Request
 from apiserver.server.registry import Registry
 from kvcluster.client import Event
 from kvcluster.support.concurrency.tasks import Tasks
-from kvcluster.support.timing.holds import waiting_for_clock
+from kvcluster.support.timing.holds import begin_awaiting_step, waiting_for_clock
 
 LISTING_S = 5.0
 """How long a request waits for a waking component, in seconds of real time. Then it is served anyway.
@@ -125,8 +125,12 @@ class Dormancy:
     async def wait_listed(self) -> None:
         """Waits until the waking components have listed their objects, for at most LISTING_S."""
         if self._waking:
-            with waiting_for_clock():  # their informers may lag
-                _, late = await asyncio.wait(list(self._waking), timeout=LISTING_S)
+            stop_awaiting_step = begin_awaiting_step()  # their informers may lag
+            try:
+                with waiting_for_clock():
+                    _, late = await asyncio.wait(list(self._waking), timeout=LISTING_S)
+            finally:
+                stop_awaiting_step()
             for task in late:
                 task.cancel()  # so that further requests do not wait again
 

@@ -146,7 +146,7 @@ class Controller(ABC, Generic[OtherKey]):
         self.queue.add(key_of(obj))
 
     def reconcile_after(self, key: str | OtherKey, *delays_s: float | None) -> None:
-        """Requeues a key after a delay.
+        """Requeues a key after a delay. For a virtual clock, that is a deadline: a manual clock needs an `advance` to reach it.
 
         Args:
             key: The key to reconcile again.

@@ -85,7 +85,7 @@ class DisruptionController(ObjectController[api.PodDisruptionBudget]):
             pdb = self._objects.store.find(key)
             assert pdb is not None, "the index follows the informer"
             expected = (pdb.get("status") or {}).get("expectedPods") or 0
-            self.queue.add_after(key, batch_period_s(expected))
+            self.queue.add_after(key, batch_period_s(expected), is_brief=True)
         if len(keys) > 1:  # such a pod cannot be evicted
             name = f'Pod "{metadata["namespace"]}"/"{metadata["name"]}"'
             _, chosen = split_key(keys[0])

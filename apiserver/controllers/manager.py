@@ -35,6 +35,7 @@ from apiserver.client import (
 )
 from apiserver.controllers.catalog import Factory, choose_controllers, is_custom
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
+from apiserver.controllers.requeues import Requeues
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
@@ -44,6 +45,7 @@ from kvcluster.support.concurrency.user_code import is_own_object, running_user_
 from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.timing.holds import Callees
+from kvcluster.support.timing.progress import find_activity
 
 log = logging.getLogger(__name__)
 
@@ -212,10 +214,16 @@ class ControllerManager:
         # A built-in cloud controller may call the provider of a user.
         is_built_in = is_own_object(controller) and is_own_object(getattr(controller, "cloud", controller))
         callees = Callees()
+        activity = find_activity(asyncio.get_running_loop())
+        requeues = Requeues(controller.queue, activity)
 
         async def reconcile_holding_clock(key: Hashable) -> None:
-            with callees.hold(f"controller {name}", key=key):
-                await controller.reconcile(key)
+            writes_at_start = activity.writes
+            try:
+                with callees.hold(f"controller {name}", is_poll=partial(requeues.is_polling, key)):
+                    await controller.reconcile(key)
+            finally:
+                requeues.on_reconciled(key, writes_at_start)
 
         reconcile = controller.reconcile if is_built_in else reconcile_holding_clock
         with nullcontext() if is_built_in else running_user_code():

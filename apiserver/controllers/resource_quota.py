@@ -71,11 +71,11 @@ class ResourceQuotaController(Controller):
 
     def _quota_changed(self, quota: api.ResourceQuota) -> None:
         is_new = (quota.get("status") or {}).get("hard") != (quota.get("spec") or {}).get("hard")
-        self.queue.add_after(key_of(quota), 0.0 if is_new else CHECK_S)
+        self.queue.add_after(key_of(quota), 0.0 if is_new else CHECK_S, is_brief=True)
 
     def _enqueue_quotas(self, counted: Object) -> None:
         for quota in self._quotas.list(counted["metadata"]["namespace"]):
-            self.queue.add_after(key_of(quota), BATCH_PERIOD_S)
+            self.queue.add_after(key_of(quota), BATCH_PERIOD_S, is_brief=True)
 
     def _object_updated(self, old: Object, counted: Object) -> None:
         before, now = old.get("status") or {}, counted.get("status") or {}
@@ -86,7 +86,7 @@ class ResourceQuotaController(Controller):
         """Invalidates the cached version of a changed CRD. Quotas refer to a custom resource by the name of its CRD."""
         if self._served.pop(crd["metadata"]["name"], None) is not None:
             for quota in self._quotas.list():
-                self.queue.add_after(key_of(quota), BATCH_PERIOD_S)
+                self.queue.add_after(key_of(quota), BATCH_PERIOD_S, is_brief=True)
 
     async def reconcile(self, key: str) -> None:
         if self._polls.skip(key):

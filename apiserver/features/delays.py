@@ -108,7 +108,7 @@ REALISTIC = DelayTable(
     rbac_start_s=0.6,
     server_start_s=1.3,
     # Estimates, for an image that the node has: the kubelet polls its containers once a second (genericPlegRelistPeriod), and
-    # we add half a second for the runtime. They also exceed the waits that a manual clock skips, so a test can see both states.
+    # we add half a second for the runtime. They are too long for brief steps of a manual clock, so a test can see both states.
     pod_start_s=1.5,
     pod_stop_s=1.5,
     # genericPlegRelistPeriod: the kubelet notices that a container has started or exited at its next poll.

@@ -119,7 +119,7 @@ async def check_manifests(
 async def _run(cluster: Target, seconds: float) -> None:
     for _ in range(int(seconds / STEP_S)):
         await _provide_volumes(cluster)
-        await cluster.clock.advance(STEP_S)
+        await cluster.clock.advance(STEP_S, stall_timeout_s=math.inf)
 
 
 def _find_replaced(applied: Sequence[tuple[Manifest, Object]]) -> Iterator[Finding]:

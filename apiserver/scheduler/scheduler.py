@@ -66,6 +66,7 @@ from kvcluster.support.concurrency.tasks import FirstFailure, Nursery, Tasks, fi
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.holds import Callees
+from kvcluster.support.timing.timers import for_step
 
 log = logging.getLogger(__name__)
 
@@ -391,7 +392,9 @@ class Scheduler:
             queued = self.queue.pop()
             if queued is not None:
                 return queued
-            clock = self._clock if self.queue.is_backing_off else self._clock.routine
+            clock = self._clock.routine
+            if self.queue.is_backing_off:
+                clock = for_step(self._clock, self.queue.shortest_backoff_s)
             await self._wait(self._wake, self.queue.next_due_s(), clock)
 
     async def _wait(self, event: asyncio.Event, timeout_s: float | None, clock: TimerClock) -> None:

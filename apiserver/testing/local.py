@@ -27,7 +27,7 @@ from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.arguments import with_arguments_of
 from kvcluster.support.faults.handles import Fault
-from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S, Time, build_clock
+from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S, STALL_TIMEOUT_S, Time, build_clock
 from kvcluster.support.timing.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
@@ -67,10 +67,9 @@ class LocalCluster(KubeCluster):
     def __init__(self, *, time: Time = "real", **options: Any) -> None:
         clock = build_clock(time)
         backend = LocalBackend(time=clock, **options)
-        is_repeatable = clock.mode == "manual" and backend.settings.seed is not None
         thread = LoopThread(
             "the cluster", clock.new_event_loop, backend.lifecycle.timeout_s, self._release_files,
-            before_call=clock.wait_at_rest if is_repeatable else None,
+            before_call=clock.wait_at_rest if clock.mode == "manual" else None,
         )  # fmt: skip
         self._aio = AsyncLocalCluster._for_backend(backend, ThreadCaller(thread))
         self._caller = BlockingCaller(thread)
@@ -554,16 +553,25 @@ class LocalCluster(KubeCluster):
     # -- time and snapshots ---------------------------------------------------------------------------------------------
 
     @checked
-    def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+    def advance(
+        self,
+        seconds: float = 0,
+        *,
+        minutes: float = 0,
+        hours: float = 0,
+        days: float = 0,
+        stall_timeout_s: float = STALL_TIMEOUT_S,
+    ) -> None:
         """Advances the cluster's clock by the sum of the arguments.
 
         Every timer on the way runs at its own time, and the next one runs when the cluster is idle. The cluster keeps serving
         requests meanwhile. If this call is cancelled, the clock stays at the time that it has reached.
+        A manual clock moves exactly this far. docs/virtual-time.md has all promises of the clock.
 
         Idle time costs nothing: the nodes' heartbeats and the controllers' idle polls run only at the start and at the end,
         unless a watch, a fault, a webhook, a policy or an audit rule matches them.
 
-        After a client's watch was sent a change or has ended, the clock moves at most 50 s until the clients have been quiet for
+        After a client's watch was sent a change or has ended, the clock waits until the clients have been quiet for
         the cluster's `reaction_time_s`, by default 0.25 s of real time. Heartbeats, Leases, bookmarks and polls cause no wait.
 
         A client's watch whose timeout passes ends at the end of the call, after all its events and a bookmark.
@@ -573,19 +581,24 @@ class LocalCluster(KubeCluster):
             minutes: The minutes to add.
             hours: The hours to add.
             days: The days to add, of 24 hours each.
+            stall_timeout_s: How many real seconds the call may spend without progress. It may spend ten times as long on work
+                during which the clock gains less than a second.
 
         Raises:
-            ValueError: The sum is negative, or the result would be after the year 9999.
+            TimeoutError: One of these limits was reached, for example because some code is in a loop.
+            ValueError: The sum is negative, the result would be after the year 9999, or `stall_timeout_s` is not above 0.
             RuntimeError: Another `advance` is running, the cluster was restored meanwhile, or it is an
                 `AsyncLocalCluster` in the caller's own event loop.
         """
-        self._caller.call(self.aio.advance, seconds, minutes=minutes, hours=hours, days=days)
+        self._caller.call(
+            self.aio.advance, seconds, minutes=minutes, hours=hours, days=days, stall_timeout_s=stall_timeout_s
+        )
 
     @checked
     def settle(self, *, timeout_s: float = SETTLE_TIMEOUT_S) -> None:
         """Waits until the cluster is idle: no callback is ready, no socket has data, and no work is waiting for a timer.
 
-        In "manual" mode, work that is due in more than one second does not count, because only `advance` triggers it.
+        In "manual" mode, only brief steps such as a pod's start count as work, because only `advance` brings a deadline about.
         In "real" mode, this waits until the work is due. The exit of a container that runs for an hour or longer, such
         as `sleep 3600`, does not count as work.
 

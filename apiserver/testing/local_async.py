@@ -32,7 +32,7 @@ from kvcluster.support.configuration.arguments import with_arguments_of
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.open_streams import wait_for_stream
-from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S
+from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S, STALL_TIMEOUT_S
 from kvcluster.support.timing.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
@@ -394,9 +394,19 @@ class AsyncLocalCluster(AsyncKubeCluster):
     # -- time and snapshots ---------------------------------------------------------------------------------------------
 
     @in_cluster_loop
-    async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+    async def advance(
+        self,
+        seconds: float = 0,
+        *,
+        minutes: float = 0,
+        hours: float = 0,
+        days: float = 0,
+        stall_timeout_s: float = STALL_TIMEOUT_S,
+    ) -> None:
         """Advances the cluster's clock by the sum of the arguments. See `LocalCluster.advance`."""
-        await self._backend.clock.advance(seconds, minutes=minutes, hours=hours, days=days)
+        await self._backend.clock.advance(
+            seconds, minutes=minutes, hours=hours, days=days, stall_timeout_s=stall_timeout_s
+        )
 
     @in_cluster_loop
     async def settle(self, *, timeout_s: float = SETTLE_TIMEOUT_S) -> None:

@@ -105,7 +105,9 @@ class ObjectWait:
             message = f"{len(last)} {resource.name.plural} match {selector!r} after {self._limit.describe()}"
             elsewhere = await self._find_elsewhere(resource, label_selector=selector)
             others = f"; some are not in the namespace {self.namespace}, but in {elsewhere}" if elsewhere else ""
-            raise TimeoutError(f"{message}: expected at least {count}{others}{self.hint}")
+            raise TimeoutError(
+                f"{message}: expected at least {count}{others}{self.hint}{self._limit.describe_activity()}"
+            )
 
         return await self._while_served(self.resource_name, wait)
 
@@ -176,7 +178,8 @@ class ObjectWait:
 
     def _timeout_error(self, subject: str, reason: str) -> TimeoutError:
         failure = "does not exist" if self.until == "exists" else f"is not {format_wait_target(self.until)}"
-        return TimeoutError(sanitize(f"{subject} {failure} after {self._limit.describe()}: {reason}{self.hint}"))
+        message = f"{subject} {failure} after {self._limit.describe()}: {reason}{self.hint}"
+        return TimeoutError("\n".join(map(sanitize, [message, *self._limit.describe_activity().splitlines()[1:]])))
 
     async def _explain(self, resource: ServedResource, name: str, obj: Object | None) -> str:
         """Returns why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""

@@ -21,6 +21,8 @@ from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
 from kvcluster import AsyncCluster
 from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.support.timing.holds import Holds
+from kvcluster.support.timing.parking import Parking
+from kvcluster.support.timing.progress import Activity
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.histories.faults import ControlPlane
 from tests.histories.proxy import Proxy
@@ -65,6 +67,8 @@ class _AdvancingClock(VirtualClock):
         loop: Any = asyncio.get_running_loop()
         if not hasattr(loop, "clock_holds"):  # a cluster's own loop has them
             loop.clock_holds = Holds()
+            loop.clock_activity = Activity()
+            loop.clock_parking = Parking()
         return loop
 
     async def advance(self, seconds: float = 0, **units: float) -> None:

@@ -40,6 +40,7 @@ from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, format_time, milli_value, parse_label_selector, set_condition
 from kvcluster.support.timing.steady_time import SteadyTime
+from kvcluster.support.timing.timers import for_step
 
 PERIOD_S = 15.0
 """kube-controller-manager's --horizontal-pod-autoscaler-sync-period."""
@@ -248,7 +249,7 @@ class HorizontalPodAutoscalerController(Controller):
             except StatusError as error:
                 if error.reason != "Conflict" or not retries_left:
                     raise
-            await self._clock.sleep(CONFLICT_BACKOFF_S)
+            await for_step(self._clock, CONFLICT_BACKOFF_S).sleep(CONFLICT_BACKOFF_S)
             scale = cast(api.Scale, await self._client.get_subresource(resource, name, "scale", namespace))
 
     async def _desired_replicas(

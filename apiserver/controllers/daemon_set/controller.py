@@ -32,6 +32,7 @@ from apiserver.errors import StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
 from kvcluster.support.timing.clock import backoff_s
+from kvcluster.support.timing.timers import BRIEF_S
 
 INITIAL_BACKOFF_S, MAX_BACKOFF_S = 1.0, 900.0
 """The backoff before a failed daemon pod is replaced. It doubles per failure, and resets after 30 minutes.
@@ -64,7 +65,7 @@ class DaemonSetController(PodOwnerController[api.DaemonSet, Never]):
     def _owner_updated(self, old: api.DaemonSet, owner: api.DaemonSet) -> None:
         """A status write joins the next batch of pod changes. A new spec does not wait."""
         if old["spec"] == owner["spec"]:
-            self.queue.add_after(key_of(owner), self._delay_s(owner))
+            self.queue.add_after(key_of(owner), self._delay_s(owner), is_brief=True)
         else:
             self.enqueue(owner)
 
@@ -223,9 +224,10 @@ class DaemonSetController(PodOwnerController[api.DaemonSet, Never]):
         since_s, failures = self._failed.get(backoff_key, (now_s, 0))
         if now_s - since_s > 2 * MAX_BACKOFF_S:
             failures = 0  # the backoff has been reset
-        remaining_s = since_s + backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S) - now_s
+        delay_s = backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S)
+        remaining_s = since_s + delay_s - now_s
         if remaining_s > 0:
-            self.queue.add_after(key, remaining_s)
+            self.queue.add_after(key, remaining_s, is_brief=delay_s <= BRIEF_S)
             return False
         self._failed[backoff_key] = (now_s, failures + 1)
         return True

@@ -86,10 +86,10 @@ class GarbageCollector(Controller[Task]):
         self._deletable_from_s: dict[str, dict[str, float]] = {}
         # In a fake cluster, the first deletion starts this controller. Discovery keeps the event loop busy for so long that
         # the client's next request would otherwise come after the reaction to that deletion.
-        self.queue.add_after(Task.REDISCOVER, self._delays.controller_reaction_s)
+        self.queue.add_after(Task.REDISCOVER, self._delays.controller_reaction_s, is_brief=True)
 
     def _crd_changed(self, crd: api.PartialObjectMetadata) -> None:
-        self.queue.add_after(Task.REDISCOVER, REDISCOVER_SOON_S)
+        self.queue.add_after(Task.REDISCOVER, REDISCOVER_SOON_S, is_brief=True)
 
     async def reconcile(self, key: str | Task) -> None:
         if key is Task.REDISCOVER:
@@ -142,7 +142,7 @@ class GarbageCollector(Controller[Task]):
         owner_uid = (waiting or dangling)[0]["uid"]
         delay_s = self._find_delay_s(dependent, owner_uid)
         if delay_s > 0:
-            self.queue.add_after(_uid(dependent), delay_s)
+            self.queue.add_after(_uid(dependent), delay_s, is_brief=True)
             return
         children = self._graph.dependents(_uid(dependent)) if waiting else []
         if children:

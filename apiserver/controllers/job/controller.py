@@ -160,7 +160,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         if key in self._batch_ends_s:
             remaining_s = self._batch_ends_s[key] - self._clock.monotonic_s()
             if remaining_s > 0:
-                self.queue.add_after(key, remaining_s)
+                self.queue.add_after(key, remaining_s, is_brief=True)
                 return
             del self._batch_ends_s[key]
         cached = self._owners.store.find(key)
@@ -207,7 +207,9 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
         """Leaves out the pods that the Job overlooks for now, and requeues it for when that ends."""
         now_s = self._clock.monotonic_s()
         waits_s = [self._overlooked_until_s.get(pod["metadata"]["uid"], now_s) - now_s for pod in pods]
-        self.reconcile_after(key_of(job), *waits_s)
+        for wait_s in waits_s:
+            if wait_s > 0:
+                self.queue.add_after(key_of(job), wait_s, is_brief=True)
         return [pod for pod, wait_s in zip(pods, waits_s, strict=True) if wait_s <= 0]
 
     async def _sync(self, key: str, job: api.Job, pods: list[api.Pod]) -> None:
@@ -261,7 +263,7 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
             await self._control.change(key, job, delete=to_delete)
             state.count_as_terminating(to_delete)
             if len(to_delete) < len(pods):
-                self.queue.add_after(key, RECHECK_S)
+                self.queue.add_after(key, RECHECK_S, is_brief=True)
             return -len(to_delete)
         starts = pod_plan.create[:BURST]
         if starts:

@@ -68,7 +68,7 @@ class NamespaceController(ObjectController[api.Namespace]):
             return
         await self._update_conditions(cached, blockers)
         attempts = self._attempts[key] = self._attempts.get(key, 0) + 1
-        self.queue.add_after(key, backoff_s(attempts, RETRY_S, MAX_RETRY_S))
+        self.queue.add_after(key, backoff_s(attempts, RETRY_S, MAX_RETRY_S), is_brief=True)
 
     async def _delete_content(self, namespace: str, resource: ServedResource, blockers: _Blockers) -> None:
         """Deletes all objects of one resource, and counts those that are still there afterward."""

@@ -277,9 +277,11 @@ class NodeLifecycleController(Controller):
             return False
         if any(taint["effect"] == "NoExecute" and taint["key"] in (NOT_READY, UNREACHABLE) for taint in taints):
             return True
-        wait_s: float | None = self._unready_s.get(name, now_s) + BATCH_PERIOD_S - now_s
-        if wait_s is not None and wait_s <= 0:
-            wait_s = self._zones.evict(name, now_s)
+        batch_s = self._unready_s.get(name, now_s) + BATCH_PERIOD_S - now_s
+        if batch_s > 0:
+            self.queue.add_after(name, batch_s, is_brief=True)
+            return False
+        wait_s = self._zones.evict(name, now_s)
         self.reconcile_after(name, wait_s)
         return wait_s == 0
 

@@ -121,7 +121,7 @@ class TaintEvictionController(PodEviction):
         node = self._nodes.get(node_name_of(pod))
         taints = [] if node is None else no_execute_taints(node)
         if _min_toleration_s(pod, taints) == 0:
-            self.queue.add_after(key_of(pod), ARRIVAL_DELAY_S)
+            self.queue.add_after(key_of(pod), ARRIVAL_DELAY_S, is_brief=True)
         elif taints:
             self.enqueue(pod)
 

@@ -67,7 +67,7 @@ class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
         """
         is_complete = (owner.get("status") or {}).get("replicas", 0) == owner["spec"].get("replicas")
         is_status_only = is_complete and version_of(old) == version_of(owner)
-        self.queue.add_after(key_of(owner), self._delay_s(owner) if is_status_only else 0)
+        self.queue.add_after(key_of(owner), self._delay_s(owner) if is_status_only else 0, is_brief=True)
 
     def _is_relevant(self, old: api.Pod, pod: api.Pod) -> bool:
         if not super()._is_relevant(old, pod):
@@ -82,7 +82,7 @@ class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
         delay_s = self._write_delay_s(key)
         if missing <= 0 or delay_s <= 0:
             return True
-        self.reconcile_after(key, delay_s)
+        self.queue.add_after(key, delay_s, is_brief=True)
         return False
 
     async def reconcile(self, key: str) -> None:
@@ -157,7 +157,7 @@ class ReplicaSetController(PodOwnerController[ReplicaOwner, Never]):
         if _is_progress_only(owner, status):
             wait_s = self._write_delay_s(key)
             if wait_s > 0:
-                self.reconcile_after(key, wait_s)
+                self.queue.add_after(key, wait_s, is_brief=True)
                 return
         self._written_s[key] = self._clock.monotonic_s()
         await self._update_status(self.resource, owner, status)

@@ -150,7 +150,7 @@ def watch_pods(pods: Informer[api.Pod], services: Informer[api.Service], queue: 
     def changed(pod: api.Pod) -> None:
         for key in selectors.find_selecting(pod):
             # A Service may select all pods, so changes are batched for longer if there are many.
-            queue.add_after(key, batch_period_s(len(pods.store)) * ENDPOINTS_SHARE)
+            queue.add_after(key, batch_period_s(len(pods.store)) * ENDPOINTS_SHARE, is_brief=True)
 
     watch_pod_changes(pods, services, changed)
 

@@ -48,7 +48,7 @@ class ManagedSlices:
 
     def _changed(self, endpoint_slice: api.EndpointSlice) -> None:
         for key in self._service_keys(endpoint_slice):
-            self._queue.add_after(key, self._batch_s)
+            self._queue.add_after(key, self._batch_s, is_brief=True)
 
     def _updated(self, old: api.EndpointSlice, endpoint_slice: api.EndpointSlice) -> None:
         self._changed(old)  # its labels may have changed

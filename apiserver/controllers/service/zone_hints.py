@@ -88,7 +88,7 @@ class ZoneHints:
     def _node_changed(self, node: api.Node) -> None:
         self._shares = None
         for key in self._has_hints:
-            self._queue.add_after(key, NODES_DELAY_S)
+            self._queue.add_after(key, NODES_DELAY_S, is_brief=True)
 
 
 def _capacity(node: api.Node) -> tuple[str, int] | None:

@@ -101,7 +101,7 @@ class PodOwnerController(Controller[OtherKey], Generic[Owner, OtherKey]):
 
     def _pods_changed(self, owner: Owner) -> None:
         if self._expectations.satisfied(key_of(owner)):
-            self.queue.add_after(key_of(owner), self._delay_s(owner))
+            self.queue.add_after(key_of(owner), self._delay_s(owner), is_brief=True)
 
     def _some_pods_changed(self, key: str) -> None:
         if (owner := self._owners.store.find(key)) is not None:

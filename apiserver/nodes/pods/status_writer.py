@@ -17,6 +17,7 @@ from apiserver.nodes.reports.pod_conditions import build_status_patch, is_overwr
 from apiserver.objects import api
 from kvcluster.support.concurrency.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing.clock import backoff_s
+from kvcluster.support.timing.timers import for_step
 
 log = logging.getLogger(__name__)
 
@@ -164,7 +165,7 @@ class StatusWriter:
         if self._is_deleted:
             return
         self._backoff = self._backoff or asyncio.Event()
-        timer = self._clock.call_later(delay_s, self._backoff.set)
+        timer = for_step(self._clock, delay_s).call_later(delay_s, self._backoff.set)
         try:
             await self._backoff.wait()
         finally:

@@ -17,6 +17,7 @@ from apiserver.nodes.reports.pod_conditions import preserve_transition_times
 from apiserver.objects import api
 from apiserver.objects.meta import format_micro_time
 from kvcluster.support.timing.clock import backoff_s
+from kvcluster.support.timing.timers import for_step
 
 log = logging.getLogger(__name__)
 
@@ -71,7 +72,8 @@ class NodeRegistration:
                     raise
                 log.info("cannot register node %s yet: %s", self._name, error)
             failures += 1
-            await self._clock.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))
+            delay_s = backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S)
+            await for_step(self._clock, delay_s).sleep(delay_s)
 
     async def renew(self, node: api.Node) -> None:
         """Renews or creates the Lease, which is owned by the Node. After an error, the next call reads the Lease again."""

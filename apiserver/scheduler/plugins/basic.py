@@ -28,6 +28,7 @@ from apiserver.scheduler.framework import (
     unschedulable,
 )
 from apiserver.scheduler.runtime.plugin_results import Reads
+from kvcluster.support.timing.timers import for_step
 
 CORDON: api.Taint = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 
@@ -207,4 +208,5 @@ class DefaultBinder:
             except (StatusError, ServerUnreachableError) as failure:
                 if not backoffs_s or not _is_transient(failure):
                     return error(failure.message if isinstance(failure, StatusError) else str(failure))
-            await self._clock.sleep(backoffs_s.pop(0))
+            delay_s = backoffs_s.pop(0)
+            await for_step(self._clock, delay_s).sleep(delay_s)

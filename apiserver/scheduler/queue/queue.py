@@ -238,8 +238,8 @@ class SchedulingQueue:
         # The pods that may skip their backoff, by the whole second at which it ends, and then by their sort key, as upstream.
         self._skippable: list[tuple[int, Rank, int, PodKey]] = []
         self._skippable_keys: dict[PodKey, int] = {}
-        # The keys in `_backoff_keys` that count for `is_backing_off`.
-        self._urgent_keys: dict[PodKey, None] = {}
+        # The keys in `_backoff_keys` that count for `is_backing_off`, each with the whole duration of its backoff.
+        self._urgent_keys: dict[PodKey, float] = {}
         # When to retry each pod whose plugin has asked to be polled.
         self._polls: list[tuple[float, int, PodKey]] = []
         self._poll_keys: dict[PodKey, int] = {}
@@ -413,7 +413,8 @@ class SchedulingQueue:
         if key in self._preempting:
             self._preempting[key] = True
             return
-        due_s = queued.unschedulable_since_s + self.backoff_s(queued.errors or queued.rejections)
+        delay_s = self.backoff_s(queued.errors or queued.rejections)
+        due_s = queued.unschedulable_since_s + delay_s
         if due_s <= self._clock.monotonic_s():
             self._activate(queued)
             return
@@ -426,7 +427,7 @@ class SchedulingQueue:
             self._backoff_keys[key] = self._sequence
             heapq.heappush(self._backoff, (due_s, self._sequence, key))
             if may_skip or queued.errors:
-                self._urgent_keys[key] = None
+                self._urgent_keys[key] = delay_s
 
     def backoff_s(self, failures: int) -> float:
         """Returns the backoff after this many failed attempts: by default 1, 2, 4, 8, 10, 10 … seconds."""
@@ -663,6 +664,11 @@ class SchedulingQueue:
         Polls, and pods that wake each other, do not count. They can go on forever, so a virtual clock must not skip to them.
         """
         return bool(self._urgent_keys)
+
+    @property
+    def shortest_backoff_s(self) -> float:
+        """The whole duration of the shortest backoff that counts for `is_backing_off`; inf if there is none."""
+        return min(self._urgent_keys.values(), default=math.inf)
 
     def next_due_s(self) -> float | None:
         """Returns the seconds until a pod becomes active without an event: 0 if one can be popped, None if none will."""

@@ -10,6 +10,7 @@ preemption are removed at once, and become pending again when the scheduler is i
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Collection, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -232,7 +233,7 @@ class Simulation:
         await scheduler.is_watching.wait()
         progress, progress_s = scheduler.progress, clock.monotonic_s()
         while True:
-            await clock.advance(0)
+            await clock.advance(0, stall_timeout_s=math.inf)
             if scheduler.recreate_victims():
                 continue
             if scheduler.progress != progress:
@@ -240,7 +241,7 @@ class Simulation:
             is_quiet = clock.monotonic_s() - progress_s >= self._find_patience_s()
             if not len(scheduler.queue) or (is_quiet and not scheduler.calls_in_progress):
                 return self._list_placements()
-            await clock.advance(STEP_S)
+            await clock.advance(STEP_S, stall_timeout_s=math.inf)
 
     def _find_patience_s(self) -> float:
         """Returns for how long after the last binding or eviction a pending pod may still get a node."""

@@ -52,7 +52,7 @@ class Call(Protocol):
     """Posts an AdmissionReview to the webhook with this clientConfig, and returns the response body. Raises CallError."""
 
     async def __call__(
-        self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False
+        self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False, name: str = ""
     ) -> object: ...
 
 
@@ -124,7 +124,9 @@ class Webhook:
         uid = str(uuid4())
         review = build_review(build_request(attributes, version, uid), self._review_version, objects.obj, objects.old)
         try:
-            body = await call(self._client, review, min(self._timeout_s, remaining_s()), may_fail=self._may_fail)
+            body = await call(
+                self._client, review, min(self._timeout_s, remaining_s()), may_fail=self._may_fail, name=self.name
+            )
             response = read_response(body, uid, self._review_version, may_patch=may_patch)
             self._record_response(attributes, response)
             if not response.allowed:

@@ -34,7 +34,7 @@ from apiserver.server.http import (
 )
 from apiserver.server.storage import EncodedLines, Page
 from kvcluster.support.errors import STORE_ERRORS, WrongLoopError
-from kvcluster.support.timing.holds import IS_OUTSIDE_REQUEST, waiting_for_clock
+from kvcluster.support.timing.holds import waiting_for_clock
 
 Pairs = Iterable[tuple[str, str]]
 
@@ -176,7 +176,6 @@ class InProcessTransport:
         request.is_from_component = self.running is not None
         limit = RequestTimeout(request_timeout_s(values))
         self._deadlines.add(limit, self.loop)
-        IS_OUTSIDE_REQUEST.set(False)  # for good, because a task that uses this transport serves no socket
         try:
             with limit:
                 response = await self.pipeline.handle(request)

@@ -57,7 +57,7 @@ from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
-from kvcluster.support.timing.timers import TimerClock
+from kvcluster.support.timing.timers import TimerClock, for_step
 
 log = logging.getLogger(__name__)
 
@@ -198,7 +198,7 @@ class CrdController:
             is_over.set()
             self._changed.set()
 
-        timer = self._clock.call_later(self._delays.crd_change_s, finish)
+        timer = for_step(self._clock, self._delays.crd_change_s).call_later(self._delays.crd_change_s, finish)
         try:
             while not is_over.is_set():
                 self._changed.clear()
@@ -362,7 +362,9 @@ class CrdController:
         """Deletes the custom resources, waits until none is left, then removes the CRD's finalizer. Retries on failure."""
         if self._delays.crd_deletion_s:
             is_due = asyncio.Event()
-            timer = self._clock.call_later(self._delays.crd_deletion_s, is_due.set)
+            timer = for_step(self._clock, self._delays.crd_deletion_s).call_later(
+                self._delays.crd_deletion_s, is_due.set
+            )
             try:
                 await is_due.wait()
             finally:

@@ -77,13 +77,15 @@ class StoredWebhooks:
             validating.build_plugin("ValidatingAdmissionWebhook", (*_WRITES, CONNECT), sees_reviews=True),
         )
 
-    async def call(self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
+    async def call(
+        self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False, name: str = ""
+    ) -> object:
         """Posts a review to a webhook, and returns the decoded response. Raises CallError."""
         if self._calls is None:
             from apiserver.server.configuration.webhook_calls import WebhookClient  # noqa: PLC0415 - aiohttp is slow to load
 
             self._calls = WebhookClient(self._egress, self._addresses, clock=self._clock)
-        return await self._calls(client, review, timeout_s, may_fail=may_fail)
+        return await self._calls(client, review, timeout_s, may_fail=may_fail, name=name)
 
     async def close(self) -> None:
         if self._calls is not None:

@@ -19,7 +19,7 @@ from apiserver.objects.meta import Object
 from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import Registry
 from apiserver.server.storage import WatchCache
-from kvcluster.support.timing.timers import TimerClock
+from kvcluster.support.timing.timers import TimerClock, for_step
 
 
 class ObjectIndex(Protocol):
@@ -112,7 +112,7 @@ class StoredIndex:
             return
         clock, delay_s = self._lag
         self._pending.append((clock.monotonic_s() + delay_s, update))
-        clock.call_later(delay_s, self._apply_due)
+        for_step(clock, delay_s).call_later(delay_s, self._apply_due)
 
     def _apply_due(self) -> None:
         assert self._lag is not None

@@ -24,7 +24,7 @@ from kvcluster.support.concurrency.tasks import BACKOFF_RESET_S, Tasks
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
-from kvcluster.support.timing.timers import TimerClock
+from kvcluster.support.timing.timers import TimerClock, for_step
 
 log = logging.getLogger(__name__)
 
@@ -225,7 +225,7 @@ class ConfigurationWatches:
                 return
             was_empty = False
             if delay_s and self._is_started:
-                self._clock.call_later(delay_s, take_effect, objects)
+                for_step(self._clock, delay_s).call_later(delay_s, take_effect, objects)
             else:
                 take_effect(objects)
             was_empty = not objects  # not earlier, so that a retry after an error is not skipped

@@ -21,7 +21,7 @@ import aiohttp
 from yarl import URL
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import DEADLINE, AnyObject, Object, encode, go_quote, parse_json
+from apiserver.objects.meta import DEADLINE, AnyObject, Object, encode, go_quote, parse_json, remaining_s
 from apiserver.objects.meta.codec import decode_yaml
 from apiserver.objects.meta.offloading import offload, yaml_weight
 from apiserver.server.admission.webhooks import CallError
@@ -38,7 +38,7 @@ from apiserver.server.upstreams.responses import (
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock, SystemClock
-from kvcluster.support.timing.holds import Callees
+from kvcluster.support.timing.holds import Call, Callees
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 """The maximum response size.
@@ -71,6 +71,8 @@ Beyond it, the oldest is closed, so only a burst of more concurrent calls pays f
 """
 MAX_RETRIES = 10
 """The default of client-go for responses with Retry-After. After them, the last response counts."""
+TIMEOUT_SKEW_S = 0.1
+"""The connection times a request from its arrival, so its timer can fire this much before the deadline of the write."""
 _PASSWORD = re.compile(r"^(https?://[^/:]*):[^/]*@")
 _SECONDS = re.compile(r"[+-]?[0-9]{1,9}")
 
@@ -112,11 +114,14 @@ class WebhookClient:
         self._callees = Callees(serves_requests=True)
         self._idle: list[tuple[tuple[object, ...], aiohttp.ClientSession]] = []  # each with one connection
 
-    async def __call__(self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
+    async def __call__(
+        self, client: AnyObject, review: Object, timeout_s: float, *, may_fail: bool = False, name: str = ""
+    ) -> object:
         """Posts a review, and returns the decoded response body. `client` is a `clientConfig`. Raises CallError.
 
         The call ends early if the deadline of the request is cancelled. With `may_fail`, as for failurePolicy Ignore, a
         simulated pod counts as a webhook that is down: many charts have such a webhook, and their clients notice nothing.
+        `name` is that of an admission webhook, for the messages of a virtual clock.
         """
         service, body = client.get("service"), encode(review)
         query = f"?timeout={ceil(timeout_s)}s"
@@ -124,9 +129,10 @@ class WebhookClient:
             query = f"?timeout={timeout_s:g}s" if timeout_s >= 1 else f"?timeout={timeout_s * 1000:g}ms"
         error_type = CallError
         url = str(client["url"]) if service is None else _service_url(service)
+        callee = f"webhook {name} at {_hide_password(url)}" if name else f"webhook {_hide_password(url)}"
         try:
-            with self._callees.hold(f"webhook {_hide_password(url)}"):
-                async with _cancellable_timeout(timeout_s):
+            with self._callees.hold(callee) as call:
+                async with _cancellable_timeout(timeout_s, call):
                     if service is None:
                         parsed = urlsplit(url)
                         upstream, target = Upstream(f"{parsed.scheme}://{parsed.netloc}"), url
@@ -237,13 +243,16 @@ def _service_url(service: Object) -> str:
 
 
 @asynccontextmanager
-async def _cancellable_timeout(seconds: float) -> AsyncIterator[None]:
+async def _cancellable_timeout(seconds: float, call: Call) -> AsyncIterator[None]:
     """Works like `asyncio.timeout`, but also ends when the deadline of the request is cancelled."""
     interrupts = [] if (deadline := DEADLINE.get()) is None else deadline.on_cancel
+    request_ends_s = unpatched.monotonic() + remaining_s()
     async with asyncio.timeout(seconds) as limit:
 
         def interrupt() -> None:
             if not limit.expired():
+                # A request that is cancelled before its own timeout has lost its client. The webhook may be healthy.
+                call.is_abandoned = unpatched.monotonic() < request_ends_s - TIMEOUT_SKEW_S
                 limit.reschedule(0)
 
         interrupts.append(interrupt)

@@ -50,7 +50,7 @@ class ReactionReporter:
         watch.wrap_sink = partial(_ChangeSink, report=report, heartbeat_filter=heartbeat_filter)
 
     def _report_change(self, resource: tuple[str, str]) -> None:
-        self._reactions.on_change(resource, self._clock.monotonic_s(), self._clock.loop.time())
+        self._reactions.on_change(resource, self._clock.loop.time())
 
 
 class _HeartbeatFilter:

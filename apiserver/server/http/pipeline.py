@@ -64,6 +64,7 @@ from apiserver.server.http.responses import Response, error_response, indented, 
 from apiserver.server.http.watches.cold_caches import ColdCaches
 from apiserver.server.registry import Registry, set_write_author
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.timing.holds import IS_OUTSIDE_REQUEST
 
 Serve = Callable[[Request], Awaitable[Response]]
 Extension = Callable[[Request, Serve], Awaitable[Response | None]]
@@ -114,6 +115,8 @@ class Pipeline:
         interceptor: Interceptor | None = None,
         auditor: Interceptor | None = None,
     ) -> None:
+        self.on_outside_request: Callable[[Request], None] | None = None
+        """Called at the arrival of each request that has come over a socket."""
         self.interceptor = interceptor
         self.auditor = auditor
         self.in_flight = in_flight or InFlightLimiter()
@@ -138,6 +141,9 @@ class Pipeline:
         intercept = self.interceptor
         serve = self._handle if self.auditor is None else self._audit
         token = CURRENT_FEATURES.set(self.registry.features)  # an in-process client calls this in its own task
+        origin_token = IS_OUTSIDE_REQUEST.set(request.transport is not None)
+        if self.on_outside_request is not None and request.transport is not None:
+            self.on_outside_request(request)
         long_work = self.registry.long_work
         is_short = request.info.verb not in ("list", "watch")  # these may be long work themselves
         if is_short:
@@ -146,6 +152,7 @@ class Pipeline:
             response = await (serve(request) if intercept is None else intercept(request, serve))
         finally:
             CURRENT_FEATURES.reset(token)
+            IS_OUTSIDE_REQUEST.reset(origin_token)
             if is_short:
                 long_work.waiting_requests -= 1
         if long_work.paused_tasks:

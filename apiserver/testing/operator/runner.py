@@ -33,6 +33,7 @@ from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.parking import find_parking
 from kvcluster.support.timing.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
@@ -262,6 +263,7 @@ class OperatorRunner:
 
         See `Operator.wait_idle`.
         """
+        find_parking(asyncio.get_running_loop()).end()
         supervisor, history = self.supervisor, self._history
         history.note_change()  # the test may have done something that leaves no trace, such as ending a fault
 

@@ -66,7 +66,7 @@ from kvcluster.support.faults.request_log import MAX_REQUESTS
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.timers import LoopClock
-from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
+from kvcluster.support.timing.virtual_clock import STALL_TIMEOUT_S, Time, VirtualClock, find_clock
 
 if TYPE_CHECKING:
     from kvcluster.client.remote import RemoteClient
@@ -864,12 +864,22 @@ class AsyncCluster(ClusterMethods[int]):
         return (self._clock or LoopClock()).now_s()
 
     @in_cluster_loop
-    async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+    async def advance(
+        self,
+        seconds: float = 0,
+        *,
+        minutes: float = 0,
+        hours: float = 0,
+        days: float = 0,
+        stall_timeout_s: float = STALL_TIMEOUT_S,
+    ) -> None:
         """Advances the cluster's clock by the sum of the arguments, so that leases and tokens expire.
 
         See `Cluster.advance`.
         """
-        await self._virtual_clock.advance(seconds, minutes=minutes, hours=hours, days=days)
+        await self._virtual_clock.advance(
+            seconds, minutes=minutes, hours=hours, days=days, stall_timeout_s=stall_timeout_s
+        )
 
 
 def _can_lead(member: LocalMember) -> bool:

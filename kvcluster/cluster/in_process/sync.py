@@ -27,7 +27,7 @@ from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.arguments import with_arguments_of
 from kvcluster.support.faults.handles import Fault
 from kvcluster.support.reprs import format_repr
-from kvcluster.support.timing.virtual_clock import Time, build_clock
+from kvcluster.support.timing.virtual_clock import STALL_TIMEOUT_S, Time, build_clock
 
 
 class Cluster:
@@ -645,7 +645,15 @@ class Cluster:
         return self._caller.call(self.aio.now_s)
 
     @checked
-    def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+    def advance(
+        self,
+        seconds: float = 0,
+        *,
+        minutes: float = 0,
+        hours: float = 0,
+        days: float = 0,
+        stall_timeout_s: float = STALL_TIMEOUT_S,
+    ) -> None:
         """Advances the cluster's clock by the sum of the arguments, so that leases and tokens expire.
 
         Progress notifications and auto-compaction follow the clock too. Raft keeps the real time, so no election follows.
@@ -655,10 +663,15 @@ class Cluster:
             minutes: The minutes to add.
             hours: The hours to add.
             days: The days to add, of 24 hours each.
+            stall_timeout_s: How many real seconds the call may spend without progress. It may spend ten times as long on work
+                during which the clock gains less than a second.
 
         Raises:
-            ValueError: The sum is negative, or the result would be after the year 9999.
+            TimeoutError: One of these limits was reached, for example because some code is in a loop.
+            ValueError: The sum is negative, the result would be after the year 9999, or `stall_timeout_s` is not above 0.
             RuntimeError: Another `advance` is running, the cluster was restored meanwhile, or it is an `AsyncCluster` in
                 the caller's own event loop.
         """
-        self._caller.call(self.aio.advance, seconds, minutes=minutes, hours=hours, days=days)
+        self._caller.call(
+            self.aio.advance, seconds, minutes=minutes, hours=hours, days=days, stall_timeout_s=stall_timeout_s
+        )

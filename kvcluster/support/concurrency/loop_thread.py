@@ -54,7 +54,8 @@ class LoopThread:
         loop_factory: Creates the event loop.
         stop_timeout_s: The deadline of `stop`, in seconds. A call raises TimeoutError if a callback blocks the loop that long.
         on_blocked: Called in the stopping thread if the loop is blocked at that deadline or has died, to release what it can.
-        before_call: Awaited in the loop before each call.
+        before_call: Awaited in the loop before each call. It gets True for a blocking call of the thread that has created this
+            object, such as a test. That caller cannot be a webhook or a client that the loop is waiting for.
         build_stopped_error: Builds the error of a call during or after the stop, from a message.
 
     Attributes:
@@ -68,7 +69,7 @@ class LoopThread:
         loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop,
         stop_timeout_s: float = STOP_TIMEOUT_S,
         on_blocked: Callable[[], object] = lambda: None,
-        before_call: Callable[[], Awaitable[object]] | None = None,
+        before_call: Callable[[bool], Awaitable[object]] | None = None,
         build_stopped_error: Callable[[str], Exception] = RuntimeError,
     ) -> None:
         self.name = name
@@ -79,6 +80,7 @@ class LoopThread:
         self._loop_factory = loop_factory
         self._on_blocked = on_blocked
         self._before_call = before_call
+        self._creator_id = threading.get_ident()
         self._build_stopped_error = build_stopped_error
         self._executor = DaemonExecutor(name)
         self._thread: threading.Thread | None = None
@@ -170,6 +172,7 @@ class LoopThread:
         """Calls a function or coroutine function in the loop."""
         loop = self.start()
         outcome = self.create_future()
+        is_creator_blocked = threading.get_ident() == self._creator_id and not _runs_event_loop()
 
         async def call() -> Any:
             task = asyncio.current_task()
@@ -177,7 +180,7 @@ class LoopThread:
             self._calls[task] = None
             try:
                 if self._before_call is not None:
-                    await self._before_call()
+                    await self._before_call(is_creator_blocked)
                 result = function(*arguments, **options)
                 return await result if inspect.isawaitable(result) else result
             except asyncio.CancelledError:
@@ -363,6 +366,15 @@ class LoopThread:
             self._on_blocked()
         if (error := stopped.result()) is not None:
             raise error
+
+
+def _runs_event_loop() -> bool:
+    """Returns whether the calling thread runs an event loop, whose other tasks may serve anything."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 def _is_done_within(future: Future[Any], timeout_s: float) -> bool:

@@ -27,7 +27,7 @@ from kvcluster.support.concurrency.user_code import is_user_error
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
-from kvcluster.support.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.timers import LoopClock, TimerClock, for_step
 
 log = logging.getLogger(__name__)
 
@@ -160,7 +160,7 @@ class Tasks:
                     log.error("%s failed, and is started again in %g s", name, delay_s, exc_info=error)
                 else:
                     report_bug(name, error)
-            await clock.sleep(delay_s)
+            await for_step(clock, delay_s).sleep(delay_s)
 
     def _on_done(self, task: asyncio.Task[Any]) -> None:
         del self._running[task]

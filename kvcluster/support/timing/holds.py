@@ -1,10 +1,10 @@
-"""A call into a user's code holds the virtual clock, so that its real I/O takes no virtual time (decision 0063).
+"""A call into a user's code holds the virtual clock, so that its real I/O takes no virtual time (decision 0065).
 
     callees = Callees()                         # one for each component that makes such calls
     with callees.hold("webhook https://…"):     # `settle`, `advance` and "auto" wait for this block
         await post(review)
 
-`Holds` decides, and reads no clock. All times in this module are real seconds of the event loop.
+`Holds` records the calls, and moves.py decides from them. All times in this module are real seconds of the event loop.
 """
 
 from __future__ import annotations
@@ -12,10 +12,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass
+
+from kvcluster.support.timing.moves import Hold
+from kvcluster.support.timing.progress import find_activity
 
 log = logging.getLogger(__name__)
 
@@ -27,7 +30,7 @@ BURST_GAP_S = 0.25
 """Calls for outside clients are one burst while they are at most this far apart. It is the default `reaction_time_s`."""
 
 IS_OUTSIDE_REQUEST: ContextVar[bool] = ContextVar("is_outside_request", default=True)
-"""Whether the server's current request has come over a socket. The in-process transport clears it."""
+"""Whether the server's current request has come over a socket. The pipeline sets it from the request, for its duration."""
 
 
 @dataclass(eq=False)
@@ -38,38 +41,40 @@ class Call:
         callee: What is called, as messages name it.
         slow_callees: The callees of the same component that do not hold the clock at present.
         is_for_outsider: Whether it serves the request of a client outside the cluster.
-        key: What the call is about, if the callee can cause the next call about it, as a reconcile can.
-        earlier_s: The time used by the calls about this key that came right before it. They share one MAX_HOLD_S.
+        is_poll: Returns whether the call only polls at present.
         used_s: The time for which it ran before `resumed_s`, without its suspensions.
         suspensions: The number of its waits for the clock, which several of its tasks may be in.
+        is_abandoned: Whether its client has left. However the call then ends, that says nothing about the callee.
     """
 
     callee: str
     slow_callees: set[str]
     is_for_outsider: bool = False
-    key: Hashable = None
-    earlier_s: float = 0.0
+    is_poll: Callable[[], bool] | None = None
     used_s: float = 0.0
     resumed_s: float = 0.0
     suspensions: int = 0
     is_over: bool = False
+    is_abandoned: bool = False
 
 
 class Holds:
-    """The calls that hold the clock of one event loop."""
+    """The calls into users' code in one event loop.
+
+    Attributes:
+        awaited_steps: The number of requests that cannot be served before a brief step ends.
+    """
 
     def __init__(self) -> None:
+        self.awaited_steps = 0
         self._running: dict[Call, None] = {}
         """The calls that are neither suspended nor over."""
         self._outside_calls = 0
         self._outside_ended_s = -math.inf
         self._burst_deadline_s = 0.0
         """A burst of calls for outside clients shares one MAX_HOLD_S. Otherwise a busy client would stop the clock for good."""
-        self._just_used_s: dict[tuple[str, Hashable], float] = {}
-        """By callee and key, the time used by the calls that have ended since the loop was last idle."""
 
     def begin(self, call: Call, now_s: float) -> None:
-        call.earlier_s = self._just_used_s.pop((call.callee, call.key), 0.0)
         if call.is_for_outsider:
             if not self._outside_calls and now_s - self._outside_ended_s > BURST_GAP_S:
                 self._burst_deadline_s = now_s + MAX_HOLD_S
@@ -78,7 +83,6 @@ class Holds:
 
     def suspend(self, call: Call, now_s: float) -> None:
         call.suspensions += 1
-        call.earlier_s = 0.0  # the clock can move now
         self._pause(call, now_s)
 
     def resume(self, call: Call, now_s: float) -> None:
@@ -92,8 +96,6 @@ class Holds:
             return
         self._pause(call, now_s)
         call.is_over = True
-        if call.key is not None:
-            self._just_used_s[call.callee, call.key] = call.earlier_s + call.used_s
         if call.is_for_outsider:
             self._outside_calls -= 1
             self._outside_ended_s = now_s
@@ -113,27 +115,24 @@ class Holds:
             del self._running[call]
             call.used_s += now_s - call.resumed_s
 
-    def find_holders(self, now_s: float) -> dict[Call, float]:
-        """Ends the holds that have reached their bound. Returns the calls that hold the clock, each with its deadline.
-
-        Call it whenever the loop is idle.
-        """
-        self._just_used_s.clear()
+    def list_running(self, now_s: float) -> list[Hold]:
+        """Ends the holds that have used up their time, and describes the calls that are still running."""
         if not self._running:
-            return {}
-        deadlines = {call: call.resumed_s + MAX_HOLD_S - call.used_s for call in self._running}
-        for call, deadline_s in deadlines.items():
-            if deadline_s <= now_s:
+            return []
+        limits_s = {call: call.resumed_s + MAX_HOLD_S - call.used_s for call in self._running}
+        for call, limit_s in limits_s.items():
+            if limit_s <= now_s:
                 self.end(call, now_s, is_in_time=False)
-
-        holders = {}
-        for call in self._running:
-            deadline_s = deadlines[call] - call.earlier_s
-            if call.is_for_outsider:
-                deadline_s = min(deadline_s, self._burst_deadline_s)
-            if now_s < deadline_s and call.callee not in call.slow_callees:
-                holders[call] = deadline_s
-        return holders
+        return [
+            Hold(
+                call.callee,
+                until_real_s=limits_s[call],
+                client_until_real_s=self._burst_deadline_s if call.is_for_outsider else math.inf,
+                is_slow=call.callee in call.slow_callees,
+                is_poll=call.is_poll is not None and call.is_poll(),
+            )
+            for call in self._running
+        ]
 
 
 _current_call: ContextVar[Call | None] = ContextVar("current_call", default=None)
@@ -157,21 +156,24 @@ class Callees:
         self._slow: set[str] = set()
 
     @contextmanager
-    def hold(self, callee: str, timeout_s: float = math.inf, *, key: Hashable = None) -> Iterator[None]:
+    def hold(
+        self, callee: str, timeout_s: float = math.inf, *, is_poll: Callable[[], bool] | None = None
+    ) -> Iterator[Call]:
         """Holds the running loop's virtual clock during the block. It does nothing in a loop without one.
 
         Args:
             callee: What the block calls, as messages name it.
             timeout_s: The call's own timeout, if the block does not raise TimeoutError when that has passed.
-            key: See `Call`.
+            is_poll: See `Call`.
         """
         loop = asyncio.get_running_loop()
         holds = _find_holds(loop)
+        call = self._build_call(callee, is_poll)
         if holds is None:
-            yield
+            yield call
             return
 
-        call = self._build_call(callee, key)
+        find_activity(loop).on_call(callee)
         started_s = loop.time()
         deadline_s = started_s + timeout_s
         is_in_time = None
@@ -181,14 +183,14 @@ class Callees:
             _current_call.set(call)
             holds.begin(call, loop.time())
             try:
-                yield
+                yield call
                 is_in_time = loop.time() < deadline_s
             except Exception as error:
                 has_timed_out = isinstance(error, TimeoutError) and loop.time() - started_s >= MIN_TIMEOUT_S
                 is_in_time = loop.time() < deadline_s and not has_timed_out
                 raise
             finally:
-                holds.end(call, loop.time(), is_in_time=is_in_time)
+                holds.end(call, loop.time(), is_in_time=None if call.is_abandoned else is_in_time)
                 _current_call.set(outer_call)
 
     def begin_hold(self, callee: str) -> Callable[[], None]:
@@ -201,8 +203,31 @@ class Callees:
         holds.begin(call, loop.time())
         return lambda: holds.end(call, loop.time(), is_in_time=True)
 
-    def _build_call(self, callee: str, key: Hashable = None) -> Call:
-        return Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get(), key)
+    def _build_call(self, callee: str, is_poll: Callable[[], bool] | None = None) -> Call:
+        return Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get(), is_poll)
+
+
+def list_holding_callees(loop: asyncio.AbstractEventLoop) -> set[str]:
+    """Returns the callees whose calls hold the clock of this loop now."""
+    holds, now_s = _find_holds(loop), loop.time()
+    if holds is None:
+        return set()
+    return {hold.callee for hold in holds.list_running(now_s) if now_s < hold.find_end_real_s()}
+
+
+def begin_awaiting_step() -> Callable[[], None]:
+    """Lets brief steps run beside calls into users' code, because a request needs them. Returns the function that ends this.
+
+    The request may come from a webhook that calls the API server back. Over a socket, nothing shows which call it belongs to,
+    so `waiting_for_clock` cannot suspend that call. Deadlines still wait for all calls.
+    """
+    holds = _find_holds(asyncio.get_running_loop()) or Holds()
+    holds.awaited_steps += 1
+
+    def end() -> None:
+        holds.awaited_steps -= 1
+
+    return end
 
 
 def copy_context_without_call() -> Context:

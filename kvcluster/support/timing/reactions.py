@@ -1,22 +1,20 @@
-"""Decides how long a virtual clock waits for the clients that react to a change in real time.
+"""Records the clients that react to a change in real time, so that a virtual clock can wait for them (moves.py).
 
-    a watch gets a change ──▶ the clock moves up to MAX_LEAD_S ──▶ it waits until the clients are quiet ──▶ it moves on
+    a watch gets a change ──▶ brief steps go on ──▶ before any other jump, the clock waits until the clients are quiet
 
-It reads no clock. `clock_s` is the monotonic time of the virtual clock, and `real_s` is that of the event loop.
+It reads no clock. All times are real seconds of the event loop.
 """
 
 from __future__ import annotations
 
 from collections.abc import Hashable
 from dataclasses import dataclass, field
+from math import inf
 
-MAX_LEAD_S = 50.0
-"""How far the clock moves past a change without a wait, in one jump or in many.
+from kvcluster.support.timing import holds
 
-It is below a minute, the shortest period of a CronJob. A lower value would add waits to grace periods and short backoffs.
-"""
 MAX_QUIET_PERIODS = 20
-"""The longest wait, as a multiple of the quiet time. At 250 ms, it suffices for a hundred reactions of 50 ms each."""
+"""The longest wait, as a multiple of the quiet time, but at least MAX_HOLD_S. It suffices for a hundred reactions of 50 ms."""
 MAX_REQUESTS = 10_000
 """The different requests that can prolong one reaction. Further ones are ignored."""
 
@@ -26,14 +24,12 @@ class _Reaction:
     """The time from a change until the clients are quiet.
 
     Attributes:
-        horizon_s: The clock time that the clock must not pass meanwhile.
         quiet_at_s: The real time at which it ends, unless there is more activity.
         deadline_s: The real time at which it ends anyway; None until the clock begins to wait.
         changed_s: The real time of the last change of each resource.
         requests: The requests that have prolonged it.
     """
 
-    horizon_s: float
     quiet_at_s: float
     deadline_s: float | None = None
     changed_s: dict[Hashable, float] = field(default_factory=dict)
@@ -52,7 +48,7 @@ class Reactions:
         Each is ignored until its changes pause. Otherwise a client that reacts to its own writes would hold up every jump.
         """
 
-    def on_change(self, resource: Hashable, clock_s: float, real_s: float) -> None:
+    def on_change(self, resource: Hashable, real_s: float) -> None:
         """Records that a client was sent a change of a resource."""
         previous_s = self._restless.pop(resource, None)
         if previous_s is not None and real_s - previous_s < self._quiet_s:
@@ -60,7 +56,7 @@ class Reactions:
             return
         quiet_at_s = real_s + self._quiet_s
         if self._current is None or self._current.quiet_at_s <= real_s:
-            self._current = _Reaction(clock_s + MAX_LEAD_S, quiet_at_s)
+            self._current = _Reaction(quiet_at_s)
         self._current.quiet_at_s = quiet_at_s
         self._current.changed_s[resource] = real_s
 
@@ -73,17 +69,21 @@ class Reactions:
             reaction.requests.add(request)
             reaction.quiet_at_s = real_s + self._quiet_s
 
-    def on_jump(self, clock_s: float, real_s: float) -> float:
-        """Returns 0 if the clock may jump to `clock_s`, or else the seconds of real time after which it must ask again."""
+    @property
+    def end_s(self) -> float:
+        """The time until which the clients may still react; -inf if they have nothing to react to."""
         reaction = self._current
-        if reaction is None or clock_s <= reaction.horizon_s:
-            return 0.0
-        if reaction.deadline_s is None:
-            reaction.deadline_s = real_s + MAX_QUIET_PERIODS * self._quiet_s
-        end_s = min(reaction.quiet_at_s, reaction.deadline_s)
-        if real_s < end_s:
-            return end_s - real_s
-        if real_s < reaction.quiet_at_s:
-            self._restless.update(reaction.changed_s)
+        if reaction is None:
+            return -inf
+        return min(reaction.quiet_at_s, inf if reaction.deadline_s is None else reaction.deadline_s)
+
+    def on_wait(self, real_s: float) -> None:
+        """Records that the clock waits for the clients. The first wait starts the time after which they count as busy."""
+        if self._current is not None and self._current.deadline_s is None:
+            self._current.deadline_s = real_s + max(MAX_QUIET_PERIODS * self._quiet_s, holds.MAX_HOLD_S)
+
+    def on_jump(self, real_s: float) -> None:
+        """Records that the clock has stopped waiting, and jumps."""
+        if self._current is not None and real_s < self._current.quiet_at_s:
+            self._restless.update(self._current.changed_s)
         self._current = None
-        return 0.0

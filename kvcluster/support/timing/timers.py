@@ -15,6 +15,9 @@ from typing import Any, Protocol
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock, SystemClock
 
+BRIEF_S = 1.0
+"""The longest brief step. It covers a pod's start and a batch, but no long backoff or grace period, which a test may observe."""
+
 
 class TimerHandle(Protocol):
     """The handle of a scheduled callback. `cancel` is idempotent, and may be called after the callback has run."""
@@ -64,3 +67,19 @@ class LoopClock(SystemClock):
     async def sleep(self, delay_s: float) -> None:
         """Waits for `delay_s` seconds."""
         await unpatched.sleep(delay_s)
+
+
+def for_step(clock: TimerClock, duration_s: float) -> TimerClock:
+    """Returns the clock for a wait of our own code, such as a pod's start, a batch or a retry.
+
+    If the wait lasts at most BRIEF_S, it is a *brief step*, which a manual clock passes without an `advance`. Every other timer
+    is a deadline, however near it is (docs/virtual-time.md). Declare no wait that can repeat itself forever.
+
+    Args:
+        clock: The clock of the component.
+        duration_s: The whole duration of the wait in seconds, also if the timer is set only for its rest.
+    """
+    if duration_s > BRIEF_S:
+        return clock
+    brief_timers: TimerClock = getattr(clock, "brief_timers", clock)
+    return brief_timers

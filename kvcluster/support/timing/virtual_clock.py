@@ -8,18 +8,21 @@
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:    # the loop notifies the clock when it is idle
         runner.run(main(clock))
 
-    mode        passes by itself      waits that are skipped when the loop is idle
-    "real"      yes                   none
-    "manual"    no                    waits for work timers, up to SHORT_S (otherwise no pod could start)
-    "auto"      yes                   waits for work timers; before a longer skip, clients have QUIET_S to act
+    mode        passes by itself      what it skips to when the loop is idle
+    "real"      yes                   nothing
+    "manual"    no                    the ends of brief steps (otherwise no pod could start)
+    "auto"      yes                   the ends of brief steps, and deadlines
 
-There are three kinds of timers. Work timers are pending actions, such as a retry or an eviction. Routine timers are periodic
-or distant, such as heartbeats and schedules. They are created with `clock.routine`, and the clock never skips to them.
-Deferred timers are routine timers that wait for the end of an `advance`, such as the timeout of a watch. They concern
-clients in other threads and processes, which cannot react while hours pass in milliseconds.
+There are four kinds of timers:
 
-Both `advance` and "auto" wait for a client that was sent a change, before they move far past it (reactions.py).
-They and `settle` also wait for a call into a user's code, such as a webhook (holds.py).
+    brief step   a wait of at most a second that our own code declares with `for_step`, such as a pod's start
+    deadline     any other pending action, such as an eviction or a user's `sleep`
+    routine      periodic or distant, such as a heartbeat or a schedule: `clock.routine`. The clock never skips to it
+    deferred     a routine timer that waits for the end of an `advance`, such as the timeout of a watch. It concerns clients in
+                 other threads and processes, which cannot react while hours pass in milliseconds
+
+docs/virtual-time.md has the promises of the clock. This module only gathers a `Situation` and carries out the move that
+moves.py chooses for it.
 
 A clock that passes by itself also steps with the system's wall clock, for example after a laptop's sleep. Timers follow the
 monotonic time, which does not step.
@@ -33,27 +36,46 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import logging
 import math
 import selectors
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context, copy_context
 from time import thread_time
-from typing import Any, Literal, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock
-from kvcluster.support.timing.holds import Holds, waiting_for_clock
+from kvcluster.support.timing.holds import Holds, list_holding_callees, waiting_for_clock
+from kvcluster.support.timing.moves import (
+    STALL_LIMIT_FACTOR,
+    Cause,
+    Situation,
+    Skip,
+    Standstill,
+    Stay,
+    TimeMode,
+    Wait,
+    choose_move,
+)
+from kvcluster.support.timing.parking import Parking
+from kvcluster.support.timing.progress import Activity, Progress
 from kvcluster.support.timing.reactions import Reactions
-from kvcluster.support.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.timers import BRIEF_S, LoopClock, TimerClock
 from kvcluster.support.timing.wait_limits import DefaultTimeout, WaitLimit, reaction_waits_of
 
-TimeMode = Literal["real", "manual", "auto"]
-TIME_MODES = ("real", "manual", "auto")
-SHORT_S = 1.0
-"""The longest wait that is skipped at once.
+log = logging.getLogger(__name__)
 
-It covers the start of a pod and batching, but no long backoff or grace period, which a test may want to observe.
+TIME_MODES = ("real", "manual", "auto")
+STALL_TIMEOUT_S = 30.0
+"""The default `stall_timeout_s` of `advance`. Correct work was never without progress for more than 4 s."""
+STALL_CHECK_S = 1.0
+"""How often an `advance` checks its progress, in real seconds. It counts the checks, so a breakpoint of pdb costs only one."""
+MAX_REST_WAIT_S = 1.0
+"""The real time for which a call of the test waits for users' code, so that it finds the same state whatever that code's speed.
+
+It is well below MAX_HOLD_S, because a test may block its own webhook on purpose, and release it after the call.
 """
 QUIET_S = 0.01
 """Real time for a client in another process to react.
@@ -91,6 +113,8 @@ class _Loop(unpatched.EventLoop):
         io_count: The number of polls in which sockets had data.
         computations: The number of blocks of `counting_as_busy` that have not ended.
         clock_holds: The calls into users' code that are in progress.
+        clock_activity: The writes and the calls, for the messages of timeouts.
+        clock_parking: Whether the pending brief steps have to wait.
     """
 
     def __init__(self, when_idle: Callable[[], bool]) -> None:
@@ -98,6 +122,8 @@ class _Loop(unpatched.EventLoop):
         self.io_count = 0
         self.computations = 0
         self.clock_holds = Holds()
+        self.clock_activity = Activity()
+        self.clock_parking = Parking()
         super().__init__(_Selector(self))
 
 
@@ -223,11 +249,37 @@ class _Timers:
         finally:
             timer.cancel()
 
-    def next_due_s(self) -> float | None:
-        """Returns the monotonic due time of the earliest timer, or None if there is none."""
+    def _find_first_s(self) -> float:
+        """Returns the monotonic due time of the earliest timer in this heap, or inf if there is none."""
         while self.heap and self.heap[0][2].is_cancelled:
             heapq.heappop(self.heap)
-        return self.heap[0][0] if self.heap else None
+        return self.heap[0][0] if self.heap else math.inf
+
+    def next_due_s(self) -> float | None:
+        """Returns the monotonic due time of the earliest timer, or None if there is none."""
+        first_s = self._find_first_s()
+        return first_s if self.heap else None
+
+
+class _Advance:
+    """A call of `advance` that is running."""
+
+    def __init__(self, target_s: float, stall_timeout_s: float, outcome: asyncio.Future[None]) -> None:
+        self.target_s = target_s
+        self.outcome = outcome
+        self.progress = Progress()
+        self.standstill = Standstill(stall_timeout_s)
+        self.has_logged_standstill = False
+        self._seen_steps = 0
+        self._seen_gains = 0
+
+    def add_real_time(self, seconds: float) -> None:
+        """Updates `standstill` after this many real seconds."""
+        timeout_s, without_progress_s, without_gain_s = self.standstill
+        without_progress_s = 0.0 if self.progress.steps > self._seen_steps else without_progress_s + seconds
+        without_gain_s = 0.0 if self.progress.gains > self._seen_gains else without_gain_s + seconds
+        self._seen_steps, self._seen_gains = self.progress.steps, self.progress.gains
+        self.standstill = Standstill(timeout_s, without_progress_s, without_gain_s)
 
 
 class VirtualClock(_Timers):
@@ -237,10 +289,10 @@ class VirtualClock(_Timers):
     It works only in the event loop from `new_event_loop`.
 
     Args:
-        mode: With "real", time passes normally. With "manual", it passes only by `advance`, except that waits of up to
-            one second are skipped when the loop is idle. With "auto", it passes normally, and all waits for pending
-            work are skipped when the loop is idle. The clock never skips ahead to timers of `routine`, such as
-            heartbeats.
+        mode: With "real", time passes normally. With "manual", it passes only by `advance`, except that the cluster's own
+            brief steps, such as a pod's start, are skipped when the loop is idle. Your own `sleep` needs an `advance`, however
+            short it is. With "auto", time passes normally, and all waits for pending work are skipped when the loop is idle.
+            The clock never skips ahead to timers of `routine`, such as heartbeats.
         start_s: The initial time, in seconds since the epoch. The default is the system time; for "manual", with a fixed
             fraction of a second.
 
@@ -259,21 +311,21 @@ class VirtualClock(_Timers):
         if mode not in TIME_MODES:
             raise ValueError(f"time is {mode!r}; it must be one of: {', '.join(TIME_MODES)}")
         super().__init__(self)
+        self.brief_timers = _Timers(self)
         self.routine_timers = _Timers(self)
         self.deferred_timers = _Timers(self)
         self.mode = mode
         self.real_waits: dict[object, Callable[[], object]] = {}
         """The work that waits in real time for a client, each with the function by which `advance` ends its wait.
 
-        Meanwhile, "auto" mode skips only short waits. Otherwise a deadline would pass before the client could act.
+        Meanwhile, "auto" mode skips only brief steps. Otherwise a deadline would pass before the client could act.
         """
         self.reactions: Reactions | None = None
-        """Decides when a jump waits for the clients of a server, which sets it."""
+        """The clients of a server, which sets it. A jump waits for them."""
         self.auto_skipped_s = 0.0
         """The seconds that the clock has skipped by itself, and not in an `advance`."""
         self._loop: _Loop | None = None
         self._follows_real_time = mode != "manual"
-        self._max_skip_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
         if start_s is None and self._follows_real_time:
             start_s = unpatched.time()
         elif start_s is None:
@@ -286,16 +338,18 @@ class VirtualClock(_Timers):
         self._sequence = 0
         self._alarm: asyncio.TimerHandle | None = None
         self._followers: list[ClockFollower] = []
-        self._target_s: float | None = None
-        self._advancing: asyncio.Future[None] | None = None
+        self._advancing: _Advance | None = None
+        self._reached_s = -math.inf  # where the last `advance` or brief step was to end
         self._settling: list[asyncio.Future[None]] = []
         self._awaiting_rest: list[asyncio.Future[None]] = []
+        self._awaiting_full_rest: list[asyncio.Future[None]] = []  # these also wait for users' code and for clients
+        self._is_user_code_restless = False  # such a wait has given up, and the loop has not been at full rest since
+        self._is_at_full_rest = False  # at the last rest
         self._is_restless = False  # a wait for rest has given up, and the loop has not been at rest since
         self._quiet_check: asyncio.TimerHandle | None = None
         self._quiet_io_count = -1  # `loop.io_count` when the sockets had been quiet for QUIET_S
         self._quiet_checks = 0  # since the clock last reached a work timer, or had none
-        self._hold_check: asyncio.TimerHandle | None = None
-        self._reaction_check: asyncio.TimerHandle | None = None
+        self._wake_up: asyncio.TimerHandle | None = None
 
     def new_event_loop(self) -> asyncio.AbstractEventLoop:
         """Creates the event loop of this clock. Pass this method as a `loop_factory`."""
@@ -340,6 +394,8 @@ class VirtualClock(_Timers):
         """Undoes all advances and skips since a reading. Timers keep their delays, as when a system clock is set."""
         passed_s = unpatched.time() - reading.system_s if self._follows_real_time else 0.0
         self._epoch_s = reading.now_s + passed_s - self._read_wall_elapsed_s()
+        if self._loop is not None:
+            self._loop.clock_parking.end()
 
     def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:
         """Adds a timer to a heap, for `call_later`."""
@@ -350,6 +406,12 @@ class VirtualClock(_Timers):
         heapq.heappush(heap, (due_s, self._sequence, timer))
         if self._follows_real_time and heap[0][2] is timer:
             self._set_alarm()
+        if heap is self.brief_timers.heap and self._loop is not None:
+            self._loop.clock_parking.on_brief_step(due_s)
+
+    def next_due_s(self) -> float | None:
+        """Returns the monotonic due time of the earliest brief step or deadline, or None if there is none."""
+        return _earliest(super().next_due_s(), self.brief_timers.next_due_s())
 
     def add_follower(self, follower: ClockFollower) -> None:
         """Registers a follower, which is notified whenever the clock advances, until `remove_follower`."""
@@ -374,13 +436,15 @@ class VirtualClock(_Timers):
         self._set_alarm()
 
     def _run_due(self) -> None:
-        """Runs the timers that are due: work and routine timers in the order of their times, and then deferred timers."""
+        """Runs the timers that are due: all others in the order of their times, and then deferred timers."""
         now_s = self.monotonic_s()
         while True:
             due_s = _earliest(self.next_due_s(), self.routine_timers.next_due_s())
             if due_s is None or due_s > now_s:
                 break
-            heap = self.heap if self.heap and self.heap[0][0] == due_s else self.routine_timers.heap
+            # Among equal times, brief steps and deadlines run in the order in which they were set, and before routine timers.
+            work_heaps = [heap for heap in (self.heap, self.brief_timers.heap) if heap and heap[0][0] == due_s]
+            heap = min(work_heaps, key=lambda heap: heap[0][1], default=self.routine_timers.heap)
             self.loop.call_soon(heapq.heappop(heap)[2].run)
         if self._advancing is None:
             self._run_deferred()
@@ -396,7 +460,15 @@ class VirtualClock(_Timers):
 
     # -- advancing ------------------------------------------------------------------------------------------------------
 
-    async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+    async def advance(
+        self,
+        seconds: float = 0,
+        *,
+        minutes: float = 0,
+        hours: float = 0,
+        days: float = 0,
+        stall_timeout_s: float = STALL_TIMEOUT_S,
+    ) -> None:
         """Advances the clock by the sum of the arguments.
 
         Every timer on the way runs at its own time, and the next one runs when the loop is idle. The loop keeps serving
@@ -407,9 +479,12 @@ class VirtualClock(_Timers):
             minutes: The minutes to add.
             hours: The hours to add.
             days: The days to add, of 24 hours each.
+            stall_timeout_s: How many real seconds the call may spend without progress. It may spend ten times as long on work
+                during which the clock gains less than a second.
 
         Raises:
-            ValueError: The sum is negative, or the result would be after the year 9999.
+            TimeoutError: One of these limits was reached. The message names the code and the objects that kept the loop busy.
+            ValueError: The sum is negative, the result would be after the year 9999, or `stall_timeout_s` is not above 0.
             RuntimeError: Another `advance` is running, or `stop_advancing` was called.
         """
         seconds += 60 * minutes + 3600 * hours + 86_400 * days
@@ -417,26 +492,67 @@ class VirtualClock(_Timers):
             raise ValueError(f"the clock cannot be advanced by {seconds} s: the duration must not be negative")
         if not self.now_s() + seconds <= MAX_TIMESTAMP_S:  # also true for NaN
             raise ValueError(f"the clock cannot be advanced by {seconds} s: the result would be after the year 9999")
+        if not stall_timeout_s > 0:  # also true for NaN
+            raise ValueError(f"stall_timeout_s is {stall_timeout_s}: it must be a number of seconds above 0")
         if self._advancing is not None:
             raise RuntimeError("the clock is already being advanced")
-        self._target_s = self.monotonic_s() + seconds
-        self._advancing = self.loop.create_future()
+
+        advance = self._advancing = _Advance(self.monotonic_s() + seconds, stall_timeout_s, self.loop.create_future())
+        check_interval_s = min(STALL_CHECK_S, stall_timeout_s / 4)
+        next_check: asyncio.TimerHandle
+
+        def check_progress() -> None:
+            nonlocal next_check
+            next_check = self.loop.call_later(check_interval_s, check_progress)
+            advance.add_real_time(check_interval_s)
+            self._report_standstill(advance)
+
+        next_check = self.loop.call_later(check_interval_s, check_progress)
         try:
             for end_wait in list(self.real_waits.values()):
                 end_wait()
-            await self._advancing
+            with self.loop.clock_activity.recording(advance.progress):
+                await advance.outcome
         finally:
-            self._advancing = self._target_s = None
+            next_check.cancel()
+            self._advancing = None
             self._run_deferred()  # after a cancellation, some may be overdue
             if self._follows_real_time:
                 self._set_alarm()
 
+    def _report_standstill(self, advance: _Advance) -> None:
+        """Fails an `advance` that has stalled. It logs the cause earlier, in case a timeout of CI ends the process first."""
+        if advance.outcome.done():
+            return
+        timeout_s, without_progress_s, without_gain_s = advance.standstill
+        is_stalled = choose_move(self._gather_situation(is_idle=False)) is Stay.STALLED
+        is_worth_logging = without_gain_s >= min(timeout_s, STALL_TIMEOUT_S) and not advance.has_logged_standstill
+        if not is_stalled and (not is_worth_logging or timeout_s == math.inf):
+            return
+
+        if without_progress_s >= timeout_s:
+            problem = (
+                f"nothing has made progress for {without_progress_s:g} s of real time, so some code may be in a loop"
+            )
+        else:
+            problem = (
+                f"the cluster has been busy for {without_gain_s:g} s of real time while its clock stood still. That is large "
+                f"work or a loop; the limit is {STALL_LIMIT_FACTOR} times stall_timeout_s={timeout_s:g}"
+            )
+        activity = self.loop.clock_activity.describe(advance.progress, list_holding_callees(self.loop))
+        message = f"advance has {self.remaining_advance_s:g} s left, but {problem}.{activity}"
+        if is_worth_logging:
+            advance.has_logged_standstill = True
+            log.warning("%s", message)
+        if is_stalled:
+            advance.outcome.set_exception(TimeoutError(message))
+
     @property
     def remaining_advance_s(self) -> float:
         """The seconds that a running `advance` has yet to add; 0 if none is running."""
-        if self._target_s is None:
+        if self._advancing is None:
             return 0.0
-        return max(self._target_s - self.monotonic_s(), 0.0)
+        return max(self._advancing.target_s - self.monotonic_s(), 0.0)
 
     @property
     def is_advancing(self) -> bool:
@@ -445,13 +561,13 @@ class VirtualClock(_Timers):
 
     def stop_advancing(self, message: str) -> None:
         """Makes a running `advance` raise RuntimeError with this message. Does nothing if none is running."""
-        if self._advancing is not None and not self._advancing.done():
-            self._advancing.set_exception(RuntimeError(message))
+        if self._advancing is not None and not self._advancing.outcome.done():
+            self._advancing.outcome.set_exception(RuntimeError(message))
 
     async def settle(self, *, timeout_s: float = SETTLE_TIMEOUT_S) -> None:
         """Waits until the loop is idle: no callback is ready, no socket has data, and no work is waiting for a timer.
 
-        In "manual" mode, work that is due in more than one second does not count, because only `advance` triggers it.
+        In "manual" mode, only brief steps count as work, because only `advance` brings a deadline about.
         In "real" mode, this waits until the work is due. The exit of a container that runs for an hour or longer, such
         as `sleep 3600`, does not count as work.
 
@@ -468,20 +584,34 @@ class VirtualClock(_Timers):
             async with limit.enforce():
                 await settled
         except TimeoutError:
-            raise TimeoutError(
-                f"the cluster did not settle after {limit.describe()}: {self._describe_work()}"
-            ) from None
+            message = f"the cluster did not settle after {limit.describe()}: {self._describe_work()}"
+            raise TimeoutError(message + limit.describe_activity()) from None
         finally:
             if settled in self._settling:
                 self._settling.remove(settled)
 
-    async def wait_at_rest(self) -> None:
+    async def wait_at_rest(self, waits_for_users: bool = False) -> None:
         """Waits until the loop can do nothing more by itself, or until a running `advance` is between two timers.
 
         Another thread's call arrives at a random turn of the loop. If it first waits here, it always finds the same state.
         A loop may never come to rest, for example if a controller retries every second. Then one call waits for MAX_BUSY_S,
         and the next ones do not wait.
+
+        Args:
+            waits_for_users: Also wait for calls into users' code and for the reactions of clients, for up to MAX_REST_WAIT_S.
+                The caller must not be such code itself.
         """
+        await self._wait_for_rest()
+        if not waits_for_users or self._is_at_full_rest or self._is_restless or self._is_user_code_restless:
+            return
+        at_full_rest: asyncio.Future[None] = self.loop.create_future()
+        self._awaiting_full_rest.append(at_full_rest)
+        await asyncio.wait([at_full_rest], timeout=MAX_REST_WAIT_S)
+        if not at_full_rest.done():
+            self._is_user_code_restless = True
+            await self._wait_for_rest()
+
+    async def _wait_for_rest(self) -> None:
         if self._is_restless:
             return
         at_rest: asyncio.Future[None] = self.loop.create_future()
@@ -493,108 +623,145 @@ class VirtualClock(_Timers):
                 return
             await asyncio.wait([at_rest], timeout=BUSY_CHECK_S)
 
-    def _announce_rest(self) -> bool:
+    def _announce_rest(self, *, is_full: bool) -> bool:
         """Ends the waits of `wait_at_rest`. Returns whether there were any."""
         self._is_restless = False
+        self._is_at_full_rest = is_full
         waiting, self._awaiting_rest = self._awaiting_rest, []
+        if is_full:
+            self._is_user_code_restless = False
+            waiting += self._awaiting_full_rest
+            self._awaiting_full_rest = []
         for at_rest in waiting:
             _wake(at_rest)
         return bool(waiting)
 
     def _describe_work(self) -> str:
-        if holders := self.loop.clock_holds.find_holders(self.loop.time()):
-            return "it is waiting for " + ", ".join(sorted({call.callee for call in holders}))
+        if callees := list_holding_callees(self.loop):
+            return "it is waiting for " + ", ".join(sorted(callees))
         due_s = self.next_due_s()
-        if self.mode != "real" or due_s is None or due_s - self.monotonic_s() <= SHORT_S:
+        if self.mode != "real" or due_s is None or due_s - self.monotonic_s() <= BRIEF_S:
             return "it keeps getting new work, for example from a controller that retries, or from a client"
         return (
             f"its next work, such as a retry or the exit of a container, is due in {due_s - self.monotonic_s():.0f} s; "
             'call `advance`, or use time="manual" or time="auto"'
         )
 
+    # -- carrying out the moves -----------------------------------------------------------------------------------------
+
+    def _gather_situation(self, *, is_idle: bool) -> Situation:
+        loop = self.loop
+        real_s = loop.time()
+        situation = Situation(
+            self.mode,
+            self.monotonic_s(),
+            real_s,
+            is_idle=is_idle,
+            brief_s=self.brief_timers._find_first_s(),
+            deadline_s=self._find_first_s(),
+            routine_s=self.routine_timers._find_first_s(),
+            reached_s=self._reached_s,
+            is_parked=loop.clock_parking.is_parked,
+            is_step_awaited=loop.clock_holds.awaited_steps > 0,
+            awaits_observer=bool(self.real_waits),
+            holds=loop.clock_holds.list_running(real_s),
+            are_sockets_quiet=self._quiet_io_count == loop.io_count or self._quiet_checks >= MAX_QUIET_CHECKS,
+        )
+        if self.reactions is not None:
+            situation.reaction_real_s = self.reactions.end_s
+        if self._advancing is not None and not self._advancing.outcome.done():
+            situation.target_s = self._advancing.target_s
+            situation.standstill = self._advancing.standstill
+        return situation
+
     def _on_idle(self) -> bool:
-        """Skips time or wakes `settle` when the loop is idle. Returns True if it has scheduled something."""
-        if holders := self.loop.clock_holds.find_holders(self.loop.time()):
-            # The loop is at rest, because the callee may itself be the thread that waits for that.
-            return self._announce_rest() or self._check_holds_at(min(holders.values()))
-        now_s, work_s = self.monotonic_s(), self.next_due_s()
-        if self._advancing is not None and self._target_s is not None and not self._advancing.done():
-            if self._announce_rest():
-                return True
-            due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
-            if wait_s := self._find_reaction_wait_s(self._target_s if due_s is None else min(due_s, self._target_s)):
-                return self._check_reactions_after(wait_s)
-            if due_s is not None and due_s <= self._target_s:
-                self._skip_ahead(due_s - now_s)
-            else:
-                self._skip_ahead(self._target_s - now_s)
-                if not self._run_deferred():  # otherwise the loop first runs them, with their consequences
-                    self._advancing.set_result(None)
+        """Carries out the next move when the loop is idle. Returns True if it has scheduled something."""
+        situation = self._gather_situation(is_idle=True)
+        move = choose_move(situation)
+        is_advancing = situation.target_s is not None
+
+        # The calls of other threads are served before each move of an `advance`, and during each wait: they may come from
+        # the very code that the clock waits for.
+        is_at_rest = is_advancing or not (isinstance(move, Skip) or move is Stay.RUN_DUE)
+        if is_at_rest and self._announce_rest(is_full=is_advancing or not isinstance(move, Wait)):
             return True
-        if self._run_deferred():  # a manual clock has no alarm for a timer that was overdue when it was set
+
+        if isinstance(move, Skip):
+            self._skip(move, situation)
             return True
-        if self.real_waits and self.mode == "auto" and work_s is not None and work_s - now_s > SHORT_S:
-            work_s = None  # neither a skip nor `settle` is concerned with it yet
-        # The sum is rounded as in `push`. For a delay of exactly SHORT_S, `work_s - now_s` can be above SHORT_S.
-        if work_s is not None and work_s <= now_s + self._max_skip_s:
-            return self._skip_toward(work_s, now_s)
+        if isinstance(move, Wait):
+            return self._wait(move, situation.real_s)
+        if move is Stay.RUN_DUE:
+            self._run_due()
+            return True
+        if move is Stay.STALLED:  # `_report_standstill` fails the `advance`
+            return False
+        # A manual clock has no alarm for a deferred timer that was overdue when it was set.
+        if self._run_deferred():
+            return True
+        if move is Stay.ARRIVED:
+            assert self._advancing is not None
+            self._reached_s = self._advancing.target_s
+            self.loop.clock_parking.park((due_s, timer) for due_s, _, timer in self.brief_timers.heap)
+            self._advancing.outcome.set_result(None)
+            return True
         self._quiet_checks = 0
-        if self._announce_rest():
-            return True
-        if self._settling and (work_s is None or not self._follows_real_time):
+        if move is Stay.SETTLED and self._settling:
             settling, self._settling = self._settling, []
             for settled in settling:
                 _wake(settled)
             return True
         return False
 
-    def _skip_toward(self, work_s: float, now_s: float) -> bool:
-        """Skips to the next timer on the way to a work timer, unless clients need time. Returns what `_on_idle` does."""
-        is_short = work_s <= now_s + SHORT_S
-        is_quiet = self._quiet_io_count == self.loop.io_count or self._quiet_checks >= MAX_QUIET_CHECKS
-        if not is_short and not is_quiet:
+    def _skip(self, move: Skip, situation: Situation) -> None:
+        """Skips to the goal of the move, or to the first routine timer on the way."""
+        now_s = situation.now_s
+        to_s = max(min(move.goal_s, situation.routine_s, *self._followers_due(now_s)), now_s)
+        if not move.is_brief and self.reactions is not None:
+            self.reactions.on_jump(situation.real_s)
+        if to_s == move.goal_s:
+            self._quiet_checks = 0
+        if to_s == situation.brief_s:
+            self._reached_s = to_s
+        if situation.target_s is None:
+            self.auto_skipped_s += to_s - now_s
+        self.loop.clock_activity.on_skip(to_s - now_s)
+        self._move_to(to_s)
+
+    def _move_to(self, to_s: float) -> None:
+        """Sets the monotonic time, and runs the timers that are due then."""
+        if self._follows_real_time:
+            self._skipped_s += max(to_s - self.monotonic_s(), 0.0)
+        else:
+            self._skipped_s = to_s  # a sum could miss it by a rounding error
+        for follower in self._followers:
+            follower.catch_up()
+        self._run_due()
+        if self._follows_real_time:
+            self._set_alarm()
+
+    def _wait(self, move: Wait, real_s: float) -> bool:
+        """Makes the loop call `_on_idle` again when the wait may be over. Returns whether that needed a new timer."""
+        if move.cause is Cause.SOCKETS:
             if self._quiet_check is not None:
                 return False
             self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.io_count)
-            return True  # so that the loop takes this timer into account
-        due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
-        assert due_s is not None
-        if not is_short and (wait_s := self._find_reaction_wait_s(due_s)):
-            return self._check_reactions_after(wait_s)
-        if due_s == work_s:
-            self._quiet_checks = 0
-        self.auto_skipped_s += max(due_s - now_s, 0.0)
-        self._skip_ahead(due_s - now_s)  # routine timers on the way run at their own times
-        return True
+            return True
 
-    def _check_holds_at(self, deadline_s: float) -> bool:
-        """Makes the loop call `_on_idle` again by this real time. Returns whether that needed a new timer."""
-        if self._hold_check is not None:
-            if self._hold_check.when() <= deadline_s:
+        until_s = move.until_real_s
+        if move.cause is Cause.REACTIONS:
+            assert self.reactions is not None
+            self.reactions.on_wait(real_s)
+            reaction_waits_of(self.loop).add(until_s - real_s, real_s)
+        if self._wake_up is not None:
+            if self._wake_up.when() <= until_s:
                 return False
-            self._hold_check.cancel()
-        self._hold_check = self.loop.call_at(deadline_s, self._end_hold_check)
+            self._wake_up.cancel()
+        self._wake_up = self.loop.call_at(until_s, self._end_wait)
         return True
 
-    def _end_hold_check(self) -> None:
-        self._hold_check = None
-
-    def _find_reaction_wait_s(self, due_s: float) -> float:
-        """Returns the real time that clients still have before a jump to this monotonic time."""
-        if self.reactions is None:
-            return 0.0
-        return self.reactions.on_jump(due_s, self.loop.time())
-
-    def _check_reactions_after(self, wait_s: float) -> bool:
-        """Makes the loop call `_on_idle` again within this real time. Returns whether that needed a new timer."""
-        if self._reaction_check is not None:
-            return False
-        self._reaction_check = self.loop.call_later(wait_s, self._end_reaction_check)
-        reaction_waits_of(self.loop).add(wait_s, self.loop.time())
-        return True
-
-    def _end_reaction_check(self) -> None:
-        self._reaction_check = None
+    def _end_wait(self) -> None:
+        self._wake_up = None
 
     def _end_quiet_check(self, io_count: int) -> None:
         """Records that QUIET_S has passed since the loop had this `io_count`. The loop then calls `_on_idle` again."""
@@ -605,14 +772,6 @@ class VirtualClock(_Timers):
     def _followers_due(self, now_s: float) -> list[float]:
         due = [follower.next_due_s() for follower in self._followers]
         return [now_s + max(seconds, 0.0) for seconds in due if seconds is not None]
-
-    def _skip_ahead(self, seconds: float) -> None:
-        self._skipped_s += max(seconds, 0.0)
-        for follower in self._followers:
-            follower.catch_up()
-        self._run_due()
-        if self._follows_real_time:
-            self._set_alarm()
 
 
 Time = TimeMode | VirtualClock

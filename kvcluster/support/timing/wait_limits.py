@@ -9,7 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from math import inf
 from weakref import WeakKeyDictionary
+
+from kvcluster.support.timing.holds import list_holding_callees
+from kvcluster.support.timing.parking import find_parking
+from kvcluster.support.timing.progress import MAX_CREDIT, Progress, find_activity
 
 MAX_TIMEOUT_FACTOR = 3
 """A default timeout grows to at most this multiple, so that a test fails in time even if the changes never end."""
@@ -34,12 +39,12 @@ class ReactionWaits:
 
     def __init__(self) -> None:
         self.total_s = 0.0
-        self._last_end_s = 0.0
+        self._last_end_s = -inf
 
     def add(self, wait_s: float, now_s: float) -> None:
-        """Records a wait that begins now. The previous wait must have ended."""
-        self.total_s += wait_s
-        self._last_end_s = now_s + wait_s
+        """Records a wait that begins now. The part in which the previous wait is still running does not count twice."""
+        self.total_s += max(now_s + wait_s - max(now_s, self._last_end_s), 0.0)
+        self._last_end_s = max(now_s + wait_s, self._last_end_s)
 
     def elapsed_s(self, now_s: float) -> float:
         """Returns the part of `total_s` that has already passed."""
@@ -55,7 +60,7 @@ def reaction_waits_of(loop: asyncio.AbstractEventLoop) -> ReactionWaits:
 
 
 class WaitLimit:
-    """The timeout of one wait in the running loop. It begins when it is created."""
+    """The timeout of one wait in the running loop. It begins when it is created, and lets the pending brief steps run."""
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
@@ -63,6 +68,8 @@ class WaitLimit:
         self._began_s = self._loop.time()
         self._waits = reaction_waits_of(self._loop)
         self._waited_before_s = self._waits.elapsed_s(self._began_s)
+        self._progress = Progress()
+        find_parking(self._loop).end()
 
     @property
     def _allowed_s(self) -> float:
@@ -78,6 +85,12 @@ class WaitLimit:
     @asynccontextmanager
     async def enforce(self) -> AsyncIterator[None]:
         """Cancels the block when the time is up, and raises TimeoutError, as `asyncio.timeout` does."""
+        with find_parking(self._loop).waiting(), find_activity(self._loop).recording(self._progress):
+            async with self._timing_out():
+                yield
+
+    @asynccontextmanager
+    async def _timing_out(self) -> AsyncIterator[None]:
         if not isinstance(self._timeout_s, DefaultTimeout):
             async with asyncio.timeout_at(self._began_s + self._timeout_s):
                 yield
@@ -112,3 +125,8 @@ class WaitLimit:
             f"{allowed_s:g} s (for most of that time, the clock waited for clients to react to their watches; "
             "if they only watch, set reaction_time_s=0)"
         )
+
+    def describe_activity(self) -> str:
+        """Returns lines for the end of a timeout's message, about the callees and objects that may be in a loop; or ""."""
+        running_callees = list_holding_callees(self._loop)
+        return find_activity(self._loop).describe(self._progress, running_callees, min_count=MAX_CREDIT + 1)

@@ -16,6 +16,7 @@ from apiserver.client import Client, Object, is_finished, wait_for
 from apiserver.cluster.observed import workloads
 from apiserver.server.auth import User
 from apiserver.testing.local_backend import LocalBackend
+from kvcluster.support.timing.timers import for_step
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.helpers.builders import config_map, container, deployment, job, pod, pv, pvc, service, workload
 from tests.helpers.repetitions import integration_after, integration_after_rows
@@ -219,7 +220,7 @@ def test_a_manual_clock_skips_a_batch_of_one_second_despite_rounding():
     clock = VirtualClock("manual")
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(clock.advance(1.2))  # 1.2 + 1 - 1.2 > 1
-        runner.run(asyncio.wait_for(clock.sleep(1), WAIT_S))
+        runner.run(asyncio.wait_for(for_step(clock, 1).sleep(1), WAIT_S))
 
 
 @pytest.fixture

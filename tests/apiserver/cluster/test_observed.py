@@ -114,7 +114,8 @@ def test_a_slow_poller_meets_every_recorded_state():
         kube.apply([kind.build_pod(name) for name, kind in KINDS.items()])
         for _ in range(2 * max(map(len, EXPECTED.values()))):
             # Each round takes longer than a container's run and its first backoff. `advance` would end the waits.
-            thread_of(kube).run(backend_of(kube).clock._skip_ahead, 15)
+            clock = backend_of(kube).clock
+            thread_of(kube).run(clock._move_to, clock.monotonic_s() + 15)
             pods = {item["metadata"]["name"]: item for item in json.loads(poll(kube, PODS))["items"]}
             for name, kind in KINDS.items():
                 state = describe_event({"type": "ADDED", "object": pods[name]}) if name in pods else GONE
@@ -142,7 +143,8 @@ def test_the_wait_before_a_container_starts_does_not_shorten_its_run(kube: Local
     kube.pods().finish(seconds=60)
     kube.apply(KINDS[name].build_pod("p"))
     while kube.get("pod/p")["status"]["phase"] == "Pending":
-        thread_of(kube).run(backend_of(kube).clock._skip_ahead, 100)
+        clock = backend_of(kube).clock
+        thread_of(kube).run(clock._move_to, clock.monotonic_s() + 100)
         poll(kube, PODS)
     kube.advance(55)
     assert "running" in kube.get("pod/p")["status"]["containerStatuses"][0]["state"]

@@ -18,7 +18,7 @@ import pytest
 
 from apiserver import LocalCluster
 from kvcluster.support.timing import virtual_clock
-from kvcluster.support.timing.reactions import MAX_LEAD_S, Reactions
+from kvcluster.support.timing.reactions import Reactions
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.helpers.waiting import WAIT_S
 
@@ -39,15 +39,13 @@ spec: {restartPolicy: Never, containers: [{name: main, image: busybox, command: 
 def has_waited(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """An event that is set when the clock first waits for clients."""
     event = threading.Event()
-    on_jump = Reactions.on_jump
+    on_wait = Reactions.on_wait
 
-    def record(reactions: Reactions, clock_s: float, real_s: float) -> float:
-        wait_s = on_jump(reactions, clock_s, real_s)
-        if wait_s:
-            event.set()
-        return wait_s
+    def record(reactions: Reactions, real_s: float) -> None:
+        on_wait(reactions, real_s)
+        event.set()
 
-    monkeypatch.setattr(Reactions, "on_jump", record)
+    monkeypatch.setattr(Reactions, "on_wait", record)
     return event
 
 
@@ -78,14 +76,14 @@ async def test_an_advance_waits_after_a_change_on_its_way(has_waited: threading.
         kube.apply(SLEEPER)
         kube.settle()
         with watching(kube, PODS):
-            assert await advance_until_it_waits(kube, has_waited) == pytest.approx(600, abs=MAX_LEAD_S + 1)
+            assert await advance_until_it_waits(kube, has_waited) == pytest.approx(600)
             assert kube.get("pod/sleeper")["status"]["phase"] == "Succeeded"
 
 
 async def test_a_change_of_a_node_is_no_heartbeat(has_waited: threading.Event):
     with LocalCluster(time="manual", reaction_time_s=FOREVER_S) as kube, watching(kube, NODES):
         kube.patch("node/node-0", {"spec": {"unschedulable": True}})
-        assert await advance_until_it_waits(kube, has_waited) <= MAX_LEAD_S
+        assert await advance_until_it_waits(kube, has_waited) == 0
 
 
 async def test_a_new_holder_of_a_lease_is_no_heartbeat(has_waited: threading.Event):
@@ -93,13 +91,13 @@ async def test_a_new_holder_of_a_lease_is_no_heartbeat(has_waited: threading.Eve
         kube.create({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "lock"}})
         with watching(kube, LEASES):
             kube.patch("lease/lock", {"spec": {"holderIdentity": "other"}})
-            assert await advance_until_it_waits(kube, has_waited) <= MAX_LEAD_S
+            assert await advance_until_it_waits(kube, has_waited) == 0
 
 
 async def test_a_client_has_time_to_resume_its_watch_before_the_next_advance(has_waited: threading.Event):
     with LocalCluster(time="manual", reaction_time_s=FOREVER_S) as kube, watching(kube, PODS):
         kube.advance(minutes=11)
-        assert await advance_until_it_waits(kube, has_waited) <= MAX_LEAD_S
+        assert await advance_until_it_waits(kube, has_waited) == 0
 
 
 def test_auto_waits_too(has_waited: threading.Event):

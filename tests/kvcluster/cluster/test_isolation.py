@@ -78,7 +78,8 @@ VALUES: dict[str, st.SearchStrategy[Any]] = {
     "member": member, "other_than": member, "groups": member, "key": key, "value": key, "prefix": key, "lease": key,
     "learner": st.booleans(), "delay_s": st.just(0.01), "share": st.just(0.1), "revision": st.just(0),
     "seconds": st.sampled_from([0.003, 30.0]), "minutes": st.just(1), "hours": st.just(0), "days": st.just(0),
-    "status": st.sampled_from(["Unavailable", "Internal"]), "message": st.just(""), "timeout_s": st.just(SHORT_S),
+    "status": st.sampled_from(["Unavailable", "Internal"]), "message": st.just(""), "stall_timeout_s": st.just(30),
+    "timeout_s": st.just(SHORT_S),
     "count": st.just(1), "snapshot": st.none(), "requests": match, "match": match, "watches": st.just({}),
     "name": st.just("holder"), "optional": st.booleans(), "since": st.none(), "port": st.sampled_from([None, 0]),
 }  # fmt: skip

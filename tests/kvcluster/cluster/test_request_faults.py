@@ -122,9 +122,11 @@ async def test_a_request_that_hangs_is_served_only_if_its_client_still_waits(etc
 
 
 async def test_faults_apply_in_the_order_of_their_age(etcd: Cluster, client: RemoteClient):
-    skipped_delay = etcd.delay(0.5, method="Put", optional=True)
-    with skipped_delay, etcd.fail(method="Put"), pytest.raises(UnavailableError):
-        await client.put(b"a", b"1")
+    with etcd.delay(0.5, method="Put") as delay, etcd.fail(method="Put"), pytest.raises(UnavailableError):
+        put = asyncio.create_task(client.put(b"a", b"1"))
+        await hit(delay)
+        await etcd.aio.advance(0.5)
+        await put
     assert etcd.requests.filter(method="Put")[0].faults == ["delay 0.5", "fail Unavailable"]
 
 

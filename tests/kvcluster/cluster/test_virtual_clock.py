@@ -11,6 +11,7 @@ import pytest
 
 from kvcluster.support.concurrency.thread_pool import TransientThreadPool
 from kvcluster.support.timing import virtual_clock
+from kvcluster.support.timing.timers import for_step
 from kvcluster.support.timing.virtual_clock import MIN_PURGE, VirtualClock
 
 
@@ -121,15 +122,16 @@ def test_a_manual_clock_starts_at_a_fixed_fraction_of_a_second():
     assert VirtualClock("manual").now_s() % 1 == 1 / 1024
 
 
-def test_a_wait_for_rest_ends_after_the_short_timers():
+def test_a_wait_for_rest_ends_after_the_brief_steps():
     clock = VirtualClock("manual")
     ran: list[str] = []
 
     async def main() -> None:
-        clock.call_later(0.5, clock.call_later, 0.5, ran.append, "short")
-        clock.call_later(60, ran.append, "long")
+        steps = for_step(clock, 0.5)
+        steps.call_later(0.5, steps.call_later, 0.5, ran.append, "brief")
+        clock.call_later(1.001, ran.append, "deadline")
         await clock.wait_at_rest()
-        assert ran == ["short"]
+        assert ran == ["brief"]
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(main())
@@ -141,7 +143,7 @@ def test_only_one_call_waits_for_a_loop_that_never_rests(monkeypatch: pytest.Mon
     clock = VirtualClock("manual")
 
     def retry() -> None:
-        clock.call_later(0.5, retry)
+        for_step(clock, 0.5).call_later(0.5, retry)
 
     async def main() -> None:
         retry()

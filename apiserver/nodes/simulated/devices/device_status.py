@@ -24,6 +24,7 @@ from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.resource_claims import claim_devices
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.timing.timers import for_step
 
 log = logging.getLogger(__name__)
 
@@ -138,7 +139,7 @@ class DeviceStatus:
                 partial(self._write, claim, device, conditions, reason, message), "status of a device"
             )
 
-        self._delayed[key] = self._clock.call_later(RETRY_S, retry)
+        self._delayed[key] = for_step(self._clock, RETRY_S).call_later(RETRY_S, retry)
 
     async def _set(
         self, metadata: api.ObjectMeta, device: api.DeviceRequestAllocationResult, conditions: list[api.Condition]

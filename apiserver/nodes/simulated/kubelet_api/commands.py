@@ -52,6 +52,7 @@ from apiserver.nodes.streaming import is_stream_request, serve_command
 from apiserver.objects import api
 from kvcluster.support.concurrency.failed_checks import InvalidResultError
 from kvcluster.support.predicates import is_generator_function
+from kvcluster.support.timing.timers import for_step
 
 log = logging.getLogger(__name__)
 
@@ -267,7 +268,7 @@ class InterpretedCommand:
 
     async def _sleep_until(self, after_s: float) -> None:
         if after_s > self._elapsed_s:
-            await self._clock.sleep(after_s - self._elapsed_s)
+            await for_step(self._clock, after_s).sleep(after_s - self._elapsed_s)
             self._elapsed_s = after_s
 
 

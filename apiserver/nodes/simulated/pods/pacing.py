@@ -19,21 +19,24 @@ class Pace:
 
     Attributes:
         until_s: The end of that duration.
+        duration_s: That duration.
         is_paused: Whether every step waits for the end of the state. Otherwise only exits and probes do.
         is_waiting: Whether a step is due, and waits for the end of the state.
         is_published: Whether the status writer has got the state.
     """
 
-    __slots__ = ("is_paused", "is_published", "is_waiting", "until_s")
+    __slots__ = ("duration_s", "is_paused", "is_published", "is_waiting", "until_s")
 
     def __init__(self) -> None:
         self.until_s = 0.0
+        self.duration_s = 0.0
         self.is_paused = False
         self.is_waiting = False
         self.is_published = True
 
-    def enter_state(self, until_s: float, *, pauses: bool) -> None:
-        self.until_s = until_s
+    def enter_state(self, now_s: float, duration_s: float = 0.0, *, pauses: bool) -> None:
+        self.until_s = now_s + duration_s
+        self.duration_s = duration_s
         self.is_paused = self.is_paused or pauses
         self.is_published = False
 

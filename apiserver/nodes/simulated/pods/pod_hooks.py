@@ -23,6 +23,7 @@ class RunningHook(NamedTuple):
     end_s: float
     action: PodAction
     failure: ActionFailure | None
+    duration_s: float
 
 
 class PodHooks:
@@ -49,11 +50,12 @@ class PodHooks:
         timeout_s = action.time_s or inf
         has_failed = end.exit_code != 0 or end.after_s > timeout_s
         failure = ActionFailure("", "") if has_failed else None
-        self._running.append(RunningHook(now_s + min(end.after_s, timeout_s), action, failure))
+        duration_s = min(end.after_s, timeout_s)
+        self._running.append(RunningHook(now_s + duration_s, action, failure, duration_s))
 
     def update_post_start(self, name: str, containers: Mapping[str, Container]) -> None:
         """Predicts the running postStart hook of a container again, because it may wait for a Service."""
-        hooks = (action for _, action, _ in self._running if action.name == name and action.detail == "postStart")
+        hooks = (action for _, action, _, _ in self._running if action.name == name and action.detail == "postStart")
         running = [action for action in hooks if action.id in containers]
         self._running = [hook for hook in self._running if hook.action not in running]
         for action in running:
@@ -65,7 +67,7 @@ class PodHooks:
             return []
         ended = [hook for hook in self._running if hook.end_s <= now_s]
         self._running = [hook for hook in self._running if hook.end_s > now_s]
-        for _, action, failure in ended:
+        for _, action, failure, _ in ended:
             self._pod.machine.finish(action, now_s, failure)
             if action.detail == "postStart" and failure is not None:
                 self._record_failed_post_start(action.name)
@@ -73,7 +75,7 @@ class PodHooks:
 
     def list_due(self) -> Iterator[Due]:
         for hook in self._running:
-            yield Due(hook.end_s)
+            yield Due(hook.end_s, hook.duration_s)
 
     def list_finite(self) -> list[PodAction]:
         """Returns the actions of the hooks that will end by themselves."""

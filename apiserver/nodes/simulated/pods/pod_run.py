@@ -379,12 +379,15 @@ class PodRun:
         machine = self.state_machine
         if self._pace.is_waiting:  # All steps wait, even if the pod's deadline passes.
             if not self._status.is_writing:
-                yield Due(max(self._pace.until_s, now_s))
+                yield Due(max(self._pace.until_s, now_s), self._pace.duration_s)
             return
         if self._setup.is_waiting:
-            yield Due(self._setup.start_s)
+            yield Due(self._setup.start_s, self._setup.start_delay_s)
         if self._images.slow_pull is not None:
-            yield Due(self._images.end_of(self._images.slow_pull))
+            yield Due(
+                self._images.end_of(self._images.slow_pull),
+                self._pod.behaviors[self._images.slow_pull.action.name].pull_s,
+            )
         yield from self._hooks.list_due()
         yield from self._runtime.list_due(now_s)
         if machine.due_s is not None:

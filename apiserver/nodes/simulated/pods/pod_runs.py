@@ -21,6 +21,7 @@ from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
 from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.timing.timers import for_step
 
 FindBehaviors = Callable[[api.Pod, Container[object]], Mapping[str, Behavior]]
 """A callback that returns the behavior of each container by name.
@@ -74,9 +75,11 @@ class PodRuns:
             self._step(run, pod, run.update)
         elif not _has_started(pod) and not is_deleting(pod):
             if self._context.find_rejection(pod):
-                timer = self._clock_for_rejection(pod).call_later(REJECT_AFTER_S, self._start, uid, node)
+                timer = for_step(self._clock_for_rejection(pod), REJECT_AFTER_S).call_later(
+                    REJECT_AFTER_S, self._start, uid, node
+                )
             else:
-                timer = self._context.clock.call_later(self._jitter_s(), self._start, uid, node)
+                timer = for_step(self._context.clock, MAX_JITTER_S).call_later(self._jitter_s(), self._start, uid, node)
             self._new[uid] = pod, timer
         elif (uid in node.lost_sandboxes and not is_finished(pod)) or not self._keep_steady(pod):
             self.restore(pod, node)

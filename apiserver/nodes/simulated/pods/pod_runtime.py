@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from math import inf
+from typing import NamedTuple
 
 from apiserver.nodes.pods import IMAGE, RESOURCES, ActionFailure, PodAction
 from apiserver.nodes.reports.assumptions import Outcome
@@ -37,6 +38,17 @@ LOST_CODE, LOST_REASON = 255, "Unknown"
 LOST_SANDBOX = "lost"
 """The ID of any sandbox from an earlier boot of the node."""
 UNHEALTHY = "Readiness probe failed: HTTP probe failed with statuscode: 503"
+
+
+class Stop(NamedTuple):
+    """How a container reacts to SIGTERM: when it exits, with which code, and how long after the signal that is."""
+
+    at_s: float
+    exit_code: int
+    duration_s: float
+
+
+_NO_STOP = Stop(inf, 0, inf)
 
 
 class PodRuntime:
@@ -76,7 +88,7 @@ class PodRuntime:
         self._unready: set[str] = set()
         self._sandboxes: list[Sandbox] = []
         self._containers: dict[str, Container] = {}
-        self._stops: dict[str, tuple[float, int]] = {}  # exit time and exit code of the containers that got SIGTERM
+        self._stops: dict[str, Stop] = {}  # the containers that got SIGTERM
         self._stages: dict[str, list[Stage]] = {}  # the current and the remaining stages of containers, by ID
         self._starved: tuple[str, ...] = ()  # the IDs of the containers whose memory limit is too low for a start
         self._exited_by: dict[str, Hashable] = {}  # the rule that has caused the last exit of each container, or None
@@ -139,10 +151,15 @@ class PodRuntime:
                 at_s, exit_code, _ = self._exit_of(container)
                 tracker = machine.trackers[container.name]
                 will_restart = should_restart(tracker.spec, exit_code, tracker.restart_policy)
-                is_service = self._pod.behaviors[container.name].end.after_s >= LONG_S
-                yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or is_service))
-        for at_s, _ in self.list_evictions():
-            yield Due(at_s)
+                duration_s = self._behavior_of(container).end.after_s
+                stop = self._stops.get(container.id)
+                if stop is None:
+                    yield Due(at_s, duration_s, is_routine=will_restart or duration_s >= LONG_S)
+                else:
+                    yield Due(at_s, min(duration_s, stop.duration_s))
+        for at_s, behavior in self.list_evictions():
+            assert behavior.eviction is not None
+            yield Due(at_s, behavior.eviction.after_s)
         for at_s, _ in self._list_abandoned():
             if at_s > now_s:
                 yield Due(at_s, is_routine=True)
@@ -169,7 +186,7 @@ class PodRuntime:
         self._unready.clear()
         self._pod.machine.repeat_initialization()
         # As on a kubelet, a status with the dead containers comes first, so clients see that the pod is not ready.
-        self._pace.enter_state(now_s + self._pod.context.delays.pod_start_s, pauses=True)
+        self._pace.enter_state(now_s, self._pod.context.delays.pod_start_s, pauses=True)
 
     def stop_sandbox(self, action: PodAction, now_s: float) -> None:
         self._sandboxes = [
@@ -223,7 +240,7 @@ class PodRuntime:
         """Begins a new state of a running container. After a sidecar, the next container would start at once."""
         is_sidecar = self._pod.machine.trackers[name].role == "sidecar"
         self._pace.enter_state(
-            now_s + self._pod.context.delays.pod_state_s, pauses=is_sidecar and self._pod.shows_every_state
+            now_s, self._pod.context.delays.pod_state_s, pauses=is_sidecar and self._pod.shows_every_state
         )
 
     def _is_starting(self, container: Container) -> bool:
@@ -250,7 +267,8 @@ class PodRuntime:
         after_s = end.after_s or self._jitter_s()
         exit_code = end.exit_code if after_s < action.time_s else KILLED
         after_s = max(after_s, self._pod.context.delays.pod_stop_s)
-        self._stops[action.id] = now_s + min(after_s, action.time_s), exit_code
+        duration_s = min(after_s, action.time_s)
+        self._stops[action.id] = Stop(now_s + duration_s, exit_code, duration_s)
 
     def list_signaled(self, *roles: str) -> list[Container]:
         """Returns the latest runs of the containers with these roles, if they have got SIGTERM."""
@@ -320,7 +338,7 @@ class PodRuntime:
             visible_s = max(visible_s, EXIT_VISIBLE_S)
         are_replaced = all(self._is_replaced_at_once(container.name, now_s) for container in containers)
         if visible_s and not was_terminating and not are_replaced:
-            self._pace.enter_state(now_s + visible_s, pauses=True)
+            self._pace.enter_state(now_s, visible_s, pauses=True)
 
     def _is_replaced_at_once(self, name: str, now_s: float) -> bool:
         """A kubelet kills a container and starts its successor in one sync, so without a backoff that exit is never a state."""
@@ -346,7 +364,7 @@ class PodRuntime:
             return container.started_s, START_ERROR.exit_code, START_ERROR.reason
         end = self._behavior_of(container).end
         at_s = self._own_exit_s(container)
-        stop_s, exit_code = self._stops.get(container.id, (inf, 0))
+        stop_s, exit_code, _ = self._stops.get(container.id, _NO_STOP)
         return (at_s, end.exit_code, end.reason) if at_s <= stop_s else (stop_s, exit_code, "")
 
     def _own_exit_s(self, container: Container) -> float:

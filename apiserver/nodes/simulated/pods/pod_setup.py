@@ -48,7 +48,7 @@ class PodSetup:
         if rejection is not None:
             self._pod.machine.reject(rejection)
         may_fail = self._pod.context.references.has_volumes(pod) or self._find_setup_failure(FAILED_MOUNT)
-        self._pod.machine.has_volumes = not (self._start_delay_s or may_fail)
+        self._pod.machine.has_volumes = not (self.start_delay_s or may_fail)
 
     def restore(self, statuses: Mapping[str, api.ContainerStatus]) -> None:
         """Restores a finished setup from the statuses of the containers, by name."""
@@ -79,10 +79,10 @@ class PodSetup:
     @property
     def start_s(self) -> float:
         """The time at which the delay is over."""
-        return self._pod.machine.started_s + self._start_delay_s
+        return self._pod.machine.started_s + self.start_delay_s
 
     @property
-    def _start_delay_s(self) -> float:
+    def start_delay_s(self) -> float:
         """How long the pod waits before it gets its sandbox; inf while a rule holds it."""
         return max(
             self._pod.context.delays.pod_start_s, *(behavior.start_s for behavior in self._pod.behaviors.values())

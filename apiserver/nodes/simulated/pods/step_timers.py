@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from apiserver.client import TimerHandle
 from apiserver.nodes.simulated.pods.simulated_pod import SimulatedPod
+from kvcluster.support.timing.timers import BRIEF_S, for_step
 
 SHORT_S = 1.0
 """A later step of a pod, such as a restart after its backoff, is routine: a virtual clock does not skip ahead to it."""
@@ -19,14 +20,22 @@ LONG_S = 3600.0
 
 
 class Due(NamedTuple):
-    """The time of a scheduled step. `is_routine` means that nothing waits for it (TimerClock.routine)."""
+    """A scheduled step.
+
+    Attributes:
+        at_s: Its time.
+        duration_s: The whole duration of the wait for it, which decides whether it is a brief step (`for_step`). Without
+            one, it is a deadline.
+        is_routine: Whether nothing waits for it (TimerClock.routine).
+    """
 
     at_s: float
+    duration_s: float = inf
     is_routine: bool = False
 
 
 class StepTimers:
-    """Wakes a pod for its next step, and for its next routine step."""
+    """Wakes a pod for its next brief step, its next deadline and its next routine step."""
 
     __slots__ = ("_next_step_s", "_pod", "_timers")
 
@@ -59,11 +68,22 @@ class StepTimers:
             self._next_step_s = inf if self._is_before_first_run else max(next_s, now_s)
             now_s = self._pod.context.steady.now_s()
             if due and next_s <= now_s:
-                due = [Due(now_s)]  # an overdue step is not routine
-        for is_routine, clock in ((False, self._pod.context.clock), (True, self._pod.context.clock.routine)):
-            first_s = min((deadline.at_s for deadline in due if deadline.is_routine == is_routine), default=inf)
-            if first_s < inf:
-                self._timers.append(clock.call_later(first_s - now_s, wake))
+                due = [Due(now_s, 0.0)]  # an overdue step is not routine
+        brief_s = deadline_s = routine_s = inf
+        for step in due:
+            if step.is_routine:
+                routine_s = min(routine_s, step.at_s)
+            elif step.duration_s <= BRIEF_S:
+                brief_s = min(brief_s, step.at_s)
+            else:
+                deadline_s = min(deadline_s, step.at_s)
+        clock = self._pod.context.clock
+        if brief_s < inf:
+            self._timers.append(for_step(clock, BRIEF_S).call_later(brief_s - now_s, wake))
+        if deadline_s < brief_s:  # otherwise the brief step comes first, and sets the timers again
+            self._timers.append(clock.call_later(deadline_s - now_s, wake))
+        if routine_s < inf:
+            self._timers.append(clock.routine.call_later(routine_s - now_s, wake))
 
     def cancel(self) -> None:
         for timer in self._timers:

@@ -14,7 +14,8 @@ from apiserver.errors import StatusError
 from apiserver.features.delays import DelayTable
 from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.requests import Request
-from kvcluster.support.timing.timers import TimerClock
+from kvcluster.support.timing.holds import begin_awaiting_step
+from kvcluster.support.timing.timers import TimerClock, for_step
 
 _CONTROLLERS_AGENT = "kube-controller-manager/"
 
@@ -49,8 +50,12 @@ class ColdCaches:
         # Our controllers notice a CRD at once. They must not take the 429 that the user's client would get in Kubernetes.
         if request.headers.get("user-agent", "").startswith(_CONTROLLERS_AGENT):
             return
-        self._clock.call_later(self._delays.crd_cache_s, self._mark_ready, resource, since_s)
+        timers = for_step(self._clock, self._delays.crd_cache_s)
+        timers.call_later(self._delays.crd_cache_s, self._mark_ready, resource, since_s)
         if needs_cache(request):
+            timers.call_later(
+                self._delays.crd_cache_s, begin_awaiting_step()
+            )  # the client may be a webhook, which retries
             raise cache_not_ready(retry_after_s=1)
 
     def _mark_ready(self, resource: Resource, since_s: float) -> None:

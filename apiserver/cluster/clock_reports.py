@@ -1,0 +1,67 @@
+"""Tells a virtual clock about the writes to objects (progress.py), and about the requests of outside clients (parking.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from apiserver.server.fault_injection.activity import LEASE_GROUP
+from apiserver.server.http import Request, is_builtin_component
+from kvcluster.client import Event
+from kvcluster.support.timing.virtual_clock import VirtualClock
+
+if TYPE_CHECKING:
+    from apiserver.server import ApiServer
+
+_EVENTS = b"/registry/events/"
+_LEASES = b"/registry/leases/"
+_RENEWAL_VERBS = ("get", "update", "patch")
+"""A leader renews its Lease with these requests, and a standby polls it."""
+
+
+class ClockReporter:
+    """Reports on one API server, from its construction on. Events and renewals of Leases are no work."""
+
+    def __init__(self, server: ApiServer, clock: VirtualClock) -> None:
+        self._registry = server.registry
+        self._activity = clock.loop.clock_activity
+        self._parking = clock.loop.clock_parking
+        self._activity.describe_object = self._describe_object
+        server.registry.observe_changes(self._on_events, on_lost=lambda: None)
+        if clock.mode == "manual":
+            server.pipeline.on_outside_request = self._on_outside_request
+
+    def _on_outside_request(self, request: Request) -> None:
+        """The client may be waiting for a brief step, as `kubectl wait` does after an `advance`."""
+        is_renewal = request.info.group == LEASE_GROUP and request.info.verb in _RENEWAL_VERBS
+        if not is_renewal:
+            self._parking.end()
+
+    def _on_events(self, events: Sequence[Event]) -> None:
+        for event in events:
+            kv = event.kv
+            if kv.key.startswith(_EVENTS):
+                continue
+            if event.is_delete:
+                self._activity.on_write(kv.key, "delete", kv.mod_revision)
+            elif kv.version == 1:
+                self._activity.on_write(kv.key, "create", kv.mod_revision)
+            elif not kv.key.startswith(_LEASES):
+                self._activity.on_write(kv.key, "update", kv.mod_revision)
+
+    def _describe_object(self, key: bytes, revisions: Iterable[int]) -> tuple[str, list[str]]:
+        """Returns a name such as "Deployment default/web", and the authors of the writes that the server still knows."""
+        name = key.decode(errors="replace")
+        if (resource := self._registry.find_stored(key)) is not None:
+            name = f"{resource.kind} {name.removeprefix(resource.storage_prefix).lstrip('/')}"
+
+        authors: dict[str, None] = {}
+        for revision in revisions:
+            if (write := self._registry.writers.find(revision)) is None:
+                continue
+            _, author = write
+            if is_builtin_component(author.user_agent) and author.user_agent.count("/") > 1:
+                authors[author.user_agent.rpartition("/")[2]] = None  # such as deployment-controller
+            else:
+                authors[author.manager or author.user_agent.partition("/")[0] or author.user or "kube-apiserver"] = None
+        return name, list(authors)

@@ -1,0 +1,223 @@
+"""Decides the next move of a virtual clock: it skips ahead, waits, rests, or reports a stall (decision 0065).
+
+    move = choose_move(Situation(mode="manual", now_s=0, real_s=0, brief_s=0.5, deadline_s=60))
+    assert move == Skip(0.5, is_brief=True)
+
+`choose_move` keeps the promises of docs/virtual-time.md. It reads no clock and changes nothing. Names that end in `_s` are
+monotonic times of the virtual clock, unless they contain `real`: those are times of the event loop. `inf` means "never".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from math import inf
+from typing import Literal, NamedTuple
+
+TimeMode = Literal["real", "manual", "auto"]
+
+ROUNDING_S = 2e-6
+"""A timer this far beyond the end of an `advance` or of a brief step still counts as due.
+
+Components compute their delays from seconds since the epoch, which a float has only to 0.24 µs. And ten advances by 0.1 s add up
+to a little less than a second.
+"""
+NEAR_S = 1.0
+"""With "auto", a jump up to this length does not wait for quiet sockets. Otherwise each tick of a controller would."""
+STALL_LIMIT_FACTOR = 10
+"""An `advance` that makes progress, but gains less than a second, ends after this many times its `stall_timeout_s`.
+
+A webhook that makes a Deployment create ReplicaSets forever looks like a rollout, so only this limit ends it. With the default
+of 30 s it is three times what 1,000 pods need behind a webhook of 200 ms.
+"""
+
+
+class Hold(NamedTuple):
+    """A call into a user's code that is running now, and is not waiting for the cluster (holds.py).
+
+    Attributes:
+        callee: What is called, as messages name it.
+        until_real_s: When the call has used up its time.
+        client_until_real_s: When the outside clients that it serves have been busy for too long.
+        is_slow: Whether the callee's last call timed out or used up its time.
+        is_poll: Whether it is a reconcile that only polls (apiserver/controllers/requeues.py).
+    """
+
+    callee: str
+    until_real_s: float
+    client_until_real_s: float = inf
+    is_slow: bool = False
+    is_poll: bool = False
+
+    def find_end_real_s(self) -> float:
+        """Returns until when the call holds the clock."""
+        if self.is_slow or self.is_poll:
+            return -inf
+        return min(self.until_real_s, self.client_until_real_s)
+
+
+class Standstill(NamedTuple):
+    """For how many real seconds an `advance` has got nowhere (progress.py).
+
+    Attributes:
+        timeout_s: The `stall_timeout_s` of the `advance`.
+        without_progress_s: Since the clock last gained a second, or the objects last made progress.
+        without_gain_s: Since the clock last gained a second.
+    """
+
+    timeout_s: float = inf
+    without_progress_s: float = 0.0
+    without_gain_s: float = 0.0
+
+
+@dataclass(slots=True)
+class Situation:
+    """All that the next move depends on.
+
+    Attributes:
+        mode: The mode of the clock.
+        now_s: The time of the clock.
+        real_s: The time of the event loop.
+        is_idle: Whether no callback is ready, no socket has data, and no thread computes for the loop.
+        brief_s: When the first brief step ends.
+        deadline_s: When the first deadline is due.
+        routine_s: When the first routine timer is due.
+        target_s: Where the running `advance` ends, or None if there is none.
+        reached_s: Where the last `advance` or brief step was to end. The clock may be ROUNDING_S beyond it.
+        is_parked: Whether an `advance` has ended, and nothing has asked for the pending brief steps since (parking.py).
+        is_step_awaited: Whether a request cannot be served before a brief step ends. The request may come from a callee.
+        awaits_observer: Whether work waits in real time for a client, as with `delays="observed"`.
+        holds: The calls into users' code.
+        reaction_real_s: Until when clients may react to a change that their watches were sent (reactions.py).
+        are_sockets_quiet: Whether no socket has had data for a moment, so that no client is in the middle of its requests.
+        standstill: How far the running `advance` has stalled.
+    """
+
+    mode: TimeMode
+    now_s: float
+    real_s: float
+    is_idle: bool = True
+    brief_s: float = inf
+    deadline_s: float = inf
+    routine_s: float = inf
+    target_s: float | None = None
+    reached_s: float = -inf
+    is_parked: bool = False
+    is_step_awaited: bool = False
+    awaits_observer: bool = False
+    holds: Sequence[Hold] = ()
+    reaction_real_s: float = -inf
+    are_sockets_quiet: bool = True
+    standstill: Standstill = Standstill()
+
+
+class Skip(NamedTuple):
+    """Move toward `goal_s`. A routine timer on the way ends the move, and runs at its own time."""
+
+    goal_s: float
+    is_brief: bool = False
+
+
+class Cause(Enum):
+    """What the clock waits for."""
+
+    CALLS = auto()
+    REACTIONS = auto()
+    SOCKETS = auto()
+
+
+class Wait(NamedTuple):
+    """Stay, and decide again by `until_real_s`. For quiet sockets, the clock chooses that time."""
+
+    cause: Cause
+    until_real_s: float = inf
+
+
+class Stay(Enum):
+    """The moves after which the clock stays where it is."""
+
+    BUSY = auto()
+    """The event loop has work to do."""
+    RUN_DUE = auto()
+    """Timers are due already."""
+    ARRIVED = auto()
+    """The `advance` is complete."""
+    STALLED = auto()
+    """The `advance` must fail."""
+    RESTING = auto()
+    """Work is pending, but only real time can bring it about."""
+    SETTLED = auto()
+    """Nothing is left to do."""
+
+
+Move = Skip | Wait | Stay
+
+
+def choose_move(situation: Situation) -> Move:
+    """Returns what the clock does next."""
+    # Promise 3: an `advance` ends.
+    if situation.target_s is not None and _has_stalled(situation.standstill):
+        return Stay.STALLED
+    if not situation.is_idle:
+        return Stay.BUSY
+
+    goal_s = _find_goal_s(situation)
+    is_brief = goal_s == situation.brief_s < situation.deadline_s
+
+    # Promises 4 and 5: a call into a user's code takes no virtual time, unless it may be waiting for a brief step itself.
+    if holders := list_holders(situation):
+        if situation.is_step_awaited and is_brief:
+            return Skip(goal_s, is_brief=True)
+        return Wait(Cause.CALLS, min(hold.find_end_real_s() for hold in holders))
+
+    # Promise 2: what is due runs before the clock moves on, and before an `advance` returns.
+    due_s = min(situation.brief_s, situation.deadline_s, situation.routine_s)
+    if due_s <= situation.now_s:
+        return Stay.RUN_DUE
+    has_arrived = situation.target_s is not None and situation.target_s <= situation.now_s + ROUNDING_S / 2
+    reached_s = situation.target_s if situation.target_s is not None and has_arrived else situation.reached_s
+    if due_s <= reached_s + ROUNDING_S:
+        return Skip(due_s, is_brief=True)
+    if situation.target_s is not None and has_arrived:
+        return Stay.ARRIVED if situation.target_s <= situation.now_s else Skip(situation.target_s, is_brief=True)
+
+    if goal_s == inf:
+        is_work_pending = min(situation.brief_s, situation.deadline_s) < inf
+        return Stay.RESTING if situation.mode == "real" and is_work_pending else Stay.SETTLED
+    if is_brief:
+        return Skip(goal_s, is_brief=True)
+
+    # Promise 4: clients get their time before any other jump. That includes a jump to a heartbeat or to the end of an
+    # `advance`, because the client would otherwise act just before a deadline that follows.
+    is_long_automatic_jump = situation.target_s is None and goal_s > situation.now_s + NEAR_S
+    if is_long_automatic_jump and not situation.are_sockets_quiet:
+        return Wait(Cause.SOCKETS)
+    if situation.real_s < situation.reaction_real_s:
+        return Wait(Cause.REACTIONS, situation.reaction_real_s)
+    return Skip(goal_s)
+
+
+def list_holders(situation: Situation) -> list[Hold]:
+    """Returns the calls that hold the clock now."""
+    return [hold for hold in situation.holds if situation.real_s < hold.find_end_real_s()]
+
+
+def _has_stalled(standstill: Standstill) -> bool:
+    if standstill.without_progress_s >= standstill.timeout_s:
+        return True
+    return standstill.without_gain_s >= STALL_LIMIT_FACTOR * standstill.timeout_s
+
+
+def _find_goal_s(situation: Situation) -> float:
+    """Returns the next time that the clock may skip to, or inf. It is promise 1 for a manual clock."""
+    work_s = min(situation.brief_s, situation.deadline_s)
+    if situation.target_s is not None:
+        return min(work_s, situation.target_s)
+    if situation.mode == "real":
+        return inf
+    if situation.mode == "auto" and not situation.awaits_observer:
+        return work_s
+    if situation.brief_s == inf or (situation.mode == "manual" and situation.is_parked):
+        return inf
+    return work_s  # the end of the brief step, or a deadline on the way to it

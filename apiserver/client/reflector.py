@@ -133,7 +133,7 @@ class ReflectorBackoff:
         self._last_s = now_s
         self._failures += 1
         delay_s = backoff_s(self._failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S) * (1.0 + self._random())
-        await for_step(self._clock, delay_s).sleep(delay_s)
+        await self._clock.sleep(delay_s)  # never a brief step, or the jitter would decide whether it needs an `advance`
 
 
 class Reflector:

@@ -22,7 +22,7 @@ from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusErr
 from kvcluster.support.concurrency.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.concurrency.tasks import Nursery, StrayCancellationError, track_cancellation
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.timing.clock import backoff_s
+from kvcluster.support.timing.clock import backoff_s, is_backoff_repeated
 from kvcluster.support.timing.moves import ROUNDING_S
 from kvcluster.support.timing.timers import BRIEF_S, TimerClock, TimerHandle, for_step
 
@@ -142,9 +142,10 @@ class WorkQueue(Generic[Key]):
             is_routine: As for `add_after`.
         """
         failures = self._failures[key] = self._failures.get(key, 0) + 1
-        self.add_after(
-            key, backoff_s(failures, self._base_delay_s, self._max_delay_s), is_routine=is_routine, is_brief=True
-        )
+        delay_s = backoff_s(failures, self._base_delay_s, self._max_delay_s)
+        # With a `max_delay_s` of up to a second, a key that always fails would otherwise run a manual clock away.
+        is_brief = not is_backoff_repeated(failures, self._base_delay_s, self._max_delay_s)
+        self.add_after(key, delay_s, is_routine=is_routine, is_brief=is_brief)
 
     def forget(self, key: Key) -> None:
         """Resets the key's backoff. Call it when a reconcile succeeds."""

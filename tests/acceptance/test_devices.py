@@ -261,6 +261,17 @@ def test_a_device_that_has_to_be_prepared(kube: LocalCluster):
     assert [(each["type"], each["status"]) for each in device["conditions"]] == [("example.com/programmed", "True")]
 
 
+@pytest.mark.kube(nodes=1, devices=FPGA, time="manual")
+def test_the_retries_of_a_driver_do_not_run_a_manual_clock_away(kube: LocalCluster):
+    began_s = kube.now_s()
+    with kube.fail(500, verb="update", resource="resourceclaims", subresource="status", user_agent="kubelet"):
+        name = create(kube, {"fpga": exactly("fpga")})
+        kube.settle()
+    assert kube.now_s() - began_s < 2
+    kube.advance(1)
+    assert names_of(kube, name) == ["fpga-0"]
+
+
 @pytest.mark.integration
 @pytest.mark.kube(nodes=1, devices=FPGA, time="auto")
 def test_a_pod_waits_for_a_device_that_cannot_be_prepared(kube: LocalCluster):

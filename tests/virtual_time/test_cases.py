@@ -13,9 +13,11 @@ from aiohttp import ClientSession, web
 from aiohttp.test_utils import RawTestServer
 
 from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.client.reflector import ReflectorBackoff
 from apiserver.cluster import dormancy
 from apiserver.config import ApiServerConfig
 from apiserver.controllers import ObjectController
+from apiserver.scheduler import SchedulerConfig
 from kvcluster.support.timing import holds
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.helpers import builders
@@ -118,6 +120,54 @@ def test_a_controller_that_ticks_does_not_run_a_manual_clock_away(wait: str):
         kube.apply(SECRET)
         kube.settle(timeout_s=WAIT_S)
         assert kube.now_s() - began_s < 2  # the backoffs up to a second are brief steps
+
+
+@pytest.mark.kube(time="manual")
+def test_a_backoff_that_stops_growing_does_not_run_a_manual_clock_away(kube: LocalCluster):
+    began_s = kube.now_s()
+    with kube.fail(500, resource="resourcequotas", subresource="status", user_agent="kube-controller-manager"):
+        kube.apply({**SECRET, "kind": "ResourceQuota", "spec": {"hard": {"pods": "1"}}})
+        kube.settle(timeout_s=WAIT_S)
+    assert kube.now_s() - began_s < 2
+    kube.advance(1)
+    assert kube.get("resourcequota/a")["status"]["used"] == {"pods": "0"}
+
+
+@pytest.mark.kube(time="manual", scheduler=SchedulerConfig(max_backoff_s=1))
+def test_a_scheduler_with_a_short_backoff_does_not_run_a_manual_clock_away(kube: LocalCluster):
+    began_s = kube.now_s()
+    with kube.fail(403, resource="pods", subresource="binding", user_agent="kube-scheduler"):
+        kube.apply(builders.pod("p"))
+        kube.settle(timeout_s=WAIT_S)
+    assert kube.now_s() - began_s < 2
+    kube.advance(1)
+    assert kube.get("pod/p")["status"]["phase"] == "Running"
+
+
+@pytest.mark.kube(time="manual")
+def test_a_job_with_lasting_conflicts_does_not_run_a_manual_clock_away(kube: LocalCluster):
+    kube.apply(sleeping_job(600))
+    began_s = kube.now_s()
+    with kube.fail(409, verb="patch", resource="pods", user_agent="kube-controller-manager"):
+        kube.patch("job/work", {"spec": {"suspend": True}})
+        kube.settle(timeout_s=WAIT_S)
+    assert kube.now_s() - began_s < 3
+    kube.advance(60)
+    assert not kube.list("pods")
+
+
+def test_the_jitter_does_not_decide_whether_an_informer_needs_an_advance():
+    clock = VirtualClock("manual")
+
+    async def main() -> None:
+        waiting = asyncio.create_task(ReflectorBackoff(clock, random=lambda: 0.0).wait())
+        await clock.settle()
+        assert not waiting.done()
+        await clock.advance(1)
+        assert waiting.done()
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(main())
 
 
 # ---- ends ----

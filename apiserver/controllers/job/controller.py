@@ -45,11 +45,6 @@ from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 from kvcluster.support.concurrency.tasks import finish_all
 
 MANAGER = "kubernetes.io/job-controller"
-RECHECK_S = 1.0
-"""The delay before a Job rechecks pods that it could not delete because they had changed.
-
-The informer has normally seen the change by then. If not, the Job is checked again.
-"""
 _POINTERS = ("ready", "terminating", "uncountedTerminatedPods", "failedIndexes")
 """Status fields that are written even if empty, because they are pointers in Kubernetes' Go type."""
 
@@ -263,7 +258,9 @@ class JobController(PodOwnerController[api.Job, OrphanedPod]):
             await self._control.change(key, job, delete=to_delete)
             state.count_as_terminating(to_delete)
             if len(to_delete) < len(pods):
-                self.queue.add_after(key, RECHECK_S, is_brief=True)
+                # The informer has normally seen the change after the first backoff. A fixed delay would run a manual clock
+                # away if the conflicts last.
+                self.queue.add_rate_limited(key)
             return -len(to_delete)
         starts = pod_plan.create[:BURST]
         if starts:

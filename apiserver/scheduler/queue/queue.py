@@ -35,7 +35,7 @@ from typing import Any
 
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.events import ANY_POD_UPDATE, POLL
-from kvcluster.support.timing.clock import Clock, backoff_s
+from kvcluster.support.timing.clock import Clock, backoff_s, is_backoff_repeated
 
 ANY_EVENT = "*"
 """Stands for the events of an attempt that has ended with an error. The pod is retried after its backoff."""
@@ -413,7 +413,8 @@ class SchedulingQueue:
         if key in self._preempting:
             self._preempting[key] = True
             return
-        delay_s = self.backoff_s(queued.errors or queued.rejections)
+        failures = queued.errors or queued.rejections
+        delay_s = self.backoff_s(failures)
         due_s = queued.unschedulable_since_s + delay_s
         if due_s <= self._clock.monotonic_s():
             self._activate(queued)
@@ -427,7 +428,9 @@ class SchedulingQueue:
             self._backoff_keys[key] = self._sequence
             heapq.heappush(self._backoff, (due_s, self._sequence, key))
             if may_skip or queued.errors:
-                self._urgent_keys[key] = delay_s
+                # With a podMaxBackoffSeconds of 1, a pod that always fails would otherwise run a manual clock away.
+                is_endless = is_backoff_repeated(failures, self._initial_backoff_s, self._max_backoff_s)
+                self._urgent_keys[key] = math.inf if is_endless else delay_s
 
     def backoff_s(self, failures: int) -> float:
         """Returns the backoff after this many failed attempts: by default 1, 2, 4, 8, 10, 10 … seconds."""
@@ -667,7 +670,10 @@ class SchedulingQueue:
 
     @property
     def shortest_backoff_s(self) -> float:
-        """The whole duration of the shortest backoff that counts for `is_backing_off`; inf if there is none."""
+        """The whole duration of the shortest backoff that counts for `is_backing_off`; inf if there is none.
+
+        A backoff that has stopped growing counts as endless.
+        """
         return min(self._urgent_keys.values(), default=math.inf)
 
     def next_due_s(self) -> float | None:

@@ -17,6 +17,11 @@ def backoff_s(failures: int, first_s: float, last_s: float) -> float:
     return min(first_s * 2.0 ** min(failures - 1, 64), last_s) if failures else 0.0  # 2.0 ** 2000 raises OverflowError
 
 
+def is_backoff_repeated(failures: int, first_s: float, last_s: float) -> bool:
+    """Returns whether the previous backoff had already reached `last_s`, so that this one may repeat itself forever."""
+    return backoff_s(failures - 1, first_s, last_s) >= last_s if failures else False
+
+
 class Clock(Protocol):
     """A source of wall-clock time, in seconds since the epoch, and of monotonic time."""
 

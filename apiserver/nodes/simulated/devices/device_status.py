@@ -108,6 +108,8 @@ class DeviceStatus:
         conditions: Mapping[str, str],
         reason: str,
         message: str,
+        *,
+        is_retry: bool = False,
     ) -> None:
         """Writes the conditions of one device from the allocation result. Does nothing if the ResourceClaim is gone.
 
@@ -136,10 +138,12 @@ class DeviceStatus:
 
         def retry() -> None:
             self._tasks.keep_trying(
-                partial(self._write, claim, device, conditions, reason, message), "status of a device"
+                partial(self._write, claim, device, conditions, reason, message, is_retry=True), "status of a device"
             )
 
-        self._delayed[key] = for_step(self._clock, RETRY_S).call_later(RETRY_S, retry)
+        # Only the first retry is a brief step. Otherwise a lasting failure would run a manual clock away.
+        clock = self._clock if is_retry else for_step(self._clock, RETRY_S)
+        self._delayed[key] = clock.call_later(RETRY_S, retry)
 
     async def _set(
         self, metadata: api.ObjectMeta, device: api.DeviceRequestAllocationResult, conditions: list[api.Condition]

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from apiserver.server.fault_injection.activity import LEASE_GROUP
 from apiserver.server.http import Request, is_builtin_component
+from apiserver.server.registry import TOUCHED_KEY
 from kvcluster.client import Event
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
@@ -15,17 +17,21 @@ if TYPE_CHECKING:
 
 _EVENTS = b"/registry/events/"
 _LEASES = b"/registry/leases/"
+_NODES = b"/registry/minions/"
+_HEARTBEAT_FIELDS = re.compile(rb'"(?:lastHeartbeatTime|time)":"\d{4}-[\d:T-]+Z"')
+"""What each status report changes in a stored Node; `time` is in managedFields. Decoding each Node would cost far more."""
 _RENEWAL_VERBS = ("get", "update", "patch")
 """A leader renews its Lease with these requests, and a standby polls it."""
 
 
 class ClockReporter:
-    """Reports on one API server, from its construction on. Events and renewals of Leases are no work."""
+    """Reports on one API server, from its construction on. Events, renewals of Leases and heartbeats of Nodes are no work."""
 
     def __init__(self, server: ApiServer, clock: VirtualClock) -> None:
         self._registry = server.registry
         self._activity = clock.loop.clock_activity
         self._parking = clock.loop.clock_parking
+        self._node_hashes: dict[bytes, int] = {}  # by key, without the fields of a heartbeat
         self._activity.describe_object = self._describe_object
         server.registry.observe_changes(self._on_events, on_lost=lambda: None)
         if clock.mode == "manual":
@@ -40,7 +46,9 @@ class ClockReporter:
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
             kv = event.kv
-            if kv.key.startswith(_EVENTS):
+            if kv.key.startswith(_EVENTS) or kv.key == TOUCHED_KEY:
+                continue
+            if kv.key.startswith(_NODES) and not self._record_node(event):
                 continue
             if event.is_delete:
                 self._activity.on_write(kv.key, "delete", kv.mod_revision)
@@ -48,6 +56,15 @@ class ClockReporter:
                 self._activity.on_write(kv.key, "create", kv.mod_revision)
             elif not kv.key.startswith(_LEASES):
                 self._activity.on_write(kv.key, "update", kv.mod_revision)
+
+    def _record_node(self, event: Event) -> bool:
+        """Records a write to a Node, and returns whether it has changed more than a heartbeat does."""
+        key = event.kv.key
+        previous_hash = self._node_hashes.pop(key, None)
+        if event.is_delete:
+            return True
+        self._node_hashes[key] = hash(_HEARTBEAT_FIELDS.sub(b"", event.kv.value))
+        return self._node_hashes[key] != previous_hash
 
     def _describe_object(self, key: bytes, revisions: Iterable[int]) -> tuple[str, list[str]]:
         """Returns a name such as "Deployment default/web", and the authors of the writes that the server still knows."""

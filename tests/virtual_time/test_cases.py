@@ -234,6 +234,20 @@ def test_more_pollers_than_workers_stop_neither_the_clock_nor_real_work(monkeypa
     assert [round(time_s - worked_at_s[0]) for time_s in worked_at_s] == [0, 100, 200, 300]
 
 
+def test_the_heartbeats_of_a_node_do_not_make_a_poller_hold_the_clock():
+    clock = VirtualClock("manual")
+
+    with LocalCluster(time=clock, nodes=1) as kube, urlopen(f"{kube.url}/api/v1/nodes?watch=true", timeout=WAIT_S):
+        activity = clock.loop.clock_activity  # a poller holds the clock again after each write that it counts
+        kube.advance(minutes=11)
+        node, writes = kube.get("node/node-0"), activity.writes
+        kube.advance(minutes=11)
+        assert kube.get("node/node-0") != node and activity.writes == writes
+        kube.patch("node/node-0", {"metadata": {"labels": {"time": "now"}}})
+        kube.patch("node/node-0", {"metadata": {"labels": {"time": "later"}}})
+        assert activity.writes == writes + 2
+
+
 def with_pod_webhook(
     review: Callable[[AsyncLocalCluster], Awaitable[None]],
     test: Callable[[AsyncLocalCluster], Awaitable[None]],

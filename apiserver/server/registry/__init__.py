@@ -46,7 +46,7 @@ from apiserver.server.registry.metadata import (
 )
 from apiserver.server.registry.persistence import Allocator, Reservation, ReservationLostError
 from apiserver.server.registry.registry import Registry
-from apiserver.server.registry.resources import as_served
+from apiserver.server.registry.resources import TOUCHED_KEY, as_served
 from apiserver.server.registry.stored_protobuf import convert_stored, find_unreadable
 from apiserver.server.registry.writers import Writers, set_write_author
 from apiserver.server.registry.writes import Projection, Write, as_change

@@ -48,7 +48,7 @@ Objects = list[Object]  # because in ServedResources, `list` is a method
 StoredObjects = list[Stored]
 ListOf = list[Kind]
 
-_TOUCHED = b"/registry/touched"
+TOUCHED_KEY = b"/registry/touched"
 """The key that `bump_revision` writes and deletes. It belongs to no object."""
 
 
@@ -449,8 +449,8 @@ class ServedResources:
 
         Returns the new revision once all watch caches have reached it.
         """
-        await self._kv.put(_TOUCHED, b"")
-        revision = (await self._kv.delete(_TOUCHED)).revision
+        await self._kv.put(TOUCHED_KEY, b"")
+        revision = (await self._kv.delete(TOUCHED_KEY)).revision
         await self._store_watch.wait_for_revision(revision)
         return revision
 

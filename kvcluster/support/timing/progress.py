@@ -104,7 +104,7 @@ class Activity:
     """What the cluster of one event loop does. It feeds the Progress of each `advance` and each wait that is running.
 
     Attributes:
-        writes: The number of writes to objects so far. Events and renewals of Leases do not count.
+        writes: The number of writes to objects so far. Events and heartbeats, such as renewals of Leases, do not count.
         describe_object: Set by the cluster that reports the writes.
     """
 

@@ -38,6 +38,7 @@ from apiserver.features import using_features
 from apiserver.nodes.reports.assumptions import AssumptionRecord, Assumptions
 from apiserver.nodes.simulated import DeviceSource, NodeSpec
 from apiserver.nodes.simulated.node.node_specs import idle_after_start_s
+from apiserver.nodes.stand_ins import StandIns
 from apiserver.objects.meta import Object
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
@@ -168,6 +169,7 @@ class BuiltinComponents:
     """The simulated nodes; None while they are dormant. `find_nodes` wakes them."""
     real_nodes: RealNodes | None = field(default=None, init=False)
     assumptions: AssumptionRecord = field(default_factory=AssumptionRecord, init=False)
+    stand_ins: StandIns = field(default_factory=StandIns, init=False)
     """What the nodes have assumed. It is kept here, so that it outlives a restart of the nodes."""
     gate: ObserverGate | None = field(default=None, init=False)
     """With `delays="observed"`, it makes the components wait for the client under test."""
@@ -461,6 +463,7 @@ class BuiltinComponents:
             gate=self.gate,
             assume_success=self.settings.assume_success,
             assumptions=self.assumptions,
+            stand_ins=self.stand_ins,
         )
         self.fleet.rules.assumes_usage = self._state.assumes_usage
         self.fleet.restore_logs(self._state.log_lines)

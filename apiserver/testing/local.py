@@ -684,6 +684,7 @@ class LocalCluster(KubeCluster):
         test fails at once. If the result is never entered or started, the test fails at its end.
 
         With a Deployment, the operator has the rights of its ServiceAccount, and the cluster enforces RBAC from then on.
+        Its process stops when its pod is terminated, and continues in the Deployment's next pod (docs/operator-lifecycle.md).
 
         Args:
             command: The executable and its arguments, such as `["./bin/manager"]`. KUBECONFIG names its credentials.

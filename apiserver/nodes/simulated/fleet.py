@@ -56,6 +56,7 @@ from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.pods.pod_runs import PodRuns
 from apiserver.nodes.simulated.pods.pod_sizes import PodSizes
 from apiserver.nodes.simulated.pods.simulated_pod import RunContext
+from apiserver.nodes.stand_ins import StandIns
 from apiserver.objects import api
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
@@ -107,6 +108,7 @@ class Fleet:
         assume_success: Whether a pod that runs to completion, such as that of a Job, succeeds if its outcome is
             unknown. Otherwise it fails.
         assumptions: The record to which the nodes add what they assume. The default is a new one.
+        stand_ins: The real processes that take the place of containers.
 
     Raises:
         ValueError: `count` is negative, or exceeds the available addresses.
@@ -136,6 +138,7 @@ class Fleet:
         gate: StateGate | None = None,
         assume_success: bool = True,
         assumptions: AssumptionRecord | None = None,
+        stand_ins: StandIns | None = None,
     ) -> None:
         if not 0 <= count <= MAX_NODES - first:
             raise ValueError(f"the number of nodes is {count}; it must be between 0 and {MAX_NODES - first}")
@@ -187,11 +190,13 @@ class Fleet:
             self._clock, steady, self._find_behaviors, self._inputs.find, max_log_lines, self._record_failure
         )
         self.log_followers: dict[str, LogFollower] = {}
+        self._stand_ins = stand_ins or StandIns()
+        self._stand_ins.nodes = self
         context = RunContext(
             client, self._clock, steady, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
             nodes, self._inputs, self._logs.read_running, self.rules.record_effect,
-            partial(self.rules.offer_on_demand, "handle_term"), gate,
+            partial(self.rules.offer_on_demand, "handle_term"), self._stand_ins, gate,
         )  # fmt: skip
         self._runs = PodRuns(
             context, Random(seed).random, self._find_behaviors, self._pods.owned_by, self._nodes.failure.set
@@ -383,6 +388,8 @@ class Fleet:
             self._requests.node_failed(name)
         else:
             self._requests.node_recovered(name)
+        for stand_in in self._stand_ins.by_uid.values():
+            stand_in.on_change()
         with using_features(self._features):
             for pod in self._pods_on(name):
                 if node is None:
@@ -403,6 +410,9 @@ class Fleet:
                 if not is_finished(pod) and not is_mirror(pod):
                     self._sources.certificates.track(pod)
                 self._runs.lose_sandbox(pod, node)
+                if (stand_in := self._stand_ins.find(pod)) is not None:
+                    stand_in.has_rebooted = True
+                    stand_in.on_change()
         return partial(self._runs.wait_for_statuses, pods)
 
     def _is_simulated(self, pod: api.Pod) -> bool:
@@ -413,7 +423,20 @@ class Fleet:
         return self._pods.store.by_index(_NODE_INDEX, node)
 
     def _find_behaviors(self, pod: api.Pod, done: Container[object] = ()) -> dict[str, Behavior]:
-        return self.rules.find_behaviors(pod, done, self._inputs.find(pod))
+        behaviors = self.rules.find_behaviors(pod, done, self._inputs.find(pod))
+        if (stand_in := self._stand_ins.find(pod)) is not None and stand_in.is_down:
+            return {**behaviors, stand_in.container: behaviors[stand_in.container]._replace(is_ready=False)}
+        return behaviors
+
+    def is_working(self, node: str) -> bool:
+        """Returns whether the fleet has a node with this name that has not failed."""
+        return not self.is_over and self._nodes.find(node) is not None
+
+    def resync(self, namespace: str, name: str) -> None:
+        """Handles a change of the real process that takes the place of a pod's container."""
+        if not self.is_over and (pod := self._pods.get(name, namespace)) is not None:
+            with using_features(self._features):
+                self._inputs_changed(pod)
 
     def _inputs_changed(self, pod: api.Pod) -> None:
         self._logs.inputs_changed(pod)
@@ -518,6 +541,9 @@ class Fleet:
             self._runs.restore(pod, node)
 
     def _pod_deleted(self, pod: api.Pod) -> None:
+        stand_in = self._stand_ins.find(pod)
+        if stand_in is not None and stand_in.exit_code is not None:
+            del self._stand_ins.by_uid[pod["metadata"]["uid"]]
         self._logs.on_pod_deleted(pod)
         self._requests.on_pod_deleted(pod)
         self.rules.on_pod_ended(pod)

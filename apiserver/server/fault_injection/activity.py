@@ -11,11 +11,15 @@ Durations are in real time, because the client is another process.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import NamedTuple
 
 from apiserver.errors import StatusError
 from apiserver.features import using_features
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
-from apiserver.server.fault_injection.contents import sent_name
+from apiserver.server.fault_injection.contents import find_metadata
 from apiserver.server.fault_injection.streams import OpenStream
 from apiserver.server.fault_injection.watches import WatchFaults
 from apiserver.server.http import Request, Response, Serve
@@ -25,6 +29,20 @@ from kvcluster.support.timing.unpatched import monotonic
 ROUTINE_RESOURCES = ("events", "leases")
 """The resources that clients write even when they are idle."""
 LEASE_GROUP = "coordination.k8s.io"
+CACHE_WAIT_S = 1.0
+"""How long the response to a write waits for the watch cache, which needs a few turns of the loop unless the store fails."""
+MAX_ELECTION_S = 60
+"""A Lease that a process has not renewed counts as its election only if it lasts at most this long. client-go's default is 15 s.
+
+A longer one may be a lock that the process has given to something else, such as a Job.
+"""
+
+
+class _HeldLease(NamedTuple):
+    """The holder that a process has written into a Lease, and whether it has renewed the Lease for that holder."""
+
+    holder: str
+    is_renewed: bool
 
 
 class ClientActivity:
@@ -42,16 +60,14 @@ class ClientActivity:
         self._watches = watches
         self._in_flight = 0
         self._active_s = self._changed_s = monotonic()
-        self._leases: dict[tuple[str, str], None] = {}  # (namespace, name) of each Lease that it has written
+        self._leases: dict[tuple[str, str], _HeldLease] = {}  # by namespace and name
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         self.requests += 1
         info = request.info
         if info.resource in ROUTINE_RESOURCES:
-            response = await serve(request)
-            if info.group == LEASE_GROUP and request.method != "GET" and 200 <= response.status < 300:
-                self._leases[info.namespace, sent_name(request)] = None
-            return response
+            is_lease_write = info.group == LEASE_GROUP and info.verb in ("create", "update", "patch")
+            return await (self._write_lease(request, serve) if is_lease_write else serve(request))
         self._in_flight += 1
         try:
             response = await serve(request)
@@ -88,18 +104,53 @@ class ClientActivity:
             return 0.0
         return monotonic() - (self._changed_s if ignore_reads else self._active_s)
 
+    @property
+    def _lease_resource(self) -> Resource:
+        resource = self._registry.catalog.find(LEASE_GROUP, "v1", "leases")
+        assert resource is not None
+        return resource
+
+    async def _write_lease(self, request: Request, serve: Serve) -> Response:
+        """Serves a write to a Lease, and records what that very write has changed."""
+        cache = await self._registry.cache(self._lease_resource)
+        revision_before = cache.changed_revision
+        response = await serve(request)
+        if not 200 <= response.status < 300:
+            return response
+
+        metadata = find_metadata(response.whole_body, response.headers.get("Content-Type", ""))
+        revision = int(metadata.get("resourceVersion") or 0)
+        await self._registry.wait_until_observed(revision, CACHE_WAIT_S)
+        # A dry run and a write without an effect respond with an older revision, which is another client's work.
+        for change in cache.changes_after(revision_before) or ():
+            if change.revision == revision and change.now is not None:
+                before = {} if change.before is None else change.before.decode()
+                self._record_lease_write(before, change.now.decode())
+        return response
+
+    def _record_lease_write(self, before: Object, after: Object) -> None:
+        key = after["metadata"]["namespace"], after["metadata"]["name"]
+        old, new = before.get("spec") or {}, after.get("spec") or {}
+        holder = new.get("holderIdentity") or ""
+        if holder != (old.get("holderIdentity") or ""):
+            self._leases[key] = _HeldLease(holder, is_renewed=False)
+        elif new.get("renewTime") != old.get("renewTime"):
+            self._leases[key] = _HeldLease(holder, is_renewed=True)
+
     async def release_leases(self) -> None:
-        """Clears the holder of the Leases that the process has written, as a leader does on graceful shutdown.
+        """Clears the holder of the Leases with which the process has led an election, as a leader does on graceful shutdown.
 
         The next candidate then need not wait for the lease duration. Call it after the process has exited.
         """
-        resource = self._registry.catalog.find(LEASE_GROUP, "v1", "leases")
-        assert resource is not None
         leases, self._leases = self._leases, {}
-        for namespace, name in leases:
+        for (namespace, name), held in leases.items():
+            write = Write(self._lease_resource, namespace, name, as_change(partial(_release, held)), is_internal=True)
             with using_features(self._registry.features), suppress(StatusError):  # the Lease was deleted
-                await self._registry.update(Write(resource, namespace, name, as_change(_release), is_internal=True))
+                await self._registry.update(write)
 
 
-def _release(lease: Object) -> None:
-    lease.setdefault("spec", {}).update(holderIdentity="", leaseDurationSeconds=1)
+def _release(held: _HeldLease, lease: Object) -> None:
+    spec = lease.get("spec") or {}
+    is_election = held.is_renewed or (spec.get("leaseDurationSeconds") or inf) <= MAX_ELECTION_S
+    if held.holder and spec.get("holderIdentity") == held.holder and is_election:
+        spec.update(holderIdentity="", leaseDurationSeconds=1)

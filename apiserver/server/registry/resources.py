@@ -423,6 +423,11 @@ class ServedResources:
         self._store_watch.on_events.append(observer)
         self._store_watch.on_lost.append(on_lost)
 
+    def stop_observing_changes(self, observer: Callable[[Sequence[Event]], None], on_lost: Callable[[], None]) -> None:
+        """Removes the two functions of a call of `observe_changes`."""
+        self._store_watch.on_events.remove(observer)
+        self._store_watch.on_lost.remove(on_lost)
+
     @property
     def observed_revision(self) -> int | None:
         """The revision after which a new observer gets all changes; None while the watch of the store is lost."""

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from apiserver.errors import ORDINARY_ERRORS
 from kvcluster.support.concurrency.tasks import finish_all
+
+if TYPE_CHECKING:
+    from apiserver.testing.operator.replica import Replica
 
 
 class AttachedOperator(Protocol):
@@ -33,10 +36,12 @@ class Operators:
 
     Attributes:
         attached: The operators that have run since the start or the last restore.
+        replicas: The blocks that follow the pods of a Deployment now. Those of one Deployment share the calls of its Services.
     """
 
     def __init__(self) -> None:
         self.attached: list[AttachedOperator] = []
+        self.replicas: list[Replica] = []
 
     def attach(self, operator: AttachedOperator) -> None:
         """Adds an operator that is starting. Idempotent."""

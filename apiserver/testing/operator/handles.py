@@ -38,6 +38,14 @@ class AsyncOperator:
         """A pattern for the names of the operator's processes. Pass it to a fault or the request log as `process=`."""
         return self._runner.supervisor.processes
 
+    @property
+    def pod(self) -> str | None:
+        """The name of the pod whose place the operator takes now; None between two pods, and without a Deployment.
+
+        If the Deployment had no pod for the operator, the name is invented, and no such Pod exists.
+        """
+        return self._runner.pod
+
     async def __aenter__(self) -> Self:
         await self.start()
         return self
@@ -81,6 +89,14 @@ class AsyncOperator:
         await self._runner.kill()
 
     @in_cluster_loop
+    async def terminate(self) -> int:
+        """Sends SIGTERM, waits for the exit, and returns the exit code. The operator stays down until `restart`.
+
+        See `Operator.terminate`.
+        """
+        return await self._runner.terminate()
+
+    @in_cluster_loop
     async def restart(self) -> None:
         """Kills the operator if it is running, starts a new process, and waits for it as the `with` statement does.
 
@@ -108,6 +124,9 @@ class AsyncOperator:
 class Operator:
     """An operator that runs as a process during a `with` block, as returned by `kube.run_operator`.
 
+    With a Deployment, the block is one replica: the process gets SIGTERM when its pod is terminated, and the next process starts
+    in the Deployment's next pod (docs/operator-lifecycle.md).
+
     If it exits by itself, the call that the test is waiting for raises AssertionError with its log. So does the end of the
     block, unless the test has called `kill` or `restart` since. If RBAC has denied a request, the end of the block issues a
     warning that names the missing rule. A `reset` or `restore` of the cluster restarts it.
@@ -130,6 +149,14 @@ class Operator:
     def process(self) -> str:
         """A pattern for the names of the operator's processes. Pass it to a fault or the request log as `process=`."""
         return self._operator.process
+
+    @property
+    def pod(self) -> str | None:
+        """The name of the pod whose place the operator takes now; None between two pods, and without a Deployment.
+
+        If the Deployment had no pod for the operator, the name is invented, and no such Pod exists.
+        """
+        return self._operator.pod
 
     def __enter__(self) -> Self:
         self.start()
@@ -165,7 +192,7 @@ class Operator:
     def kill(self) -> None:
         """Kills the operator and its descendants with SIGKILL. It stays down until `restart`.
 
-        Its Leases are released, so that its successor becomes the leader at once.
+        Its pod is not Ready meanwhile. The Leases of its own elections are released, so that a successor leads at once.
 
         Raises:
             AssertionError: The operator had exited by itself, and no earlier call has raised this error.
@@ -173,11 +200,28 @@ class Operator:
         self._caller.call(self._operator.kill)
 
     @checked
+    def terminate(self) -> int:
+        """Sends SIGTERM, waits for the exit, and returns the exit code. The operator stays down until `restart`.
+
+        SIGKILL follows after the pod's terminationGracePeriodSeconds, or after 30 s without a Deployment. That is real time in
+        every mode of the clock. The operator's Leases stay as it has left them until `restart`, and its pod is not Ready.
+
+        Returns:
+            The exit code. It is 143 if the operator has no handler for SIGTERM, and 137 if it had to be killed.
+
+        Raises:
+            AssertionError: The operator had exited by itself, and no earlier call has raised this error.
+            RuntimeError: The operator is down already.
+        """
+        return self._caller.call(self._operator.terminate)
+
+    @checked
     def restart(self) -> None:
         """Kills the operator if it is running, starts a new process, and waits for it as the `with` statement does.
 
         Raises:
             AssertionError: The operator has exited by itself.
+            RuntimeError: The operator's Deployment is gone.
             TimeoutError: The new process has not started in time.
         """
         self._caller.call(self._operator.restart)
@@ -187,7 +231,8 @@ class Operator:
         """Waits until the operator and the cluster have had no work for 1.2 s, as `explore` does before each step.
 
         Use it before you assert that something has not happened. If the operator's last request has failed, or a fault has
-        ended a watch, its retry is awaited for up to 10 s. A longer timer of the operator is not awaited.
+        ended a watch, its retry is awaited for up to 10 s. A longer timer of the operator is not awaited. If the operator is
+        moving to its next pod, the new process is awaited too.
 
         Args:
             timeout_s: The timeout in seconds, without those in which the operator waits for a CPU.

@@ -2,7 +2,7 @@
 
 OperatorRunner lives in the cluster's event loop, and handles.py has its handles. The Supervisor starts the process, the Observer
 samples it, and `judge_client` says when it is idle. An operator that exits by itself is not restarted, as it would be in
-`explore`: the test fails.
+`explore`: the test fails. With a Deployment, a Replica stops and starts the processes together with their pods.
 """
 
 from __future__ import annotations
@@ -28,18 +28,24 @@ from apiserver.testing.operator.idleness import (
 from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 from apiserver.testing.operator.redaction import LOG_LINES, read_hidden_values, redact
+from apiserver.testing.operator.replica import Replica
+from apiserver.testing.operator.samples import ProcessState
 from apiserver.testing.operator.supervisor import Command, Supervisor
 from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.parking import find_parking
-from kvcluster.support.timing.wait_limits import WAIT_S
+from kvcluster.support.timing.process_changes import changing_process, process_changes_of
+from kvcluster.support.timing.wait_limits import WAIT_S, DefaultTimeout, explaining_timeouts
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
 
 log = logging.getLogger(__name__)
+
+DEFAULT_GRACE_S = 30.0
+"""The time from SIGTERM to SIGKILL without a pod. It is the default of terminationGracePeriodSeconds."""
 
 
 class OperatorRunner:
@@ -70,6 +76,9 @@ class OperatorRunner:
         self._timeout_s = timeout_s
         self._interrupt = interrupt
         self._open_supervisor: Supervisor | None = None
+        self._replica: Replica | None = None
+        self._why_down = ""  # unless the operator is only waiting for its next pod
+        self._last_downtime = ""  # at the end of the block, for the failure report
         self._history = ClientHistory()
         self._resources = AsyncExitStack()
         self._earlier_log: list[str] = []
@@ -126,28 +135,56 @@ class OperatorRunner:
         self._observing = tasks.start(self._observe(observer), "observation of the operator")
         self._resources.push_async_callback(tasks.stop)
         self._notes = []
+        self._last_downtime = ""
         if chosen.note:
             self._notes.append(chosen.note)
         if supervisor.pod.limitations:
             self._notes.append(supervisor.pod.limitations)
             log.warning("%s", supervisor.pod.limitations)
+        self._resources.enter_context(explaining_timeouts(self._explain_downtime))
+        if chosen.deployment is not None:
+            self._replica = Replica(
+                self._cluster,
+                supervisor,
+                chosen.deployment,
+                self._timeout_s,
+                self._wait_started,
+                self._on_change_failed,
+            )
+            self._replica.open()
+            self._resources.push_async_callback(self._replica.close)
         await self._start_process()
 
     async def close(self) -> None:
         """Kills the operator, and keeps what a failure report needs. This method is idempotent."""
         if self._open_supervisor is not None:
+            self._last_downtime = self._explain_downtime()
             self._earlier_log = self._read_log()
             self._earlier_rules = self.list_missing_rules()
-            self._open_supervisor = None
+            self._open_supervisor = self._replica = None
         await self._resources.aclose()
 
     async def _start_process(self) -> None:
         """Starts a process, and waits until the operator watches and its webhooks respond."""
-        supervisor = self.supervisor
-        self._exit_message = ""
+        self._exit_message = self._why_down = ""
         self._is_exit_reported = False
-        await supervisor.start()
-        history = self._history
+        if self._replica is not None:
+            await self._replica.start()
+        else:
+            await self.supervisor.start()
+            await self._wait_started(is_awaited=True)
+
+    def _on_change_failed(self, error: Exception) -> None:
+        """Fails the test as an exit does, because the operator could not continue in its next pod."""
+        self._why_down = "it could not start in its next pod."
+        self._exit_message = self._exit_message or f"the operator could not continue in its next pod: {error}"
+
+    async def _wait_started(self, is_awaited: bool) -> None:
+        """Waits until a new process watches, and its webhooks respond.
+
+        Unless the start `is_awaited` by the test, an exit only ends the wait: `_observe` reports it to the test's own call.
+        """
+        supervisor, history = self.supervisor, self._history
         watched: frozenset[str] = frozenset()
         watched_since_s = history.now_s
 
@@ -157,6 +194,8 @@ class OperatorRunner:
             The second condition is for an operator that finds work at once. The test need not wait until that is done.
             """
             nonlocal watched, watched_since_s
+            if self._exit_message:
+                return True
             if history.latest.starts < supervisor.starts:
                 return False  # the last sample shows the previous process
             if history.latest.watched != watched:
@@ -172,7 +211,7 @@ class OperatorRunner:
                 return False  # with realistic delays, the first list of a custom resource gets 429
             return judgment.idle_s >= 2 * QUIET_S
 
-        if await self._wait(has_started, self._timeout_s):
+        if await self._wait(has_started, self._timeout_s, raises_exit=is_awaited):
             return
         if not history.latest.has_connected:
             problem = "it sent no request"
@@ -207,7 +246,10 @@ class OperatorRunner:
                 # supervisor restarts the operator then, and adds nothing to `exit_codes`.
                 await supervisor.restart_if_exited()
                 if len(supervisor.exit_codes) > self._known_exits:
+                    if self._replica is not None:
+                        self._replica.note_exit()
                     await supervisor.kill()
+                    self._why_down = f"it exited with code {supervisor.exit_codes[-1]}. `restart()` starts it again."
                     message = f"the operator exited with code {supervisor.exit_codes[-1]}"
                     self._exit_message = await self._add_evidence(message)
                     self._known_exits = len(supervisor.exit_codes)
@@ -223,27 +265,79 @@ class OperatorRunner:
         self._is_exit_reported = True
         raise error
 
-    async def _wait(self, is_done: Callable[[], bool], timeout_s: float) -> bool:
+    async def _wait(
+        self, is_done: Callable[[], bool], timeout_s: float, *, raises_exit: bool = True, excuses_changes: bool = False
+    ) -> bool:
         """Waits until `is_done` returns true. Returns false after the timeout.
 
         The timeout is measured on the clock of the history, which stands still while the operator waits for a CPU.
+        With `excuses_changes`, the stops and starts of processes do not count either.
         """
+        loop = asyncio.get_running_loop()
+        began_s, changes = loop.time(), process_changes_of(loop)
         deadline_s = self._history.now_s + timeout_s
-        while self._history.now_s < deadline_s:
+        while True:
+            excused_s = changes.find_excused_s(began_s, loop.time()) if excuses_changes else 0.0
+            if self._history.now_s >= deadline_s + excused_s:
+                return False
             finished, _ = await asyncio.wait([self._observing], timeout=POLL_S)
             if finished:
                 # Only that task advances the clock. If it has failed, this loop would never reach the deadline.
                 self._observing.result()
-            await self.check_exit()
+            if raises_exit:
+                await self.check_exit()
             if is_done():
                 return True
-        return False
 
     async def kill(self) -> None:
         """Kills the operator and its descendants with SIGKILL. It stays down until `restart`. See `Operator.kill`."""
         await self.check_exit(is_once=True)
-        await self.supervisor.kill()
+        supervisor, replica = self.supervisor, self._replica
+        if replica is not None:
+            await replica.stay_down()
+        self._why_down = "the test has killed it. `restart()` starts it again."
+        await supervisor.kill()
         self._exit_message = ""
+        if replica is not None:
+            await replica.report_down()
+
+    async def terminate(self) -> int:
+        """Sends SIGTERM, and returns the exit code. It stays down until `restart`. See `Operator.terminate`."""
+        await self.check_exit(is_once=True)
+        supervisor, replica = self.supervisor, self._replica
+        if supervisor.state is ProcessState.STOPPED:
+            raise RuntimeError(f"there is no process to terminate. {self._explain_downtime()}".rstrip())
+        grace_s = DEFAULT_GRACE_S
+        if replica is not None:
+            grace_s = DEFAULT_GRACE_S if replica.place is None else replica.place.grace_s
+            await replica.stay_down()
+        self._why_down = "the test has terminated it. `restart()` starts it again."
+        with changing_process("the operator, which is stopping"):
+            exit_code = await supervisor.terminate(grace_s)
+        if exit_code is None:
+            await self.check_exit()
+            raise RuntimeError("there is no process to terminate, because the operator was about to be started again")
+        if replica is not None:
+            await replica.report_down()
+        return exit_code
+
+    @property
+    def pod(self) -> str | None:
+        """The name of the operator's present pod. See `Operator.pod`."""
+        replica = self._replica
+        place = None if replica is None else replica.place
+        return None if place is None else place.name
+
+    def _explain_downtime(self) -> str:
+        """Returns sentences on since when and why there is no process; "" if there is one, or it is just starting."""
+        supervisor = self._open_supervisor
+        if supervisor is None or supervisor.state is not ProcessState.STOPPED:
+            return ""
+        cause = self._why_down or ("" if self._replica is None else self._replica.explain_absence())
+        if not cause:
+            return ""
+        down_s = unpatched.monotonic() - supervisor.stopped_s
+        return f"The operator has been down for {down_s:.1f} s of real time, because {cause}"
 
     def note_failure(self, error: object) -> None:
         """Takes the error that ends the `with` block. If that error reports the exit, `stop` will not raise it again."""
@@ -263,7 +357,6 @@ class OperatorRunner:
 
         See `Operator.wait_idle`.
         """
-        find_parking(asyncio.get_running_loop()).end()
         supervisor, history = self.supervisor, self._history
         history.note_change()  # the test may have done something that leaves no trace, such as ending a fault
 
@@ -275,6 +368,8 @@ class OperatorRunner:
 
         def is_idle() -> bool:
             nonlocal retrying_s
+            if self._replica is not None and self._replica.is_changing:
+                retrying_s = history.now_s
             judgment = self._judge(SETTLED_S)
             lacks_watch = history.has_pending_list or not disturbed <= history.latest.watched
             may_retry = lacks_watch or judgment.state is ClientState.AWAITING_RETRY
@@ -283,9 +378,16 @@ class OperatorRunner:
             # Several retries look like polling, which counts as idleness. But the work only begins after the last one.
             return min(judgment.idle_s, history.now_s - retrying_s) >= SETTLED_S
 
-        if not await self._wait(is_idle, timeout_s):
+        with find_parking(asyncio.get_running_loop()).waiting():
+            has_become_idle = await self._wait(
+                is_idle, timeout_s, excuses_changes=isinstance(timeout_s, DefaultTimeout)
+            )
+        if not has_become_idle:
             reason = f"its most frequent request is: {find_frequent_request(supervisor.own_requests)}"
-            raise TimeoutError(f"the operator is not idle after {timeout_s:g} s; {reason}")
+            if self._replica is not None and self._replica.is_changing:
+                reason = "it is stopping, or starting in its next pod"
+            message = f"the operator is not idle after {timeout_s:g} s; {reason}"
+            raise TimeoutError(f"{message}\n{self._explain_downtime()}".rstrip())
 
     def logs(self) -> str:
         """Reads the standard output and standard error of all processes of the operator. It also works after the block.
@@ -313,6 +415,8 @@ class OperatorRunner:
         """Returns the operator's part of a failure report, without the values of Secrets."""
         hidden_values = await read_hidden_values(self._cluster)
         lines = list(self._notes)
+        if downtime := self._explain_downtime() or self._last_downtime:
+            lines.append(downtime)
         if missing_rules := self.list_missing_rules():
             lines += ["", "Denied requests of the operator:"]
             lines += [f"    {rule}" for rule in missing_rules]

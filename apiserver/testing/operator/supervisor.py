@@ -6,6 +6,9 @@ import asyncio
 import itertools
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from math import inf
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object
@@ -14,10 +17,13 @@ from apiserver.testing.operator.deployment import find_service_account
 from apiserver.testing.operator.faster_clock import FasterClock, find_faster_clock
 from apiserver.testing.operator.pod.operator_pod import OperatorPod
 from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lines, read_last_lines
+from apiserver.testing.operator.pod.services import Dial
 from apiserver.testing.operator.samples import ProcessState
+from kvcluster.support.concurrency.lifecycle import finish
+from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.security.pki import PrivateKey, reuse_kubeconfig_key
 from kvcluster.support.terminal import sanitize
-from kvcluster.support.timing.unpatched import monotonic
+from kvcluster.support.timing.unpatched import monotonic, sleep
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
@@ -27,6 +33,10 @@ MAX_BACKOFF_S = 5.0
 
 A kubelet's limit of five minutes would outlast the patience.
 """
+
+KILLED = 137
+"""The exit code after SIGKILL, as a shell and a kubelet report it."""
+EXIT_POLL_S = 0.01
 
 _run_numbers = itertools.count(1)
 
@@ -75,7 +85,8 @@ class Supervisor:
 
     Attributes:
         processes: A pattern that matches the names of all these processes.
-        pod: The pod in which they run.
+        pod: The pod in which they run. `move_to` replaces it.
+        stopped_s: The monotonic real time at which the last process ended.
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
         exit_codes: The codes with which the operator has exited by itself.
@@ -99,7 +110,15 @@ class Supervisor:
         self.activity: ClientActivity | None = None
         self._restart_s: float | None = None
         self._switching = asyncio.Lock()  # the scenario's task kills, while the run's task restarts
-        self.pod = OperatorPod(cluster, command.deployment, command.arguments[0])
+        self.stopped_s = monotonic()
+        self._kill_s: float | None = None  # from SIGTERM until the exit: when SIGKILL follows
+        self._terminated: ClientActivity | None = (
+            None  # the process whose Leases are released before the next one starts
+        )
+        self._files = ExitStack()
+        self._log = Path(self._files.enter_context(PrivateDir())) / "log"
+        self._log.touch()
+        self.pod = OperatorPod(cluster, command.deployment, command.arguments[0], self._log)
         cluster.fault_injector.requests.listeners.append(self._record)
 
     async def __aenter__(self) -> Supervisor:
@@ -108,7 +127,8 @@ class Supervisor:
     async def __aexit__(self, *_: object) -> None:
         """Kills the operator and removes its files."""
         self._cluster.fault_injector.requests.listeners.remove(self._record)
-        await self.pod.close()
+        with self._files:
+            await self.pod.close()
 
     def is_operator(self, request: LoggedRequest) -> bool:
         """Returns whether a request comes from the operator."""
@@ -132,6 +152,9 @@ class Supervisor:
         async with self._switching:
             if self.process is not None:
                 return
+            if self._terminated is not None:  # only now, so that a test sees the Leases as that process has left them
+                await self._terminated.release_leases()
+                self._terminated = None
             name = f"{self.process_prefix}{self.starts + 1}"
             arguments, env, key, clock, deployment = self._command
             kubeconfig = await self._cluster.endpoint.admit_process(name, find_service_account(deployment), key)
@@ -146,6 +169,56 @@ class Supervisor:
         async with self._switching:
             self.pod.kill()
             await self._forget_process()
+
+    async def terminate(self, grace_s: float) -> int | None:
+        """Sends SIGTERM, and SIGKILL after `grace_s` seconds of real time or if it is cancelled. It stays down until `start`.
+
+        Returns:
+            The exit code, which is 128 + N after signal N. None if there was no process, or it had exited by itself.
+        """
+        if self._kill_s is None:
+            await self.restart_if_exited()  # so that an earlier exit counts as one without a signal
+        async with self._switching:
+            process, self._restart_s = self.process, None
+        if process is None:
+            return None
+
+        if self._kill_s is None:
+            self._kill_s = inf
+            process.terminate()
+        self.shorten_grace(grace_s)
+        try:
+            while process.exit_code is None and self._kill_s is not None and monotonic() < self._kill_s:  # noqa: ASYNC110
+                await sleep(EXIT_POLL_S)  # the deadline can change meanwhile
+        finally:
+            if self.process is process:
+                self.pod.kill()
+                self._terminated = self.activity
+                self.process = self.activity = self._kill_s = None
+                self.stopped_s = monotonic()
+        return process.exit_code
+
+    def shorten_grace(self, grace_s: float) -> None:
+        """Makes SIGKILL follow within `grace_s` seconds from now, if the process has got SIGTERM."""
+        if self._kill_s is not None:
+            self._kill_s = min(self._kill_s, monotonic() + grace_s)
+
+    async def move_to(self, deployment: Object, pod: Object, route: Dial) -> None:
+        """Lets the next process run in another pod. There must be no process now.
+
+        Args:
+            deployment: The Deployment, with the template of that pod.
+            pod: The pod, which may be invented.
+            route: Connects the calls of the Services that select the pod.
+        """
+        async with self._switching:
+            previous = self.pod
+            self._command = self._command._replace(deployment=deployment)
+            self.pod = OperatorPod(self._cluster, deployment, self._command.arguments[0], self._log, pod, route)
+            try:
+                await self.pod.open()  # first, so that the Services always lead to one of the two
+            finally:
+                await finish(previous.close())
 
     async def stand_by(self) -> None:
         """Works like `kill`, but a process with webhooks keeps serving them until `start`.
@@ -164,8 +237,9 @@ class Supervisor:
 
     async def _forget_process(self) -> None:
         activity = self.activity
-        self.process = self.activity = self._restart_s = None
+        self.process = self.activity = self._restart_s = self._kill_s = None
         if activity is not None:
+            self.stopped_s = monotonic()
             await activity.release_leases()
 
     async def restart_if_exited(self) -> None:
@@ -173,7 +247,7 @@ class Supervisor:
         if self._restart_s is not None and monotonic() >= self._restart_s:
             await self.start()
         process = self.process
-        if process is None or (code := process.exit_code) is None:
+        if process is None or self._kill_s is not None or (code := process.exit_code) is None:
             return
         await self.kill()
         backoff_s = min(0.1 * (2 ** min(len(self.exit_codes), 10) - 1), MAX_BACKOFF_S)
@@ -184,8 +258,8 @@ class Supervisor:
 
     def read_last_lines(self) -> list[str]:
         """Returns the last lines of the output of all processes."""
-        return [sanitize(line) for line in read_last_lines(self.pod.log)]
+        return [sanitize(line) for line in read_last_lines(self._log)]
 
     def read_whole_log(self) -> list[str]:
         """Returns the output of all processes."""
-        return read_all_lines(self.pod.log)
+        return read_all_lines(self._log)

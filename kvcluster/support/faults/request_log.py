@@ -243,7 +243,7 @@ class RequestBuffer(Generic[Entry]):
                 self._check(gap, description)
             raise TimeoutError(
                 f"{len(matching)} of {count} requests arrived within {limit.describe()} ({description}). "
-                f"The latest requests of all clients:\n{describe_latest()}"
+                f"The latest requests of all clients:\n{describe_latest()}{limit.describe_activity()}"
             ) from None
         return matching
 

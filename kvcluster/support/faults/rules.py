@@ -217,7 +217,8 @@ class FaultRule(Generic[Selection]):
                     await self._was_applied.wait()
         except TimeoutError:
             reason = "" if self.applied else f": {self.explain()}"
-            raise TimeoutError(f"{self} did not reach {hits} hits within {limit.describe()}{reason}") from None
+            message = f"{self} did not reach {hits} hits within {limit.describe()}{reason}"
+            raise TimeoutError(message + limit.describe_activity()) from None
 
     def end(self) -> None:
         """Ends the fault, and releases the requests or events that it holds. This method is idempotent.

@@ -19,6 +19,9 @@ The guard kills all descendants on SIGTERM, and when the executable exits. Then 
 128 + N stands for signal N. On Linux, the guard adopts the orphans among its descendants (PR_SET_CHILD_SUBREAPER of
 prctl(2)), so a daemon cannot escape. On other systems, it kills only the executable's process group.
 
+The signal TERMINATE asks for a graceful stop instead: the guard sends SIGTERM to the executable. If that is a wrapper such as
+`sh -c`, it dies of the signal without passing it on. The guard then sends SIGTERM to the orphans, and waits for them too.
+
 A guard runs before each start of an operator, and without site-packages, so this module imports only small modules.
 """
 
@@ -43,6 +46,8 @@ PR_SET_CHILD_SUBREAPER = 36
 CANNOT_START = 127
 """The exit code if the executable cannot be started, as in a shell."""
 STOP_SIGNALS = ("SIGHUP", "SIGINT", "SIGTERM")
+TERMINATE: int = getattr(signal, "SIGUSR1", signal.SIGTERM)
+"""Makes a guard send SIGTERM to its executable. Windows has no such signal, and no graceful stop."""
 COMMAND = python_command("kvcluster.support.process.guard", is_isolated=True)
 """Starts a guard. Write `encode_order` to its stdin."""
 DETACH = b"\0detach\0"
@@ -130,6 +135,7 @@ def main() -> int:
     signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
     for name in ("SIGCHLD", *STOP_SIGNALS):
         signal.signal(getattr(signal, name), lambda *_: None)
+    signal.signal(TERMINATE, lambda *_: None)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())  # the mask of the parent's thread is inherited
     exit_with_stdin(grace_s=None)  # the guard must not exit before its descendants, however long they take
     try:
@@ -144,19 +150,41 @@ def main() -> int:
     except (OSError, ValueError) as error:
         os.write(2, f"{arguments[0]} cannot be started: {error}\n".encode(errors="replace"))
         return CANNOT_START
-    status = None
-    while status is None:
-        if set(os.read(signals, 4096)) != {signal.SIGCHLD}:
-            break
-        while status is None and (exited := os.waitpid(-1, os.WNOHANG))[0]:
-            _remove_leftovers(exited[0], leftovers)
-            status = exited[1] if exited[0] == pid else None
+    status = _supervise(pid, signals, leftovers)
     _kill(-pid)
-    if status is None:
-        _kill(pid)  # it may have left its group
-        status = _reap(pid, leftovers)
     kill_children(leftovers)
     return shell_exit_code(status)
+
+
+def _supervise(pid: int, signals: int, leftovers: tuple[str, ...]) -> int:
+    """Waits for the executable, or kills it at one of the STOP_SIGNALS. Returns the wait status that the guard exits with."""
+    awaited = {pid}  # after TERMINATE, the orphans of a wrapper take its place
+    is_terminating = False
+    status = None
+    while awaited:
+        received = set(os.read(signals, 4096))
+        if received - {signal.SIGCHLD, TERMINATE}:
+            for child in awaited:
+                _kill(child)  # it may have left its group
+            return [_reap(child, leftovers) for child in awaited][0]
+        if TERMINATE in received and not is_terminating:
+            is_terminating = True
+            _kill(pid, signal.SIGTERM)
+
+        while awaited and (exited := os.waitpid(-1, os.WNOHANG))[0]:
+            child, child_status = exited
+            _remove_leftovers(child, leftovers)
+            if child not in awaited:
+                continue
+            awaited.remove(child)
+            has_died_of_sigterm = is_terminating and os.waitstatus_to_exitcode(child_status) == -signal.SIGTERM
+            if status is None or not has_died_of_sigterm:  # the code of a process that has handled the signal says more
+                status = child_status
+            if has_died_of_sigterm:
+                orphans = [orphan for orphan in _find_children() if orphan not in awaited]
+                awaited.update(orphan for orphan in orphans if _kill(orphan, signal.SIGTERM))
+    assert status is not None
+    return status
 
 
 def adopt_orphans() -> None:
@@ -188,9 +216,10 @@ def shell_exit_code(status: int) -> int:
     return code if code >= 0 else 128 - code
 
 
-def _kill(pid: int) -> bool:
+def _kill(pid: int, number: int | None = None) -> bool:
+    """Sends a signal, by default SIGKILL. Returns whether the process got it."""
     try:
-        os.kill(pid, signal.SIGKILL)
+        os.kill(pid, number or signal.SIGKILL)
     except (ProcessLookupError, PermissionError):
         return False
     return True

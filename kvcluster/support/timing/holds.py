@@ -63,10 +63,12 @@ class Holds:
 
     Attributes:
         awaited_steps: The number of requests that cannot be served before a brief step ends.
+        process_changes: The holds of the processes that stop or start. Their owners limit them.
     """
 
     def __init__(self) -> None:
         self.awaited_steps = 0
+        self.process_changes: list[Hold] = []
         self._running: dict[Call, None] = {}
         """The calls that are neither suspended nor over."""
         self._outside_calls = 0
@@ -118,12 +120,12 @@ class Holds:
     def list_running(self, now_s: float) -> list[Hold]:
         """Ends the holds that have used up their time, and describes the calls that are still running."""
         if not self._running:
-            return []
+            return list(self.process_changes)
         limits_s = {call: call.resumed_s + MAX_HOLD_S - call.used_s for call in self._running}
         for call, limit_s in limits_s.items():
             if limit_s <= now_s:
                 self.end(call, now_s, is_in_time=False)
-        return [
+        return self.process_changes + [
             Hold(
                 call.callee,
                 until_real_s=limits_s[call],
@@ -207,12 +209,21 @@ class Callees:
         return Call(callee, self._slow, self._serves_requests and IS_OUTSIDE_REQUEST.get(), is_poll)
 
 
-def list_holding_callees(loop: asyncio.AbstractEventLoop) -> set[str]:
-    """Returns the callees whose calls hold the clock of this loop now."""
+def begin_process_hold(description: str) -> Callable[[], None]:
+    """Begins the hold of a process that stops or starts, which has no limit. Returns the function that ends it."""
+    holds = _find_holds(asyncio.get_running_loop()) or Holds()
+    hold = Hold(description, until_real_s=math.inf, allows_steps=True)
+    holds.process_changes.append(hold)
+    return lambda: holds.process_changes.remove(hold)
+
+
+def list_holding_callees(loop: asyncio.AbstractEventLoop, *, only_calls: bool = False) -> set[str]:
+    """Returns what holds the clock of this loop now. With `only_calls`, it leaves out the processes that stop or start."""
     holds, now_s = _find_holds(loop), loop.time()
     if holds is None:
         return set()
-    return {hold.callee for hold in holds.list_running(now_s) if now_s < hold.find_end_real_s()}
+    holders = [hold for hold in holds.list_running(now_s) if now_s < hold.find_end_real_s()]
+    return {hold.callee for hold in holders if not (only_calls and hold.allows_steps)}
 
 
 def begin_awaiting_step() -> Callable[[], None]:

@@ -42,6 +42,7 @@ class Hold(NamedTuple):
         client_until_real_s: When the outside clients that it serves have been busy for too long.
         is_slow: Whether the callee's last call timed out or used up its time.
         is_poll: Whether it is a reconcile that only polls (apiserver/controllers/requeues.py).
+        allows_steps: Whether brief steps go on meanwhile, as they do while a process stops or starts (process_changes.py).
     """
 
     callee: str
@@ -49,6 +50,7 @@ class Hold(NamedTuple):
     client_until_real_s: float = inf
     is_slow: bool = False
     is_poll: bool = False
+    allows_steps: bool = False
 
     def find_end_real_s(self) -> float:
         """Returns until when the call holds the clock."""
@@ -167,7 +169,7 @@ def choose_move(situation: Situation) -> Move:
 
     # Promises 4 and 5: a call into a user's code takes no virtual time, unless it may be waiting for a brief step itself.
     if holders := list_holders(situation):
-        if situation.is_step_awaited and is_brief:
+        if is_brief and (situation.is_step_awaited or all(hold.allows_steps for hold in holders)):
             return Skip(goal_s, is_brief=True)
         return Wait(Cause.CALLS, min(hold.find_end_real_s() for hold in holders))
 

@@ -60,6 +60,7 @@ from kvcluster.support.timing.moves import (
     choose_move,
 )
 from kvcluster.support.timing.parking import Parking
+from kvcluster.support.timing.process_changes import process_changes_of
 from kvcluster.support.timing.progress import Activity, Progress
 from kvcluster.support.timing.reactions import Reactions
 from kvcluster.support.timing.timers import BRIEF_S, LoopClock, TimerClock
@@ -500,10 +501,15 @@ class VirtualClock(_Timers):
         advance = self._advancing = _Advance(self.monotonic_s() + seconds, stall_timeout_s, self.loop.create_future())
         check_interval_s = min(STALL_CHECK_S, stall_timeout_s / 4)
         next_check: asyncio.TimerHandle
+        gained_real_s, seen_gains = self.loop.time(), 0
 
         def check_progress() -> None:
-            nonlocal next_check
+            nonlocal next_check, gained_real_s, seen_gains
             next_check = self.loop.call_later(check_interval_s, check_progress)
+            if advance.progress.gains > seen_gains:
+                gained_real_s, seen_gains = self.loop.time(), advance.progress.gains
+            if process_changes_of(self.loop).is_excusing(gained_real_s):
+                return
             advance.add_real_time(check_interval_s)
             self._report_standstill(advance)
 
@@ -749,6 +755,8 @@ class VirtualClock(_Timers):
             return True
 
         until_s = move.until_real_s
+        if until_s == math.inf:  # the owner of the hold ends it
+            return False
         if move.cause is Cause.REACTIONS:
             assert self.reactions is not None
             self.reactions.on_wait(real_s)

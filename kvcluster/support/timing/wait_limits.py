@@ -1,23 +1,27 @@
 """The timeouts of a test's waits, such as `kube.wait`, beside a virtual clock that waits for clients (reactions.py).
 
 A client that only watches never reacts, but the clock cannot know that, and waits after each change. That waiting says nothing
-about the awaited state, so it does not use up a default timeout. A timeout that the caller has chosen is plain real time.
+about the awaited state, so it does not use up a default timeout. Neither does the stop or the start of an
+operator (process_changes.py). A timeout that the caller has chosen is plain real time.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from math import inf
 from weakref import WeakKeyDictionary
 
 from kvcluster.support.timing.holds import list_holding_callees
 from kvcluster.support.timing.parking import find_parking
+from kvcluster.support.timing.process_changes import process_changes_of
 from kvcluster.support.timing.progress import MAX_CREDIT, Progress, find_activity
 
 MAX_TIMEOUT_FACTOR = 3
 """A default timeout grows to at most this multiple, so that a test fails in time even if the changes never end."""
+MIN_RECHECK_S = 0.05
+"""How soon a timeout that has grown is checked again, at the earliest. It grows continuously while a process stops or starts."""
 
 
 class DefaultTimeout(float):
@@ -59,6 +63,20 @@ def reaction_waits_of(loop: asyncio.AbstractEventLoop) -> ReactionWaits:
     return _waits_by_loop.setdefault(loop, ReactionWaits())
 
 
+_explanations_by_loop: WeakKeyDictionary[asyncio.AbstractEventLoop, list[Callable[[], str]]] = WeakKeyDictionary()
+
+
+@contextmanager
+def explaining_timeouts(explain: Callable[[], str]) -> Iterator[None]:
+    """During the block, each wait that times out in the running loop adds the line that `explain` returns, unless it is ""."""
+    explanations = _explanations_by_loop.setdefault(asyncio.get_running_loop(), [])
+    explanations.append(explain)
+    try:
+        yield
+    finally:
+        explanations.remove(explain)
+
+
 class WaitLimit:
     """The timeout of one wait in the running loop. It begins when it is created, and lets the pending brief steps run."""
 
@@ -76,7 +94,8 @@ class WaitLimit:
         if not isinstance(self._timeout_s, DefaultTimeout):
             return self._timeout_s
         extension_s = self._waits.total_s - self._waited_before_s
-        return min(self._timeout_s + extension_s, MAX_TIMEOUT_FACTOR * self._timeout_s)
+        excused_s = process_changes_of(self._loop).find_excused_s(self._began_s, self._loop.time())
+        return min(self._timeout_s + extension_s, MAX_TIMEOUT_FACTOR * self._timeout_s) + excused_s
 
     @property
     def is_expired(self) -> bool:
@@ -100,8 +119,9 @@ class WaitLimit:
 
         def check(checked_s: float) -> None:
             nonlocal timer
-            if self._allowed_s > checked_s:
-                timer = self._loop.call_at(self._began_s + self._allowed_s, check, self._allowed_s)
+            if (allowed_s := self._allowed_s) > checked_s:
+                due_s = max(self._began_s + allowed_s, self._loop.time() + MIN_RECHECK_S)
+                timer = self._loop.call_at(due_s, check, allowed_s)
             else:
                 timeout.reschedule(self._loop.time())
 
@@ -127,6 +147,11 @@ class WaitLimit:
         )
 
     def describe_activity(self) -> str:
-        """Returns lines for the end of a timeout's message, about the callees and objects that may be in a loop; or ""."""
+        """Returns lines for the end of a timeout's message, each after a newline; or "".
+
+        They name an operator that is down, and the callees and objects that may be in a loop.
+        """
+        explanations = [explain() for explain in _explanations_by_loop.get(self._loop, ())]
+        lines = "".join(f"\n{explanation}" for explanation in explanations if explanation)
         running_callees = list_holding_callees(self._loop)
-        return find_activity(self._loop).describe(self._progress, running_callees, min_count=MAX_CREDIT + 1)
+        return lines + find_activity(self._loop).describe(self._progress, running_callees, min_count=MAX_CREDIT + 1)

@@ -41,7 +41,9 @@ async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> 
             await run_all(*(_evict(client, pod, remaining) for pod in pods), expected=ORDINARY_ERRORS)
     except TimeoutError:
         reasons = "; ".join(f"{pod}: {reason}" for pod, reason in remaining.items())
-        raise TimeoutError(f"{node} is not drained after {limit.describe()}: {reasons}") from None
+        raise TimeoutError(
+            f"{node} is not drained after {limit.describe()}: {reasons}{limit.describe_activity()}"
+        ) from None
 
 
 def _is_ignored(pod: api.Pod) -> bool:

@@ -448,6 +448,10 @@ class PodRun:
 
     async def _remove(self) -> None:
         """Removes the terminated pod from the API, once the StateGate has released its last status."""
+        # A real process may be running although a rule has kept its simulated container from doing so.
+        if (stand_in := self._context.stand_ins.find(self.state_machine.pod)) is not None:
+            stand_in.terminate(self.state_machine.pod["metadata"].get("deletionGracePeriodSeconds") or 0)
+            await stand_in.wait_exited()
         if self._context.gate is not None:
             await self._status.finish()
             # The informer may not have the last status yet.

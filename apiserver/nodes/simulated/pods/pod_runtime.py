@@ -260,6 +260,11 @@ class PodRuntime:
 
     def stop(self, action: PodAction, now_s: float) -> None:
         """Sends SIGTERM to a container, which decides when and how it will exit."""
+        # A kill after a failed probe or a new image changes only the status of a real process's container.
+        if self._pod.machine.is_terminating and (stand_in := self._pod.find_stand_in(action.name)) is not None:
+            stand_in.terminate(action.time_s)
+            self._stops[action.id] = _NO_STOP
+            return
         if self._pod.context.before_sigterm(self._pod.machine.pod, action.name):
             self._pod.refresh_behaviors()
         self._pod.context.on_effect(Effect.GETS_SIGTERM, self._pod.behaviors[action.name])
@@ -360,6 +365,10 @@ class PodRuntime:
 
     def _exit_of(self, container: Container) -> tuple[float, int, str]:
         """Returns the exit time, exit code and status reason of a running container."""
+        if self._stops.get(container.id) is _NO_STOP:  # only its real process can end it
+            stand_in = self._pod.find_stand_in(container.name)
+            exit_code = KILLED if stand_in is None else stand_in.exit_code
+            return (inf, 0, "") if exit_code is None else (container.started_s, exit_code, "")
         if container.id in self._starved:
             return container.started_s, START_ERROR.exit_code, START_ERROR.reason
         end = self._behavior_of(container).end

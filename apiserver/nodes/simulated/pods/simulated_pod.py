@@ -16,6 +16,7 @@ from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.node.nodes import SimulatedNode
 from apiserver.nodes.simulated.pods.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.pods.pod_references import PodReferenceChecker
+from apiserver.nodes.stand_ins import StandIn, StandIns
 from apiserver.objects import api
 from kvcluster.support.timing.steady_time import SteadyTime
 
@@ -47,6 +48,7 @@ class RunContext(NamedTuple):
     on_effect: Callable[[Effect, Behavior], None]
     # Called with a pod and the name of a container that is about to get SIGTERM. Returns whether its behavior has changed.
     before_sigterm: Callable[[api.Pod, str], bool]
+    stand_ins: StandIns
     gate: StateGate | None = None
 
 
@@ -90,6 +92,11 @@ class SimulatedPod:
         """
         uid = self.machine.pod["metadata"]["uid"]
         return f"{uid}.{self.node.reboots}" if self.node.reboots else uid
+
+    def find_stand_in(self, container: str) -> StandIn | None:
+        """Returns the real process that takes the place of a container, if there is one."""
+        stand_in = self.context.stand_ins.find(self.machine.pod)
+        return stand_in if stand_in is not None and stand_in.container == container else None
 
     def refresh_behaviors(self) -> None:
         """Finds the behaviors again, after a step of the pod itself may have changed them."""

@@ -19,7 +19,7 @@ _LEADER_ELECTION = re.compile(r"--?(leader-elect|enable-leader-election)(=true)?
 """The flag in Kubebuilder's scaffolding, in its present and its earlier spelling."""
 
 
-def choose_pod(deployment: Object, pods: Objects) -> api.Pod:
+def choose_pod(deployment: Object, pods: Objects) -> Object:
     """Returns the pod whose place the process takes. If the Deployment has none, the result exists only here."""
     metadata, template = deployment["metadata"], deployment["spec"]["template"]
     labels = template["metadata"].get("labels") or {}
@@ -31,8 +31,11 @@ def choose_pod(deployment: Object, pods: Objects) -> api.Pod:
         and not is_deleting(pod)
     ]
     identity = {"name": f"{metadata['name']}-0", "namespace": metadata["namespace"], "uid": metadata["uid"]}
-    pod = max(own, key=_age_and_name, default={"metadata": {**template["metadata"], **identity}, "spec": {}})
-    # A rollout may be under way, so the template counts. Admission and the scheduler have added the other fields.
+    return max(own, key=_age_and_name, default={"metadata": {**template["metadata"], **identity}, "spec": {}})
+
+
+def with_template(pod: Object, template: Object) -> api.Pod:
+    """Returns the pod with the fields of a template, which count during a rollout. Admission and the scheduler add the others."""
     spec = {"serviceAccountName": "default", **pod["spec"], "volumes": [], **template["spec"]}
     return cast("api.Pod", {**pod, "spec": spec})  # The registry's objects have no types.
 

@@ -47,10 +47,11 @@ from apiserver.testing.operator.pod.container import (
     mounts_token,
     omit_leader_election,
     relocate,
+    with_template,
 )
 from apiserver.testing.operator.pod.environment import list_caches
 from apiserver.testing.operator.pod.process import OperatorProcess
-from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
+from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, Dial, PodServices
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
 from apiserver.testing.renewed_tokens import RenewedToken
@@ -107,15 +108,25 @@ class OperatorPod:
         cluster: The cluster.
         deployment: The operator's Deployment as it is stored, or None.
         executable: The first word of the operator's command.
+        log: The file to which the output of all processes is appended.
+        pod: The pod whose place they take. By default, it is the Deployment's newest pod at the first `start`.
+        route: Connects the calls of the pod's Services. By default, they lead to this pod's process.
 
     Attributes:
-        log: The file with the output of all processes.
         process: The process between `start` and `kill`, even if it has exited.
         webhook_problem: Why the webhooks of the process do not respond yet, as a sentence; "" once they have.
         has_webhooks: Whether the process serves webhooks. It is valid after the first `start`.
     """
 
-    def __init__(self, cluster: LocalBackend, deployment: Object | None, executable: str) -> None:
+    def __init__(
+        self,
+        cluster: LocalBackend,
+        deployment: Object | None,
+        executable: str,
+        log: Path,
+        pod: Object | None = None,
+        route: Dial | None = None,
+    ) -> None:
         self.process: OperatorProcess | None = None
         self.webhook_problem = ""
         self.has_webhooks = False
@@ -125,8 +136,9 @@ class OperatorPod:
         self._client = cluster.client(user_agent="kubelet/kvcluster/operator")
         self._cleanup = AsyncExitStack()
         self._directory = Path(self._cleanup.enter_context(PrivateDir()))
-        self.log = self._directory / "log"
-        self.log.touch()
+        self._log = log
+        self._pod = pod
+        self._route = route or self.dial
         self._is_isolated = False
         self._address = LOCALHOST
         self._services: PodServices | None = None
@@ -172,7 +184,7 @@ class OperatorPod:
         Raises:
             OperatorStartError: There is no such executable, or an object that the container refers to is missing.
         """
-        services = self._services or await self._open()
+        services = self._services or await self.open()
         variables: dict[str, str] = {}
         token = None
         if self._volumes is not None:  # without a Deployment, the process has a client certificate
@@ -183,7 +195,7 @@ class OperatorPod:
                 raise OperatorStartError(f"the operator's pod cannot start: {error.message}") from None
         self.has_webhooks = await self.serves_webhooks()
         self.process = OperatorProcess(
-            command, env, kubeconfig, self._directory, self.log, clock=clock, now_s=self._cluster.timers.now_s(),
+            command, env, kubeconfig, self._directory, self._log, clock=clock, now_s=self._cluster.timers.now_s(),
             token=token, container_env=variables, namespaces=self._namespaces,
         )  # fmt: skip
         self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
@@ -222,12 +234,15 @@ class OperatorPod:
             self.kill()
             await self._tasks.wait()
 
-    async def _open(self) -> PodServices:
+    async def open(self) -> PodServices:
+        """Takes over the pod's Services. The first `start` calls it, unless the owner has."""
         pod = None
         if self._deployment is not None:
             registry = self._cluster.api_server.registry
-            pods = await registry.list_cached("pods", self._deployment["metadata"]["namespace"])
-            pod = choose_pod(self._deployment, pods)
+            if self._pod is None:
+                pods = await registry.list_cached("pods", self._deployment["metadata"]["namespace"])
+                self._pod = choose_pod(self._deployment, pods)
+            pod = with_template(self._pod, self._deployment["spec"]["template"])
             self._is_isolated = not await asyncio.to_thread(find_host_pod_obstacle)
             address = (pod.get("status") or {}).get("podIP", "")
             self._address = address if self._is_isolated and "." in address else LOCALHOST
@@ -245,7 +260,7 @@ class OperatorPod:
                 self._on_failure,
             )
             self._cleanup.push_async_callback(self._volumes.close)
-        self._services = PodServices(self._cluster, pod, self._address, self.dial)
+        self._services = PodServices(self._cluster, pod, self._address, self._route, self.dial)
         self._cleanup.callback(self._services.close)
         await self._services.open(self._directory)
         return self._services

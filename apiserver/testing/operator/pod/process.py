@@ -112,7 +112,10 @@ class OperatorProcess:
     @property
     def exit_code(self) -> int | None:
         """The exit code, which is 128 + N after signal N; None while the process is running."""
-        return self._guard.exit_code
+        code = self._guard.exit_code
+        if code == -guard.TERMINATE:  # the guard was still starting, so the operator had no handler either
+            return 128 + signal.SIGTERM
+        return code
 
     @property
     def has_lost_port(self) -> bool:
@@ -146,6 +149,10 @@ class OperatorProcess:
                 cpu_s += usage.cpu_s + usage.children_cpu_s
                 rss_bytes += usage.rss_bytes
         return ProcessUsage(tuple(pids), cpu_s, rss_bytes)
+
+    def terminate(self) -> None:
+        """Sends SIGTERM to the process, also through a shell that does not pass the signal on."""
+        self._guard.send_signal(guard.TERMINATE)
 
     def kill(self) -> None:
         """Kills the process and its descendants with SIGKILL, and waits for them. This method is idempotent."""

@@ -50,17 +50,19 @@ class PodServices:
         cluster: The cluster.
         pod: The pod whose place the process takes; None without a Deployment.
         address: The pod's IP address, for messages.
-        dial: Connects to the process.
+        route: Connects a call of a Service. It may lead to the process of another pod.
+        dial: Connects to the process of this pod.
 
     Attributes:
         blocking_webhook: Why a request has failed that needed a webhook of another Deployment; "" if none has.
     """
 
-    def __init__(self, cluster: LocalBackend, pod: api.Pod | None, address: str, dial: Dial) -> None:
+    def __init__(self, cluster: LocalBackend, pod: api.Pod | None, address: str, route: Dial, dial: Dial) -> None:
         self._registry = cluster.api_server.registry
         self._addresses = cluster.api_server.service_addresses
         self._pod = pod
         self._address = address
+        self._route = route
         self._dial = dial
         self._assumed: set[tuple[str, str]] = set()  # the namespaces and names of the Services, without a Deployment
         self._ca_bundle = ""
@@ -112,7 +114,7 @@ class PodServices:
                 raise service_unavailable(self.blocking_webhook)
             return None
         url = f"{scheme}://{self._address}:{target}"
-        return Upstream(url, f"{name}.{namespace}.svc", dial=self._dial, ca_bundle=self._ca_bundle)
+        return Upstream(url, f"{name}.{namespace}.svc", dial=self._route, ca_bundle=self._ca_bundle)
 
     def _selects_pod(self, service: Object | None) -> bool:
         if self._pod is None or service is None or not (selector := service["spec"].get("selector")):
@@ -161,6 +163,8 @@ class PodServices:
             return "its caBundle is empty"
         try:
             upstream = await self._addresses.resolve(webhook.namespace, webhook.service, webhook.port)
+            if upstream.dial is not None:  # the process of another block must not answer for this one
+                upstream = upstream._replace(dial=self._dial)
             transport, _ = await connect(upstream, tls_context(ca_bundle), asyncio.Protocol)
         except (ConnectionError, StatusError, ValueError) as error:
             return str(error)

@@ -1,0 +1,82 @@
+"""Real processes that take the place of simulated containers, such as the operator of `run_operator`.
+
+The node decides when such a container gets SIGTERM. The process decides when the container has exited, and whether it is ready.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Protocol
+
+from apiserver.objects import api
+
+
+class StandIn:
+    """The link between one container and its process.
+
+    Args:
+        container: The name of the container.
+        on_change: Called when the node has sent SIGTERM, has rebooted, has failed or has recovered.
+
+    Attributes:
+        is_down: Set by the process's owner while there is no process. The container is then not ready.
+        grace_s: Once the node has sent SIGTERM: the shortest grace period that it has given, in seconds.
+        has_rebooted: Set by the node. The owner clears it.
+        exit_code: Set by `report_exit`.
+    """
+
+    def __init__(self, container: str, on_change: Callable[[], object]) -> None:
+        self.container = container
+        self.on_change = on_change
+        self.is_down = False
+        self.grace_s: float | None = None
+        self.has_rebooted = False
+        self.exit_code: int | None = None
+        self._has_exited = asyncio.Event()
+
+    def terminate(self, grace_s: float) -> None:
+        """Asks the owner to send SIGTERM, and SIGKILL after `grace_s` of real time."""
+        self.grace_s = grace_s if self.grace_s is None else min(grace_s, self.grace_s)
+        self.on_change()
+
+    def report_exit(self, exit_code: int) -> None:
+        """Records that no process will run in the container any more. Call `StandIns.resync` afterward."""
+        self.exit_code = exit_code
+        self._has_exited.set()
+
+    async def wait_exited(self) -> None:
+        await self._has_exited.wait()
+
+
+class StandInNodes(Protocol):
+    """What the owners of stand-ins need of the simulated nodes."""
+
+    def is_working(self, node: str) -> bool: ...
+
+    def resync(self, namespace: str, name: str) -> None: ...
+
+
+class StandIns:
+    """The stand-ins of one cluster. They may exist before its nodes are started.
+
+    Attributes:
+        by_uid: The stand-ins by the UID of their pod. One that has exited stays until its pod is gone.
+        nodes: Set by the simulated nodes.
+    """
+
+    def __init__(self) -> None:
+        self.by_uid: dict[str, StandIn] = {}
+        self.nodes: StandInNodes | None = None
+
+    def find(self, pod: api.Pod) -> StandIn | None:
+        return self.by_uid.get(pod["metadata"]["uid"])
+
+    def is_node_working(self, node: str) -> bool:
+        """Returns whether a node is simulated, and has not failed."""
+        return self.nodes is not None and self.nodes.is_working(node)
+
+    def resync(self, namespace: str, name: str) -> None:
+        """Lets the node of a pod see the changes of its stand-in."""
+        if self.nodes is not None:
+            self.nodes.resync(namespace, name)

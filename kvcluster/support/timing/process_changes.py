@@ -1,0 +1,79 @@
+"""The times in which a process under test stops or starts. They are real time in every mode of the clock.
+
+    with changing_process("the operator, which is stopping"):
+        await process.wait()
+
+Meanwhile a virtual clock skips to no deadline. And because that time says nothing about the cluster, it uses up neither the
+`stall_timeout_s` of an `advance` nor the default timeout of a wait. The block must end by a limit of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from math import inf
+from weakref import WeakKeyDictionary
+
+from kvcluster.support.timing.holds import begin_process_hold
+
+MAX_EXCUSED_CHANGES = 20
+"""How many stops and starts one timeout excuses. Without a limit, a pod that is evicted again and again would make it endless."""
+
+
+@dataclass
+class _Span:
+    began_s: float
+    ended_s: float = inf
+
+
+class ProcessChanges:
+    """The stops and starts in one event loop, in its real time. Changes that overlap count as one."""
+
+    def __init__(self) -> None:
+        self._spans: list[_Span] = []
+        self._running = 0
+
+    def begin(self, now_s: float) -> None:
+        if not self._running:
+            self._spans.append(_Span(now_s))
+        self._running += 1
+
+    def end(self, now_s: float) -> None:
+        self._running -= 1
+        if not self._running:
+            self._spans[-1].ended_s = now_s
+
+    def find_excused_s(self, since_s: float, now_s: float) -> float:
+        """Returns how much of the time since `since_s` does not count toward a timeout that began then."""
+        return sum(min(span.ended_s, now_s) - max(span.began_s, since_s) for span in self._list_excused(since_s))
+
+    def is_excusing(self, since_s: float) -> bool:
+        """Returns whether the present moment does not count toward a timeout that began at `since_s`."""
+        return any(span.ended_s == inf for span in self._list_excused(since_s))
+
+    def _list_excused(self, since_s: float) -> list[_Span]:
+        return [span for span in self._spans if span.ended_s > since_s][:MAX_EXCUSED_CHANGES]
+
+
+_changes_by_loop: WeakKeyDictionary[asyncio.AbstractEventLoop, ProcessChanges] = WeakKeyDictionary()
+
+
+def process_changes_of(loop: asyncio.AbstractEventLoop) -> ProcessChanges:
+    """Returns the changes of a loop, with or without a virtual clock."""
+    return _changes_by_loop.setdefault(loop, ProcessChanges())
+
+
+@contextmanager
+def changing_process(description: str) -> Iterator[None]:
+    """Marks the block as the stop or the start of a process. A timeout of `settle` shows the `description`."""
+    loop = asyncio.get_running_loop()
+    changes = process_changes_of(loop)
+    changes.begin(loop.time())
+    end_hold = begin_process_hold(description)
+    try:
+        yield
+    finally:
+        end_hold()
+        changes.end(loop.time())

@@ -31,7 +31,7 @@ from apiserver.testing.operator.placement import (
     choose_departure,
     explain_missing_pod,
 )
-from apiserver.testing.operator.pod.container import choose_container
+from apiserver.testing.operator.pod.container import choose_container, with_template
 from apiserver.testing.operator.samples import ProcessState
 from apiserver.testing.operator.supervisor import KILLED, Supervisor
 from kvcluster.client import Event
@@ -312,7 +312,7 @@ class Replica:
             pod = {"metadata": {**template["metadata"], **identity}, "spec": {}}
         else:
             template, pod = candidate.template, candidate.pod
-            self._stand_in = StandIn(choose_container(template)["name"], self._has_changed.set)
+            self._stand_in = StandIn(choose_container(with_template(pod, template))["name"], self._has_changed.set)
             self._stand_ins.by_uid[pod["metadata"]["uid"]] = self._stand_in
         self.place = Place(
             name=pod["metadata"]["name"],
@@ -420,7 +420,7 @@ class Replica:
             return any(
                 is_condition_true(candidate.pod, "Ready") for candidate in view.candidates if candidate.is_running
             )
-        is_successor = _is_running(self._starting) and self._starting in self._tasks
+        is_successor = _is_running(self._starting) and self._starting in list(self._tasks)
         return is_successor and view.pod is not None and is_condition_true(view.pod, "Ready")
 
 

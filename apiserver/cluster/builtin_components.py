@@ -47,7 +47,7 @@ from apiserver.server.fault_injection import ApiFaultInjector, ReactionReporter
 from apiserver.server.fault_injection.matching import RequestMatcher
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.timing.skipping import Skipper, using_skipper
-from kvcluster.support.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock, is_manual
 
 if TYPE_CHECKING:
     from apiserver.cluster.hooks import CreateRealNodes, RealNodes
@@ -235,7 +235,15 @@ class BuiltinComponents:
 
     def _idle_s(self, nodes: int) -> float:
         """Returns how long this many new nodes send nothing."""
-        return max(idle_after_start_s(nodes, self.settings.seed or 0), 0.0) if 0 < nodes <= MAX_DORMANT_NODES else 0.0
+        return max(idle_after_start_s(nodes, self._fleet_seed), 0.0) if 0 < nodes <= MAX_DORMANT_NODES else 0.0
+
+    @property
+    def _fleet_seed(self) -> int:
+        """The seed for the times of the nodes' heartbeats.
+
+        The last heartbeat decides when a lost node is noticed. With a manual clock, that must not depend on the cluster's seed.
+        """
+        return 0 if is_manual(self.clock) else self.settings.seed or 0
 
     def start(self) -> None:
         """Builds and runs the components that are not dormant."""
@@ -448,7 +456,7 @@ class BuiltinComponents:
             self._connect(NODES, NODES_AGENT),
             self.settings.nodes if node_specs is None else 0,
             clock=self.clock,
-            seed=self.settings.seed or 0,
+            seed=self._fleet_seed,
             variant=self.server.registry.identities.variant,
             devices=self.settings.devices,
             socket=self.kubelet_socket,

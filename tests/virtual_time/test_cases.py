@@ -342,3 +342,29 @@ def test_a_request_counts_as_outside_whichever_task_has_opened_its_port(monkeypa
 
     with_pod_webhook(record, test)
     assert are_for_outsiders == [False, True]
+
+
+# ---- repeatable ----
+
+
+def test_pods_that_are_created_together_reach_their_deadlines_together_with_any_seed():
+    for seed in (0, 3):
+        with LocalCluster(time="manual", seed=seed) as kube:
+            kube.apply(sleeping_job(30, completions=6, parallelism=3))
+            kube.advance(59.99)
+            assert count_succeeded(kube) == 3
+            kube.advance(0.01)
+            assert count_succeeded(kube) == 6
+
+
+def test_a_lost_node_is_noticed_at_the_same_time_with_any_seed():
+    noticed_after_s = set()
+    for seed in (0, 3):
+        with LocalCluster(time="manual", seed=seed, nodes=2) as kube:
+            kube.advance(25)
+            kube.node("node-0").fail()
+            failed_s = kube.now_s()
+            while not kube.get("node/node-0")["spec"].get("taints") and kube.now_s() < failed_s + 60:
+                kube.advance(1)
+            noticed_after_s.add(round(kube.now_s() - failed_s))
+    assert len(noticed_after_s) == 1 and max(noticed_after_s) < 60

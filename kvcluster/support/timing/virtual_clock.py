@@ -804,6 +804,11 @@ def find_clock(time: Time) -> VirtualClock | None:
     return None
 
 
+def is_manual(clock: object) -> bool:
+    """Returns whether a clock is a virtual one that does not pass by itself."""
+    return isinstance(clock, VirtualClock) and clock.mode == "manual"
+
+
 class SkipMeter:
     """Tells whether a clock has skipped a delay that begins now, so that a client in real time has not noticed the delay."""
 

@@ -22,6 +22,7 @@ from apiserver.objects.meta import is_condition_true
 from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.timers import for_step
+from kvcluster.support.timing.virtual_clock import is_manual
 
 FindBehaviors = Callable[[api.Pod, Container[object]], Mapping[str, Behavior]]
 """A callback that returns the behavior of each container by name.
@@ -34,6 +35,10 @@ JITTER_S, MAX_JITTER_S = 0.001, 0.1
 """The jitter per busy pod, and the maximum jitter. Pod starts and container stops get a random delay within it.
 
 Thousands of pods therefore do not write their status at once, and a test with one pod does not wait.
+
+With a manual clock, each pod starts at once, and each container stops after JITTER_S. A random delay would decide which pods have
+reached a deadline at the end of an `advance`. And each pod would need a step of its own, before which the clock waits for
+users' code.
 """
 REJECT_AFTER_S = 1.0
 """The delay before a rejected pod fails. It prevents a hot loop with a controller that replaces the pod at once."""
@@ -79,7 +84,8 @@ class PodRuns:
                     REJECT_AFTER_S, self._start, uid, node
                 )
             else:
-                timer = for_step(self._context.clock, MAX_JITTER_S).call_later(self._jitter_s(), self._start, uid, node)
+                delay_s = 0.0 if is_manual(self._context.clock) else self._jitter_s()
+                timer = for_step(self._context.clock, MAX_JITTER_S).call_later(delay_s, self._start, uid, node)
             self._new[uid] = pod, timer
         elif (uid in node.lost_sandboxes and not is_finished(pod)) or not self._keep_steady(pod):
             self.restore(pod, node)
@@ -168,6 +174,8 @@ class PodRuns:
         await self._closing.wait()
 
     def _jitter_s(self) -> float:
+        if is_manual(self._context.clock):
+            return JITTER_S
         return self._random() * min((len(self._new) + len(self._runs)) * JITTER_S, MAX_JITTER_S)
 
     def _step(self, run: PodRun, pod: api.Pod, act: Callable[[api.Pod], None]) -> None:

@@ -87,7 +87,7 @@ def run_pods(
     """Returns the watch events of each pod, and all Events. The containers named in `killed` stop with the code 137."""
     changes = defaultdict(list)
     with (
-        LocalCluster(time="manual", delays=delays, version="1.34") as kube,
+        LocalCluster(time="manual", delays=delays, version="1.34", reaction_time_s=0) as kube,
         urllib.request.urlopen(f"{kube.url}/api/v1/namespaces/default/pods?watch=1", timeout=WAIT_S) as watch,
     ):
         if change.rule:

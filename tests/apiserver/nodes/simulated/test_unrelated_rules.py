@@ -107,7 +107,7 @@ def run(seed: int, delays: str, *, has_unrelated_rules: bool) -> dict[str, list[
     random = Random(seed)
     histories: dict[str, list[object]] = defaultdict(list)
     with (
-        LocalCluster(time=VirtualClock("manual", START_S), nodes=1, delays=delays) as kube,
+        LocalCluster(time=VirtualClock("manual", START_S), nodes=1, delays=delays, reaction_time_s=0) as kube,
         urllib.request.urlopen(f"{kube.url}/api/v1/namespaces/default/pods?watch=1", timeout=WAIT_S) as watch,
     ):
         for name, story in STORIES.items():
@@ -125,7 +125,7 @@ def run(seed: int, delays: str, *, has_unrelated_rules: bool) -> dict[str, list[
                 for _ in range(2):
                     active.pop(0 if ends_oldest else -1).end()
             kube.advance(seconds)
-        # Even a manual clock skips short delays by itself, so the two runs may have drifted apart by a few seconds.
+        # Even a manual clock skips brief steps by itself, so the two runs may have drifted apart by a few seconds.
         kube.settle()
         kube.advance(START_S + END_S - kube.now_s())
         kube.settle()

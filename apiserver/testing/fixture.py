@@ -25,6 +25,7 @@ from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local import LocalCluster
 from apiserver.testing.session import FIXTURE, SessionScopes, check_arguments
+from kvcluster.support.failures import Failure
 from kvcluster.support.sockets.proxies import bypassing_proxy
 from kvcluster.testing.fixture import SEED, read_markers
 from kvcluster.testing.reports import add_section
@@ -127,7 +128,7 @@ def open_real_session(hooks: RunHooks, version: str | None) -> Iterator[RealSess
         yield real
 
 
-def _describe_unready(kube: KubeCluster, context: str) -> str:
+def _describe_unready(kube: KubeCluster, failure: Failure) -> str:
     """Returns the lines of a failure report that say what is not ready; "" if everything is ready."""
     lines = kube.why().splitlines()
     if not lines:
@@ -138,14 +139,18 @@ def _describe_unready(kube: KubeCluster, context: str) -> str:
     return report
 
 
-def _describe(kube: LocalCluster, context: str) -> str:
+def _describe(kube: LocalCluster, failure: Failure) -> str:
     """Returns the section of a failure report: the last requests, what is not ready, the changes and the operators.
 
     The requests are those of the code under test, so they come first.
     """
     from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - only a failed test needs it
 
-    changes = thread_of(kube).run(backend_of(kube).reports.read_kept_history).about(context, MAX_CHANGES)
+    changes = (
+        thread_of(kube)
+        .run(backend_of(kube).reports.read_kept_history)
+        .about(f"{failure.error}\n{failure.source}", MAX_CHANGES)
+    )
     requests = kube.requests.tail(MAX_REQUESTS)
     report = ""
     has_requests = "\n" in requests  # a table with rows has several lines
@@ -153,7 +158,7 @@ def _describe(kube: LocalCluster, context: str) -> str:
         report += f"Last requests:\n{requests}\n"
     if states := thread_of(kube).run(backend_of(kube).reports.describe_seen_states):
         report += f"{states}\n"
-    report += _describe_unready(kube, context)
+    report += _describe_unready(kube, failure)
     record = thread_of(kube).run(backend_of(kube).reports.read_assumptions)
     if assumptions := describe_assumptions(record.without_plain_servers()):
         report += f"{assumptions}\n"

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 import kvcluster
-from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.sockets.proxies import bypassing_proxy
+from kvcluster.testing.etcd_report import describe_etcd
 from kvcluster.testing.reports import add_section
 from kvcluster.testing.unused_faults import check_faults_of
 
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
 
 SEED = 1
 """The default seed. It is constant, so that a failure is reproducible."""
-MAX_KEYS, MAX_REQUESTS = 100, 8
-"""The maximum numbers of keys and of requests in a failure report, so that it fits on one screen."""
 
 
 def read_markers(node: pytest.Item, fixture: str) -> dict[str, Any]:
@@ -39,17 +37,6 @@ def open_etcd(request: pytest.FixtureRequest, defaults: dict[str, Any]) -> Itera
     """Yields a new cluster for a test. `defaults` are the arguments of a test without markers."""
     arguments = {"seed": SEED, **defaults, **read_markers(request.node, "etcd")}
     with kvcluster.Cluster(**arguments) as cluster, bypassing_proxy(cluster.urls):
-        add_section(request, arguments, partial(_describe, cluster))
+        add_section(request, arguments, partial(describe_etcd, cluster))
         check_faults_of(request.node, cluster)
         yield cluster
-
-
-def _describe(etcd: Cluster, context: str) -> str:
-    try:
-        lines = ["Keys: " + (", ".join(etcd.keys()[:MAX_KEYS]) or "none")]
-    except STORE_ERRORS as error:  # it has no leader, for example
-        lines = [f"The keys cannot be read: {error}"]
-    with suppress(RuntimeError):  # intercept_requests=False
-        if etcd.requests:
-            lines += ["Last requests:", etcd.requests.tail(MAX_REQUESTS)]
-    return "\n".join(lines)

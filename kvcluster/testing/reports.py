@@ -5,7 +5,6 @@ This module is a pytest plugin, which the first test with a cluster registers. I
 
 from __future__ import annotations
 
-import inspect
 import sys
 from collections.abc import Callable, Generator
 from types import TracebackType
@@ -13,19 +12,18 @@ from typing import Any
 
 import pytest
 
-from kvcluster.support.terminal import sanitize
+from kvcluster.support.failures import Failure, build_report, read_source
 
-SECTIONS = pytest.StashKey[dict[str, Callable[[str], str]]]()
-"""The stash key for the functions that build the sections of a failure report, by title.
-
-They receive the error message and the test's source, to find the objects that it names.
-"""
+SECTIONS = pytest.StashKey[dict[str, Callable[[Failure], str]]]()
+"""The stash key for the functions that build the sections of a failure report, by title."""
+VERY_VERBOSE = 2
+"""The verbosity of `pytest -vv`."""
 OWN_PACKAGES = ("apiserver", "kvcluster")
 HIDDEN_LIBRARIES = ("asyncio", "concurrent", "contextlib", "uvloop")
 """Packages whose frames are also hidden when this project has called them."""
 
 
-def add_section(request: pytest.FixtureRequest, arguments: dict[str, Any], describe: Callable[[str], str]) -> None:
+def add_section(request: pytest.FixtureRequest, arguments: dict[str, Any], describe: Callable[[Failure], str]) -> None:
     """Adds a section to the report if the test fails. Its title names the fixture and the arguments."""
     plugins, plugin = request.config.pluginmanager, sys.modules[__name__]
     if not plugins.is_registered(plugin):
@@ -66,15 +64,6 @@ def _hide_own_frames(error: BaseException) -> bool:
     return not kept and error.__traceback__ is not None
 
 
-def _error_and_source(item: pytest.Item, error: BaseException) -> str:
-    """Returns the error message, followed by the source of the test."""
-    try:
-        source = inspect.getsource(item.obj)  # type: ignore[attr-defined]  # only functions can have our fixtures
-    except (OSError, TypeError):
-        source = ""
-    return f"{error}\n{source}"
-
-
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
@@ -87,10 +76,8 @@ def pytest_runtest_makereport(
     if sections and report.when == "teardown":
         del item.stash[SECTIONS]  # pytest keeps all items, which would keep their clusters in memory
     if sections and report.when == "call" and report.failed and call.excinfo is not None:
-        context = _error_and_source(item, call.excinfo.value)
+        source = read_source(getattr(item, "obj", None))
+        failure = Failure(call.excinfo.value, source, is_verbose=item.config.getoption("verbose", 0) >= VERY_VERBOSE)
         for title, describe in sections.items():
-            try:
-                report.sections.append((title, sanitize(describe(context))))
-            except Exception as error:  # the test has stopped the cluster, for example
-                report.sections.append((title, f"nothing is known: {error}"))
+            report.sections.append((title, build_report(describe, failure)))
     return report

@@ -129,6 +129,7 @@ class Controller(ABC, Generic[OtherKey]):
         self._clock = context.clock
         self._delays = DELAY_TABLES[context.delays]
         self._gate = context.gate
+        self._started_s = context.clock.monotonic_s() if context.resumption is None else context.resumption.since_s
 
     @abstractmethod
     async def reconcile(self, key: str | OtherKey) -> None:
@@ -157,9 +158,13 @@ class Controller(ABC, Generic[OtherKey]):
             self.queue.add_after(key, min(positive))
 
     def _enqueue_at_resync(self, key: str, period_s: float) -> None:
-        """Enqueues a key at the next multiple of a period, where upstream polls. With a period of 0, it does so at once."""
+        """Enqueues a key at the next multiple of a period, where upstream polls. With a period of 0, it does so at once.
+
+        The periods count from the controller's start, because the monotonic time includes the tests before a restore.
+        """
         if period_s:
-            self.queue.add_after(key, period_s - self._clock.monotonic_s() % period_s)
+            uptime_s = self._clock.monotonic_s() - self._started_s
+            self.queue.add_after(key, period_s - uptime_s % period_s)
         else:
             self.queue.add(key)
 

@@ -100,6 +100,11 @@ class SessionScopes:
         # the previous test permanent, for example one by its operator.
         if self._restored is None or self._restored is not self._cluster.snapshots.baseline:
             self._thread.run(self._cluster.snapshots.set_baseline)
+            # A restore starts periods anew, such as those of heartbeats. With a manual clock, a test must pass the same
+            # deadlines whether or not it is the first one, so the first one begins with a restore too.
+            clock = self._cluster.time.virtual_clock
+            if self._before_test is None and clock is not None and clock.mode == "manual":
+                self._restore(self._cluster.snapshots.baseline)
         self._before_test = self._cluster.snapshots.baseline
 
         # The fixture `kube` checks its arguments, but a test may have a marker and use only the session's cluster.
@@ -118,17 +123,20 @@ class SessionScopes:
             fixtures_with_cluster = {FIXTURE, *self.hidden_dependents}
             if fixtures_with_cluster.isdisjoint(request.fixturenames):
                 return
-        assert before_test is not None
-
-        # An operator of a wider fixture outlives the test. If the next test's objects got the same UIDs again, the
-        # operator would mistake them for objects that it already knows.
-        server = before_test.server._replace(uid_series=next(self._uid_series))
-        self._restored = before_test._replace(server=server)
-        self._cluster.snapshots.baseline = self._restored  # the test may have set another baseline
-        self._thread.run(self._cluster.snapshots.reset)
+        self._restore(before_test)
         # The next test must not be warned of this one's pods.
         self._thread.run(self._cluster.reports.take_new_assumptions)
         self._kube._checks.check_simulation()  # nor be blamed for a request in this one's teardown
+
+    def _restore(self, state: ClusterSnapshot | None) -> None:
+        """Restores the state from before a test, and makes it the baseline."""
+        assert state is not None
+        # An operator of a wider fixture outlives the test. If the next test's objects got the same UIDs again, the
+        # operator would mistake them for objects that it already knows.
+        server = state.server._replace(uid_series=next(self._uid_series))
+        self._restored = state._replace(server=server)
+        self._cluster.snapshots.baseline = self._restored  # the test may have set another baseline
+        self._thread.run(self._cluster.snapshots.reset)
 
     def on_wider_fixture(self) -> None:
         """Makes the next test save the state anew, because a wider fixture was set up or torn down."""

@@ -25,7 +25,7 @@ from contextlib import suppress
 from copy import copy
 from dataclasses import replace
 from functools import partial
-from math import floor, inf
+from math import inf
 from random import Random
 from typing import NamedTuple
 
@@ -157,18 +157,28 @@ class SimulatedNode:
         )  # fmt: skip
 
 
-def _find_last_renewal_s(written_s: float, now_s: float) -> float:
-    """Returns the time of a node's last renewal up to now, if the ones after `written_s` were skipped."""
-    first = _find_group(written_s + RENEW_INTERVAL_S)
-    group = first + GROUPS * (floor((now_s / GROUP_INTERVAL_S - first) / GROUPS) + 1)
-    while group * GROUP_INTERVAL_S > now_s:  # rounded as the timer of a group is
-        group -= GROUPS
-    return group * GROUP_INTERVAL_S if group >= first else written_s
+class _GroupTimes(NamedTuple):
+    """The monotonic times at which the groups renew their leases.
 
+    They count from the start of the nodes, because the monotonic time includes the tests before a restore.
+    """
 
-def _find_group(time_s: float) -> int:
-    """Returns the number of the group whose time is nearest."""
-    return round(time_s / GROUP_INTERVAL_S)
+    started_s: float
+
+    def find_group(self, time_s: float) -> int:
+        """Returns the number of the group whose time is nearest."""
+        return round((time_s - self.started_s) / GROUP_INTERVAL_S)
+
+    def find_time_s(self, group: int) -> float:
+        return self.started_s + group * GROUP_INTERVAL_S
+
+    def find_last_renewal_s(self, written_s: float, now_s: float) -> float:
+        """Returns the time of a node's last renewal up to now, if the ones after `written_s` were skipped."""
+        first = self.find_group(written_s + RENEW_INTERVAL_S)
+        group = first + GROUPS * ((self.find_group(now_s) - first) // GROUPS)
+        if self.find_time_s(group) > now_s:  # rounded as the timer of a group is
+            group -= GROUPS
+        return self.find_time_s(group) if group >= first else written_s
 
 
 class SimulatedNodes:
@@ -220,6 +230,7 @@ class SimulatedNodes:
             self._add(self._build_spec(f"node-{index}", index))
         self.socket = ""
         self._may_be_registered = False
+        self._group_times = _GroupTimes(clock.monotonic_s())
         self._groups: dict[int, tuple[list[SimulatedNode], TimerHandle]] = {}
         self.queue: WorkQueue[str | int | SkippedHeartbeat] = WorkQueue(
             clock, base_delay_s=INITIAL_BACKOFF_S, max_delay_s=MAX_BACKOFF_S
@@ -371,6 +382,7 @@ class SimulatedNodes:
 
     def resume(self, uids: Mapping[str, str], since_s: float) -> None:
         """Takes over nodes without devices in place of `register`. They registered at the monotonic time `since_s`."""
+        self._group_times = _GroupTimes(since_s)
         for name, node in self._nodes.items():
             node.uid = node.published = uids[name]
             node.present = True
@@ -449,14 +461,14 @@ class SimulatedNodes:
                 until_s = node.registration.reported_s + REPORT_INTERVAL_S
             now_s = self._clock.monotonic_s()
             work, resume = self._describe_renewal(node), partial(self._resume, node, now_s)
-            find_last_s = partial(_find_last_renewal_s, now_s)
+            find_last_s = partial(self._group_times.find_last_renewal_s, now_s)
             if self._skipper.skip_beats(node.name, work, resume, until_s=until_s, find_last_run_s=find_last_s):
                 node.group = None  # a pending group of this node leaves it out
                 return
         self._renew_after(node, RENEW_INTERVAL_S)
 
     def _resume(self, node: SimulatedNode, written_s: float, last_s: float, is_early: bool) -> None:
-        self._join_group(node, _find_group(last_s + RENEW_INTERVAL_S))
+        self._join_group(node, self._group_times.find_group(last_s + RENEW_INTERVAL_S))
         # The clock may stand still before the next heartbeat, so the last skipped one is written. But after a cancelled
         # `advance`, a delayed reaction to that write would move the clock.
         if is_early and last_s > written_s and (self._skipper.is_active or not self._are_reactions_delayed):
@@ -543,12 +555,12 @@ class SimulatedNodes:
 
     def _renew_after(self, node: SimulatedNode, delay_s: float) -> None:
         """Schedules the node's next lease renewal in the group whose time is nearest to `delay_s` seconds from now."""
-        self._join_group(node, _find_group(self._clock.monotonic_s() + delay_s))
+        self._join_group(node, self._group_times.find_group(self._clock.monotonic_s() + delay_s))
 
     def _join_group(self, node: SimulatedNode, number: int) -> None:
         node.group = number
         if number not in self._groups:
-            delay_s = number * GROUP_INTERVAL_S - self._clock.monotonic_s()
+            delay_s = self._group_times.find_time_s(number) - self._clock.monotonic_s()
             timer = self._clock.routine.call_later(delay_s, self.queue.add, number)
             self._groups[number] = [], timer
         self._groups[number][0].append(node)

@@ -201,6 +201,7 @@ torture: $(TEST_STAMP)  ## Inject faults into members, API servers and connectio
 	$(BIN)/python -m tests.histories reads --changes $(or $(REQUESTS),20000)
 	$(BIN)/python -m tests.histories failovers
 	$(BIN)/python -m tests.histories failovers --processes
+	$(BIN)/python -m tests.virtual_time --rounds $(or $(ROUNDS),100)
 
 conformance: $(TEST_STAMP)  ## Run the published suites of etcd clients on ours and on etcd; writes docs/compatibility.md
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.conformance.run

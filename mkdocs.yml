@@ -60,6 +60,7 @@ nav:
           - launching-pods.md
           - custom-resources.md
           - webhooks.md
+          - operator-lifecycle.md
           - policies.md
           - autoscaling.md
           - devices.md

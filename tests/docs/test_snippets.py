@@ -22,6 +22,8 @@ from tests.helpers.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+LIFECYCLE_PAGE = ROOT / "docs/operator-lifecycle.md"
+"""Its snippets form one test file and start processes, so test_operator_lifecycle_integration.py runs them."""
 SNIPPET = re.compile(r"^```(\w+)\n(.*?)^```", re.M | re.S)
 TEST = re.compile(r"^(async )?def test_", re.M)
 """Pytest runs the snippets that contain a test function."""
@@ -36,7 +38,7 @@ def snippets(language: str) -> list[pytest.param]:
     found = []
     for page in PAGES:
         for number, match in enumerate(SNIPPET.finditer(page.read_text()), 1):
-            if match[1] == language:
+            if match[1] == language and (page, language) != (LIFECYCLE_PAGE, "python"):
                 found.append(pytest.param(match[2], id=f"{page.name}-{number}"))
     return found
 

@@ -1,0 +1,174 @@
+"""A small operator for the recipes of docs/operator-lifecycle.md. It gives each Site a ConfigMap, which a finalizer removes.
+
+    python manager.py [--bug NAME]
+
+Without `--bug`, it passes all recipes. It uses no client library, so that it starts quickly, and it exits at an unexpected error.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import queue
+import signal
+import ssl
+import threading
+import time
+from base64 import b64decode
+from contextlib import suppress
+from datetime import UTC, datetime
+from http.client import HTTPResponse
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import yaml
+
+Object = dict[str, Any]
+
+BUGS = {
+    "leaks-config-maps": "removes its finalizer without deleting the Site's ConfigMap",
+    "leaves-finalizers": "leaves its finalizers behind when it is uninstalled",
+    "cleans-up-at-each-stop": "takes each SIGTERM for an uninstallation",
+    "skips-old-sites": "does not update what an earlier version has created",
+    "keeps-the-lease": "exits without releasing its Lease",
+    "standby-works": "reconciles although it is not the leader",
+    "standby-gives-up": "tries to become the leader only once",
+}
+SITES = "/apis/example.com/v1/namespaces/default/sites"
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
+OWN_DEPLOYMENT = "/apis/apps/v1/namespaces/default/deployments/operator"
+FINALIZER = "example.com/cleanup"
+LEASE_S, RETRY_S = 15, 2
+"""The defaults of controller-runtime's leader election."""
+
+
+class Api:
+    """Sends requests to the server in $KUBECONFIG, with the token of the ServiceAccount."""
+
+    def __init__(self) -> None:
+        config = yaml.safe_load(Path(os.environ["KUBECONFIG"]).read_text())
+        cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
+        self._server = cluster["server"]
+        self._tls = ssl.create_default_context(cadata=b64decode(cluster["certificate-authority-data"]).decode())
+        self._headers = {"Authorization": f"Bearer {user['token']}", "Content-Type": "application/json"}
+
+    def open(self, method: str, path: str, body: Object | None = None) -> HTTPResponse:
+        data = None if body is None else json.dumps(body).encode()
+        return urlopen(Request(self._server + path, data, self._headers, method=method), context=self._tls)
+
+    def call(self, method: str, path: str, body: Object | None = None) -> Object | None:
+        """Returns the response, or None if the object does not exist or another client has written it first."""
+        try:
+            with self.open(method, path, body) as response:
+                return json.load(response)
+        except HTTPError as error:
+            if error.code in (404, 409):
+                return None
+            raise
+
+
+class Manager:
+    """Holds the election, and reconciles all Sites after each change while it is the leader."""
+
+    def __init__(self, bug: str | None) -> None:
+        self._api = Api()
+        self._bug = bug
+        self._identity = os.environ["POD_NAME"]
+        self._is_leader = False
+        self._wakeups: queue.SimpleQueue[str] = queue.SimpleQueue()
+
+    def run(self) -> None:
+        signal.signal(signal.SIGTERM, lambda number, frame: self._wakeups.put("stop"))
+        self._is_leader = self._hold_lease()
+        threading.Thread(target=self._watch_sites, daemon=True).start()
+        threading.Thread(target=self._tick, daemon=True).start()
+
+        while (wakeup := self._wakeups.get()) != "stop":
+            was_leader = self._is_leader
+            if wakeup == "tick" and (was_leader or self._bug != "standby-gives-up"):
+                self._is_leader = self._hold_lease()
+            has_work = wakeup == "change" or not was_leader
+            if has_work and (self._is_leader or self._bug == "standby-works"):
+                for site in self._list_sites():
+                    self._reconcile(site)
+
+        if self._is_leader:
+            self._shut_down()
+
+    def _watch_sites(self) -> None:
+        with suppress(HTTPError):  # the CRD was deleted
+            while True:
+                with self._api.open("GET", f"{SITES}?watch=true") as events:
+                    for _ in events:
+                        self._wakeups.put("change")
+
+    def _tick(self) -> None:
+        while True:
+            time.sleep(RETRY_S)
+            self._wakeups.put("tick")
+
+    def _list_sites(self) -> list[Object]:
+        sites = self._api.call("GET", SITES)
+        return [] if sites is None else sites["items"]
+
+    def _reconcile(self, site: Object) -> None:
+        metadata = site["metadata"]
+        if "deletionTimestamp" in metadata:
+            self._clean_up(site)
+            return
+        if FINALIZER not in metadata.get("finalizers", []):
+            metadata.setdefault("finalizers", []).append(FINALIZER)
+            self._api.call("PUT", f"{SITES}/{metadata['name']}", site)
+            return  # that write causes the next reconcile
+
+        path, data = f"{CONFIG_MAPS}/{metadata['name']}", {"version": os.environ["VERSION"]}
+        config_map = self._api.call("GET", path)
+        if config_map is None:
+            self._api.call("POST", CONFIG_MAPS, {"metadata": {"name": metadata["name"]}, "data": data})
+        elif config_map["data"] != data and self._bug != "skips-old-sites":
+            self._api.call("PUT", path, config_map | {"data": data})
+
+    def _clean_up(self, site: Object) -> None:
+        metadata = site["metadata"]
+        if FINALIZER not in metadata.get("finalizers", []):
+            return
+        if self._bug != "leaks-config-maps":
+            self._api.call("DELETE", f"{CONFIG_MAPS}/{metadata['name']}")
+        metadata["finalizers"].remove(FINALIZER)
+        self._api.call("PUT", f"{SITES}/{metadata['name']}", site)
+
+    def _hold_lease(self) -> bool:
+        """Acquires or renews the Lease. Returns whether this process is the leader."""
+        now = datetime.now(UTC)
+        renew_time = f"{now:%Y-%m-%dT%H:%M:%S.%fZ}"
+        spec = {"holderIdentity": self._identity, "leaseDurationSeconds": LEASE_S, "renewTime": renew_time}
+        lease = self._api.call("GET", f"{LEASES}/operator")
+        if lease is None:
+            return self._api.call("POST", LEASES, {"metadata": {"name": "operator"}, "spec": spec}) is not None
+        is_taken = lease["spec"].get("holderIdentity", "") not in ("", self._identity)
+        if is_taken and (now - datetime.fromisoformat(lease["spec"]["renewTime"])).total_seconds() < LEASE_S:
+            return False
+        return self._api.call("PUT", f"{LEASES}/operator", lease | {"spec": spec}) is not None
+
+    def _shut_down(self) -> None:
+        # SIGTERM also comes with each rollout and each drain. Only a Deployment that is gone means an uninstallation.
+        deployment = self._api.call("GET", OWN_DEPLOYMENT)
+        is_uninstalled = deployment is None or "deletionTimestamp" in deployment["metadata"]
+        if (is_uninstalled and self._bug != "leaves-finalizers") or self._bug == "cleans-up-at-each-stop":
+            for site in self._list_sites():
+                self._clean_up(site)
+
+        lease = self._api.call("GET", f"{LEASES}/operator")
+        if lease and lease["spec"].get("holderIdentity") == self._identity and self._bug != "keeps-the-lease":
+            lease["spec"]["holderIdentity"] = ""
+            self._api.call("PUT", f"{LEASES}/operator", lease)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description="Gives each Site a ConfigMap.")
+    parser.add_argument("--bug", choices=BUGS, help="; ".join(f"{name}: {effect}" for name, effect in BUGS.items()))
+    Manager(parser.parse_args().bug).run()

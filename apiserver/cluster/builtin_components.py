@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -38,7 +38,6 @@ from apiserver.features import using_features
 from apiserver.nodes.reports.assumptions import AssumptionRecord, Assumptions
 from apiserver.nodes.simulated import DeviceSource, NodeSpec
 from apiserver.nodes.simulated.node.node_specs import idle_after_start_s
-from apiserver.nodes.stand_ins import StandIns
 from apiserver.objects.meta import Object
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
@@ -56,6 +55,7 @@ if TYPE_CHECKING:
     from apiserver.controllers.clouds import Cloud as CloudProvider
     from apiserver.nodes.simulated import Fleet
     from apiserver.nodes.simulated.containers.container_logs import WrittenLines
+    from apiserver.nodes.stand_ins import StandIns
     from apiserver.scheduler import Scheduler
     from apiserver.server import ApiServer
     from apiserver.server.http import Request
@@ -169,7 +169,6 @@ class BuiltinComponents:
     """The simulated nodes; None while they are dormant. `find_nodes` wakes them."""
     real_nodes: RealNodes | None = field(default=None, init=False)
     assumptions: AssumptionRecord = field(default_factory=AssumptionRecord, init=False)
-    stand_ins: StandIns = field(default_factory=StandIns, init=False)
     """What the nodes have assumed. It is kept here, so that it outlives a restart of the nodes."""
     gate: ObserverGate | None = field(default=None, init=False)
     """With `delays="observed"`, it makes the components wait for the client under test."""
@@ -179,6 +178,13 @@ class BuiltinComponents:
     _state: ComponentState = field(default=ComponentState(), init=False)
     _prepared_s: float = field(default=0.0, init=False)
     _is_restored: bool = field(default=False, init=False)
+
+    @cached_property
+    def stand_ins(self) -> StandIns:
+        """The processes that take the place of containers. They are kept here, so that they outlive a restart of the nodes."""
+        from apiserver.nodes.stand_ins import StandIns
+
+        return StandIns()
 
     # -- the start ------------------------------------------------------------------------------------------------------
 

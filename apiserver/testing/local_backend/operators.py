@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from apiserver.errors import ORDINARY_ERRORS
 from kvcluster.support.concurrency.tasks import finish_all
 
-if TYPE_CHECKING:
-    from apiserver.testing.operator.replica import Replica
+
+class AttachedReplica(Protocol):
+    """A block that follows the pods of a Deployment. `Replica` (operator/replica.py) implements it."""
+
+    @property
+    def deployment_name(self) -> str:
+        """The Deployment, as "NAMESPACE/NAME"."""
 
 
 class AttachedOperator(Protocol):
@@ -41,7 +46,7 @@ class Operators:
 
     def __init__(self) -> None:
         self.attached: list[AttachedOperator] = []
-        self.replicas: list[Replica] = []
+        self.replicas: list[AttachedReplica] = []
 
     def attach(self, operator: AttachedOperator) -> None:
         """Adds an operator that is starting. Idempotent."""

@@ -357,7 +357,9 @@ class Replica:
     def _list_peers(self) -> list[Replica]:
         """Returns the blocks of this Deployment, including this one unless it is closed."""
         return [
-            replica for replica in self._cluster.operators.replicas if replica.deployment_name == self.deployment_name
+            replica
+            for replica in self._cluster.operators.replicas
+            if isinstance(replica, Replica) and replica.deployment_name == self.deployment_name
         ]
 
     # ---- stopping and starting processes ----

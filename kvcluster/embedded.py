@@ -275,6 +275,8 @@ class EmbeddedClient(UnaryCalls):
         if isinstance(response, EtcdError):
             raise response
         if response.ttl_s <= 0:
+            if host.member.outcomes is not None:
+                host.member.outcomes.add_missing_lease("LeaseKeepAlive", id)
             raise LeaseNotFoundError
         return LeaseInfo(id, response.ttl_s, response.ttl_s)
 
@@ -331,11 +333,19 @@ class EmbeddedClient(UnaryCalls):
             return await super().get(key, revision=revision, serializable=serializable)
         if not key:
             raise EmptyKeyError
-        store = (await self._wait_readable(serializable)).store
+        member = await self._wait_readable(serializable)
+        store = member.store
         if revision > 0:
-            kv = store.view().get(key, revision)
+            try:
+                kv = store.view().get(key, revision)
+            except EtcdError as error:
+                if member.outcomes is not None:
+                    member.outcomes.add_rejection("Range", error, key, revision=revision)
+                raise
         else:
             kv = store.get(key)
+        if kv is None and member.outcomes is not None:
+            member.outcomes.add_empty_range(key, revision=revision)
         return GetResult(None if kv is None else _to_key_value(kv), store.revision)
 
     async def range(
@@ -359,7 +369,14 @@ class EmbeddedClient(UnaryCalls):
             return 0  # the values are shared with the store
 
         with member.store.view() as view:
-            count, more = await _run_steps(select_range(view, request, collect), member.config.turn_cost)
+            try:
+                count, more = await _run_steps(select_range(view, request, collect), member.config.turn_cost)
+            except EtcdError as error:
+                if member.outcomes is not None:
+                    member.outcomes.add_rejection("Range", error, key, range_end, revision=request.revision)
+                raise
+        if not count and member.outcomes is not None:
+            member.outcomes.add_empty_range(key, range_end, request.revision)
         return RangeResult(selected, count, more, view.revision)
 
     # -- writes -----------------------------------------------------------------------------------------------------

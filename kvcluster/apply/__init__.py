@@ -7,6 +7,7 @@ txn_plan    a parsed transaction, for checking and executing it
 put_if      the compare-and-swap transaction, built without protobuf
 kv, txn, lease, attributes, alarm, auth, membership    implement the operations
 ranges      reads, on a view of the store
+outcomes    counts failed compares, empty ranges and the like, for the report of a failed test
 wire        encodes response bodies
 state       the replicated state
 """

@@ -26,10 +26,11 @@ from kvcluster.apply.checks import check_delete_range, check_put, check_txn
 from kvcluster.apply.kv import apply_compact, apply_delete_range, apply_put
 from kvcluster.apply.lease import apply_lease_grant, apply_lease_revoke
 from kvcluster.apply.membership import apply_membership, decode_change
+from kvcluster.apply.outcomes import Outcomes
 from kvcluster.apply.ranges import key_body, range_body
 from kvcluster.apply.requests import KeyRead, parse_put
 from kvcluster.apply.state import State
-from kvcluster.apply.txn import apply_txn, read_txn
+from kvcluster.apply.txn import apply_txn, read_txn, record_rejected_txn
 from kvcluster.apply.txn_plan import TxnPlan, parse_txn
 from kvcluster.auth import ANONYMOUS, AuthInfo
 from kvcluster.errors import EtcdError, UnreadableEntryError
@@ -99,6 +100,18 @@ def find_revoked_lease(op: int, payload: bytes) -> int:
         return pb.LeaseRevokeRequest.FromString(payload).ID
     except Exception:  # `Applier.begin` rejects such an entry
         return 0
+
+
+def _record_rejection(outcomes: Outcomes, op: int, request: Any, error: EtcdError) -> None:
+    """Records the error that a handler raised, if its request concerns keys."""
+    if op == ops.PUT:
+        outcomes.add_rejection("Put", error, request.key, lease=request.lease)
+    elif op == ops.DELETE_RANGE:
+        outcomes.add_rejection("DeleteRange", error, request.key, request.range_end)
+    elif op == ops.TXN:
+        record_rejected_txn(outcomes, request, error)
+    elif op == ops.COMPACT:
+        outcomes.add_rejection("Compact", error, revision=request.revision)
 
 
 class Applier:
@@ -179,22 +192,32 @@ class Applier:
                 return handler(state, request)
             return handler(state, request, needs_response)
         except EtcdError as error:
+            if needs_response and state.outcomes is not None:
+                _record_rejection(state.outcomes, op, request, error)
             return Applied(state.store.revision, b"", error)
 
     def range(self, request: KeyRead | pb.RangeRequest) -> Steps[Applied]:
         """Reads this member's own state as it is at the first step: serializable, or linearizable after a read barrier."""
         self.state.range_count += 1
+        outcomes = self.state.outcomes
         with self.state.store.view() as view:
             try:
                 pieces = yield from range_body(view, request)
             except EtcdError as error:
+                if outcomes is not None:
+                    outcomes.add_rejection("Range", error, request.key, request.range_end, revision=request.revision)
                 return Applied(view.revision, b"", error)
+        if outcomes is not None and not any(pieces):
+            outcomes.add_empty_range(request.key, request.range_end, request.revision)
         return Applied.from_pieces(view.revision, pieces)
 
     def get(self, key: bytes) -> list[bytes]:
         """The fast path of `range` for a KeyRead. Returns the pieces of the body."""
         self.state.range_count += 1
-        return key_body(self.state.store.get(key))
+        kv = self.state.store.get(key)
+        if kv is None and self.state.outcomes is not None:
+            self.state.outcomes.add_empty_range(key)
+        return key_body(kv)
 
     def read_txn(self, plan: TxnPlan) -> Steps[Applied]:
         """Runs a read-only transaction, without a log entry, on the state at its first step."""

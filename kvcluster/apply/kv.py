@@ -94,6 +94,8 @@ def apply_delete_range(state: State, request: pb.DeleteRangeRequest, needs_respo
     state.count(ranges=int(request.prev_kv), deletes=1)
     txn = state.store.begin()
     pieces = yield from delete_range(txn, request, needs_response)
+    if needs_response and state.outcomes is not None and not any(pieces):
+        state.outcomes.add_empty_delete(request.key, request.range_end)
     yield from commit(state, txn)
     return Applied.from_pieces(state.store.revision, pieces)
 

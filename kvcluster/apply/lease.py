@@ -25,7 +25,12 @@ def apply_lease_revoke(state: State, request: pb.LeaseRevokeRequest, needs_respo
     """Revokes a lease and deletes its keys, sorted, in one revision. The error may be LeaseNotFoundError."""
     lease = state.lessor.find(request.ID)
     if lease is None:
-        return Applied(state.store.revision, b"", LeaseNotFoundError())
+        error = LeaseNotFoundError()
+        if needs_response and state.outcomes is not None:
+            state.outcomes.add_rejection("LeaseRevoke", error, lease=request.ID)
+        return Applied(state.store.revision, b"", error)
+    if state.outcomes is not None:
+        state.outcomes.add_ended_lease(lease, state.store.revision)
     state.count(deletes=len(lease.keys))
     store = state.store
     if len(lease.keys) > 1:  # most leases have one key, which needs no steps

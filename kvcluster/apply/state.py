@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvcluster.apply.membership import Membership
+from kvcluster.apply.outcomes import Outcomes
 from kvcluster.auth import AuthStore
 from kvcluster.lease import Lessor
 from kvcluster.mvcc import Store
@@ -25,6 +26,7 @@ class State:
         attributes: Member ID → (name, client URLs), as published by the members.
         alarms: The active alarms as (type, member ID), in order of activation.
         downgrade_target: The target version of a downgrade, or empty.
+        outcomes: The record of a test cluster, which is not replicated; None in a server.
     """
 
     __slots__ = (
@@ -36,6 +38,7 @@ class State:
         "auth",
         "downgrade_target",
         "membership",
+        "outcomes",
         "range_count",
         "put_count",
         "delete_count",
@@ -51,6 +54,7 @@ class State:
         self.auth = AuthStore()
         self.downgrade_target = ""
         self.membership = Membership()
+        self.outcomes: Outcomes | None = None
         self.reset_counts()
 
     def reset_counts(self) -> None:

@@ -21,6 +21,7 @@ from typing import Any, Final
 from kvcluster import pb
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.kv import apply_put, commit, delete_range
+from kvcluster.apply.outcomes import FailedCompare, Outcomes
 from kvcluster.apply.ranges import range_body
 from kvcluster.apply.requests import ParsedCompare, PutFields
 from kvcluster.apply.state import State
@@ -46,6 +47,13 @@ CREATE_TARGET: Final = 1
 MOD_TARGET: Final = 2
 VALUE_TARGET: Final = 3
 LEASE_TARGET: Final = 4
+
+_NUMBER_FIELDS: Final = {
+    VERSION_TARGET: "version",
+    CREATE_TARGET: "create_revision",
+    MOD_TARGET: "mod_revision",
+    LEASE_TARGET: "lease",
+}
 
 # The comparison operators, indexed by Compare.result.
 _OPERATORS: Final[tuple[Callable[[Any, Any], bool], ...]] = (eq, gt, lt, ne)
@@ -89,7 +97,26 @@ def _compare_range(view: ReadView, condition: ParsedCompare) -> Steps[bool]:
     return cursor.count > 0 or _compare_kv(None, condition)
 
 
-def _choose_branch(view: ReadView, plan: TxnPlan, choices: list[bool]) -> Steps[list[Op]]:
+def _record_failed_compare(outcomes: Outcomes, view: ReadView, compare: ParsedCompare) -> None:
+    """Records a compare that was false, without the values that it compared."""
+    key, range_end, target, result, expected = compare
+    actual = exists = None
+    if not range_end:
+        kv = view.get(key)
+        exists = kv is not None
+        if kv is not None and target in _NUMBER_FIELDS:
+            actual = getattr(kv, _NUMBER_FIELDS[target])
+    number = expected if isinstance(expected, int) else None
+    outcomes.add_failed_compare(FailedCompare(key, range_end, target, result, number, actual, exists))
+
+
+def record_rejected_txn(outcomes: Outcomes, plan: TxnPlan, error: EtcdError) -> None:
+    """Records the error of a transaction, under the first key that the transaction names."""
+    requests = [*plan.compares, *(request for kind, request in plan.success + plan.failure if kind != TXN)]
+    outcomes.add_rejection("Txn", error, requests[0].key if requests else b"")
+
+
+def _choose_branch(view: ReadView, plan: TxnPlan, choices: list[bool], outcomes: Outcomes | None) -> Steps[list[Op]]:
     """Appends the compare results of a transaction and its nested ones to `choices`. Returns the branch that runs."""
     succeeded = True
     for compare in plan.compares:
@@ -98,13 +125,15 @@ def _choose_branch(view: ReadView, plan: TxnPlan, choices: list[bool]) -> Steps[
         else:
             succeeded = _compare_kv(view.get(compare.key), compare)
         if not succeeded:
+            if outcomes is not None:
+                _record_failed_compare(outcomes, view, compare)
             break
     choices.append(succeeded)
     branch = plan.success if succeeded else plan.failure
     if plan.has_nested:
         for kind, request in branch:
             if kind == TXN:
-                yield from _choose_branch(view, request, choices)
+                yield from _choose_branch(view, request, choices, outcomes)
     return branch
 
 
@@ -163,7 +192,12 @@ def _put(txn: Txn, request: PutFields) -> bytes:
 
 
 def _execute(
-    view: ReadView, txn: Txn | None, plan: TxnPlan, choices: Iterator[bool], needs_response: bool
+    view: ReadView,
+    txn: Txn | None,
+    plan: TxnPlan,
+    choices: Iterator[bool],
+    needs_response: bool,
+    outcomes: Outcomes | None,
 ) -> Steps[list[bytes]]:
     """Executes the chosen branch, and returns the pieces of the TxnResponse body. `txn` is None if the plan only reads."""
     succeeded = next(choices)
@@ -183,13 +217,17 @@ def _execute(
                 continue
             tag = b"\x0a"
             body = yield from range_body(view, request)
+            if outcomes is not None and not any(body):
+                outcomes.add_empty_range(request.key, request.range_end, request.revision)
         elif kind == TXN:
             tag = b"\x22"
-            body = yield from _execute(view, txn, request, choices, needs_response)
+            body = yield from _execute(view, txn, request, choices, needs_response, outcomes)
         else:
             assert txn is not None
             tag = b"\x1a"
             body = yield from delete_range(txn, request, needs_response)
+            if outcomes is not None and not any(body):
+                outcomes.add_empty_delete(request.key, request.range_end)
         if not needs_response:
             continue
 
@@ -219,14 +257,17 @@ def _apply_in_steps(state: State, plan: TxnPlan, needs_response: bool) -> Steps[
     store = state.store
     txn = store.begin()
     choices: list[bool] = []
-    branch = yield from _choose_branch(txn.view, plan, choices)
+    outcomes = state.outcomes if needs_response else None  # so that only one member records them
+    branch = yield from _choose_branch(txn.view, plan, choices, outcomes)
     path = list(_chosen_ops(plan, iter(choices))) if plan.has_nested else branch
     try:
         _check(state, path, store.revision, store.compacted_revision)
     except EtcdError as error:
         txn.rollback()
+        if outcomes is not None:
+            record_rejected_txn(outcomes, plan, error)
         return Applied(store.revision, b"", error)
-    pieces = yield from _execute(txn.view, txn, plan, iter(choices), needs_response)
+    pieces = yield from _execute(txn.view, txn, plan, iter(choices), needs_response, outcomes)
     if len(path) > FEW_OPS:
         yield 2 * RECORD_COST * len(path)  # parsing and writing a record take twice as long as deleting one
     yield from commit(state, txn)
@@ -239,10 +280,12 @@ def read_txn(state: State, plan: TxnPlan) -> Steps[Applied]:
     state.range_count += len(plan.compares)
     with state.store.view() as view:
         choices: list[bool] = []
-        yield from _choose_branch(view, plan, choices)
+        yield from _choose_branch(view, plan, choices, state.outcomes)
         try:
             _check(state, list(_chosen_ops(plan, iter(choices))), view.revision, view.compacted_revision)
         except EtcdError as error:
+            if state.outcomes is not None:
+                record_rejected_txn(state.outcomes, plan, error)
             return Applied(view.revision, b"", error)
-        pieces = yield from _execute(view, None, plan, iter(choices), True)
+        pieces = yield from _execute(view, None, plan, iter(choices), True, state.outcomes)
     return Applied.from_pieces(view.revision, pieces)

@@ -152,7 +152,10 @@ class ClusterFaults(ABC, Generic[Id]):
         async with self.open_client() as client:
             if isinstance(lease, str | bytes):
                 lease = await _find_lease(client, lease.encode() if isinstance(lease, str) else lease)
-            await client.revoke(lease)
+            await self._revoke_as_expired(client, lease)
+
+    async def _revoke_as_expired(self, client: UnaryCalls, lease: int) -> None:
+        await client.revoke(lease)
 
     # -- implemented by each cluster class ----------------------------------------------------------------------------
 

@@ -44,6 +44,7 @@ from kvcluster.apply import (
     encode_identity,
     ops,
 )
+from kvcluster.apply.outcomes import Outcomes
 from kvcluster.auth import SYSTEM, AuthInfo
 from kvcluster.errors import (
     AuthOldRevisionError,
@@ -883,6 +884,16 @@ class Member:
             self.lessor.demote()
             self._proposals.withdraw(self._revoker.on_revoked)
 
+    @property
+    def outcomes(self) -> Outcomes | None:
+        """The record for the report of a failed test; None in a server."""
+        return self.applier.state.outcomes
+
+    def record_outcomes(self, outcomes: Outcomes) -> None:
+        """Records failed compares, empty ranges and the like from now on."""
+        self.applier.state.outcomes = outcomes
+        self.hub.on_compacted = outcomes.add_compacted_watch
+
     def _new_revoker(self) -> LeaseRevoker:
         config = self.config
         return LeaseRevoker(config.lease_check_ticks, config.max_lease_revokes, config.max_expired_leases)
@@ -891,6 +902,8 @@ class Member:
         revoker = self._revoker
         auth_info = SYSTEM if self.auth.is_enabled else None
         for id in revoker.pop_due(self.lessor):
+            if self.outcomes is not None:
+                self.outcomes.note_expiry(id)
             self.propose(
                 ops.LEASE_REVOKE,
                 pb.LeaseRevokeRequest(ID=id).SerializeToString(),

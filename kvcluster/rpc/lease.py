@@ -73,6 +73,8 @@ class LeaseService:
             if isinstance(result, EtcdError):
                 call.fail(*status_of(result))
                 return
+            if result.ttl_s < 0 and self._member.outcomes is not None:
+                self._member.outcomes.add_missing_lease("LeaseTimeToLive", request.ID)
             response = pb.LeaseTimeToLiveResponse(ID=request.ID, TTL=result.ttl_s, grantedTTL=result.granted_ttl_s)
             if request.keys and result.ttl_s >= 0:
                 # Only the leader knows the TTL. The keys are replicated, and too many for a message between members.
@@ -210,6 +212,8 @@ class KeepAliveStream:
                 self.close(first)
                 return
             renewal = renewals.popleft()
+            if first.ttl_s <= 0 and self._member.outcomes is not None:
+                self._member.outcomes.add_missing_lease("LeaseKeepAlive", renewal.lease)
             response = pb.LeaseKeepAliveResponse(ID=renewal.lease, TTL=first.ttl_s)
             self._call.send(renewal.header, response.SerializeToString())
         if self._waiting and not renewals:

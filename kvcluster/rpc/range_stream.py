@@ -118,6 +118,9 @@ class RangeStream:
         try:
             view.pin(view.resolve(self._request.revision))
         except EtcdError as error:
+            if (outcomes := self._member.outcomes) is not None:
+                request = self._request
+                outcomes.add_rejection("RangeStream", error, request.key, request.range_end, revision=request.revision)
             self._call.finish(*status_of(error))
             return
         self._streams.pinned[self] = view
@@ -127,6 +130,8 @@ class RangeStream:
         """Counts the keys first, which tells the stream which chunk is its last."""
         request = self._request
         count = yield from view.count(request.key, request.range_end, request.revision)
+        if not count and self._member.outcomes is not None:
+            self._member.outcomes.add_empty_range(request.key, request.range_end, request.revision)
         more = not request.count_only and 0 < request.limit < count
         if not request.count_only:
             self._unsent_keys = request.limit if more else count

@@ -48,7 +48,7 @@ those groups.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import islice
 from operator import attrgetter
 from typing import Any
@@ -74,7 +74,8 @@ class WatchHub:
 
     __slots__ = ("revision", "_store", "_limits", "_groups", "_table", "_all", "_future", "_ready", "_created",
                  "_touched", "_pending_bytes", "_flushed", "_parked", "_parked_steps", "_latecomers",
-                 "_large", "_last_served", "_holds", "_now_tick", "_hold_end_tick", "unsent", "_collectors")  # fmt: skip
+                 "_large", "_last_served", "_holds", "_now_tick", "_hold_end_tick", "unsent", "_collectors",
+                 "on_compacted")  # fmt: skip
 
     def __init__(self, store: Store, *, limits: CatchUpLimits | None = None) -> None:
         self.revision = store.revision
@@ -99,6 +100,8 @@ class WatchHub:
         self._now_tick = 0
         self._hold_end_tick = 0  # `hold_ticks` after the last large revision that had synced watchers
         self.unsent = SharedChunks()
+        self.on_compacted: Callable[[Subscription, int], None] | None = None
+        """Called like `EventReceiver.compacted`, for the watchers of all receivers."""
         self._collectors: dict[EventReceiver, Subscription] = {}
 
     # -- subscriptions ----------------------------------------------------------------------------------------------
@@ -322,6 +325,8 @@ class WatchHub:
         for subscription in subscriptions:
             if subscription.next_revision < compacted and subscription.hold is None:
                 self.cancel(subscription)
+                if self.on_compacted is not None:
+                    self.on_compacted(subscription, compacted)
                 subscription.receiver.compacted(subscription, compacted)
         return [subscription for subscription in subscriptions if subscription.state is WatcherState.UNSYNCED]
 

@@ -35,6 +35,7 @@ from typing import TYPE_CHECKING, Self, Unpack
 from urllib.parse import urlsplit
 
 from kvcluster import pb
+from kvcluster.cluster.in_process.evidence import Evidence, read_evidence
 from kvcluster.cluster.in_process.faults import LocalFaults
 from kvcluster.cluster.in_process.handles import AsyncRequests
 from kvcluster.cluster.in_process.members import LocalMember, LocalMembers, Port
@@ -165,6 +166,8 @@ class AsyncCluster(ClusterMethods[int]):
         ids = [member_id(url, token) for url in urls]
         records = tuple(MemberRecord(*row) for row in zip(ids, names, urls, strict=True))
         clock = self._clock = find_clock(time)
+        self._restored_at_s = 0.0
+        """The monotonic time of the virtual clock at the last restore."""
         self._port = port
         self._server = server
         self._fast_elections = fast_elections
@@ -319,6 +322,7 @@ class AsyncCluster(ClusterMethods[int]):
     def _restoring(self) -> Iterator[None]:
         if self._clock is not None:
             self._clock.stop_advancing("the cluster was restored while the clock was being advanced")
+            self._restored_at_s = self._clock.monotonic_s()
         with nullcontext() if self._request_faults is None else self._request_faults.restoring():
             yield
 
@@ -453,6 +457,11 @@ class AsyncCluster(ClusterMethods[int]):
         self._caller.check_running()
         log = self._intercepted.log
         return AsyncRequests(self._caller, lambda: log)
+
+    def _read_evidence(self) -> Evidence:
+        """Returns the records for the report of a failed test. It works only in the cluster's loop."""
+        log = None if self._request_faults is None else self._request_faults.log
+        return read_evidence(self._members, log, self._clock, self._restored_at_s)
 
     @property
     def _virtual_clock(self) -> VirtualClock:

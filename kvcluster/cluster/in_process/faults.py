@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Protocol
 
+from kvcluster.apply.outcomes import LeaseEnd
 from kvcluster.client import UnaryCalls
 from kvcluster.cluster.faults import ClusterFaults, HasLeader
 from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
@@ -46,6 +47,17 @@ class LocalFaults(ClusterFaults[int]):
         """Defragments all members, and disarms all NOSPACE alarms."""
         self._members.defragment_all()  # first, or a concurrent write could raise the alarm again
         await super().free_quota()
+
+    async def _revoke_as_expired(self, client: UnaryCalls, lease: int) -> None:
+        outcomes = self._members.outcomes
+        if outcomes is None:
+            await client.revoke(lease)
+            return
+        outcomes.note_expiry(lease, LeaseEnd.FORCED)
+        try:
+            await client.revoke(lease)
+        finally:
+            outcomes.forget_expiry(lease)
 
     def _names(self) -> list[str]:
         return [member.name for member in self._members]

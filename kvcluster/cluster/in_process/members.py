@@ -17,6 +17,7 @@ from random import Random
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+from kvcluster.apply.outcomes import Outcomes
 from kvcluster.cluster.in_process.clients import label_methods
 from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
 from kvcluster.cluster.status.members import MemberStatus, describe_state
@@ -270,6 +271,8 @@ class LocalMembers:
         self._on_failure = on_failure
         self.intercept: Callable[[str, Driver, bytes, RpcMethod], RpcMethod] | None = None
         """Wraps each method of the members that start from now on (interceptor.py)."""
+        self.outcomes: Outcomes | None = None
+        """The record that the members share, if the cluster logs its requests."""
         self._in_snapshots: dict[int, LocalMember] = {}
         """The members that are part of a snapshot, by ID. A restore brings them back with their names and ports."""
         self._ids_by_age: list[int] = []
@@ -482,6 +485,8 @@ class LocalMembers:
         driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
         driver.peers = self.network.register(config.id, driver.deliver, member.name, observer=driver)
         member.driver, member.newest = driver, driver.member
+        if self.outcomes is not None:
+            driver.member.record_outcomes(self.outcomes)
         if self._fragments:
             driver.member.store.fragmentation = member.fragmentation
             driver.member.disk.defragment = partial(self._serve_defragment, member, driver.member)

@@ -15,6 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Unpack
 
 from kvcluster import pb
+from kvcluster.apply.outcomes import Outcomes
 from kvcluster.cluster.in_process.clients import identify
 from kvcluster.cluster.in_process.interceptor import (
     Exchange,
@@ -64,6 +65,7 @@ class RequestFaults:
     ) -> None:
         self._interceptor = Interceptor(members, RequestLog(members, clock, max_logged_requests))
         members.intercept = self._interceptor.wrap
+        self._outcomes = members.outcomes = Outcomes()
         self.log = self._interceptor.log
         self.rules = FaultRules(ledger, self.log.buffer, seed, SPARED)
         self._members = members
@@ -257,6 +259,7 @@ class RequestFaults:
             self.reject_all()
             yield
             self.log.clear()
+            self._outcomes.clear()
 
 
 def _count_watches(matcher: RequestMatcher, member: str, stream: ServerWatchStream) -> int:

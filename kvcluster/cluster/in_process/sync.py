@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from typing import Any, Self, Unpack
 
 from kvcluster.cluster.in_process.aio import LEADER_TIMEOUT_S, AsyncCluster
+from kvcluster.cluster.in_process.evidence import Evidence
 from kvcluster.cluster.in_process.handles import Requests
 from kvcluster.cluster.in_process.request_matching import FaultMatch, WatchMatch
 from kvcluster.cluster.roles import MemberRef
@@ -144,6 +145,10 @@ class Cluster:
     def requests(self) -> Requests:
         """The requests to the client ports since the start or the last `reset`. `put`, `get` and `keys` send none."""
         return Requests(self._caller, self.aio.requests)
+
+    def _read_evidence(self) -> Evidence:
+        """Returns the records for the report of a failed test."""
+        return self._caller.read(self.aio._read_evidence)
 
     @checked
     def leader(self) -> int | None:

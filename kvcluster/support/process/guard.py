@@ -21,6 +21,7 @@ prctl(2)), so a daemon cannot escape. On other systems, it kills only the execut
 
 The signal TERMINATE asks for a graceful stop instead: the guard sends SIGTERM to the executable. If that is a wrapper such as
 `sh -c`, it dies of the signal without passing it on. The guard then sends SIGTERM to the orphans, and waits for them too.
+In a pipeline such as `operator | tee log`, only the first command gets the signal. The others end with their input.
 
 A guard runs before each start of an operator, and without site-packages, so this module imports only small modules.
 """
@@ -159,6 +160,7 @@ def main() -> int:
 def _supervise(pid: int, signals: int, leftovers: tuple[str, ...]) -> int:
     """Waits for the executable, or kills it at one of the STOP_SIGNALS. Returns the wait status that the guard exits with."""
     awaited = {pid}  # after TERMINATE, the orphans of a wrapper take its place
+    readers: set[int] = set()  # those of them that only pass on the output of another
     is_terminating = False
     status = None
     while awaited:
@@ -177,14 +179,32 @@ def _supervise(pid: int, signals: int, leftovers: tuple[str, ...]) -> int:
             if child not in awaited:
                 continue
             awaited.remove(child)
+            if child in readers:
+                continue
             has_died_of_sigterm = is_terminating and os.waitstatus_to_exitcode(child_status) == -signal.SIGTERM
             if status is None or not has_died_of_sigterm:  # the code of a process that has handled the signal says more
                 status = child_status
             if has_died_of_sigterm:
                 orphans = [orphan for orphan in _find_children() if orphan not in awaited]
-                awaited.update(orphan for orphan in orphans if _kill(orphan, signal.SIGTERM))
+                readers.update(_find_readers(orphans))
+                awaited.update(orphan for orphan in orphans if orphan in readers or _kill(orphan, signal.SIGTERM))
     assert status is not None
     return status
+
+
+def _find_readers(pids: list[int]) -> list[int]:
+    """Returns the processes that read the output of another of them. Without its reader, that one would die of SIGPIPE."""
+    outputs = {_find_pipe(pid, 1) for pid in pids} - {None}
+    return [pid for pid in pids if _find_pipe(pid, 0) in outputs]
+
+
+def _find_pipe(pid: int, descriptor: int) -> str | None:
+    """Returns the name of the pipe that a file descriptor of a process is, or None. Source of the format: proc(5)."""
+    try:
+        target = os.readlink(f"/proc/{pid}/fd/{descriptor}")
+    except OSError:  # the process has exited, or has closed the file
+        return None
+    return target if target.startswith("pipe:") else None
 
 
 def adopt_orphans() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shlex
 import signal
 import socket
 import sys
@@ -19,6 +20,7 @@ from apiserver.testing.operator.faster_clock import GO_MARKER, LEFTOVERS, find_f
 from apiserver.testing.operator.pod.environment import build_environment
 from apiserver.testing.operator.pod.process import OperatorProcess
 from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.helpers.repetitions import integration_after
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
 Start = Callable[..., OperatorProcess]
@@ -83,6 +85,61 @@ def test_further_signals_do_not_change_the_exit_code(start: Start, tmp_path: Pat
     while process.exit_code is None:
         process._guard.send_signal(signal.SIGTERM)
     assert process.exit_code == 137
+
+
+GRACEFUL = """
+import signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+open(sys.argv[1], "w").close()
+signal.sigwait([signal.SIGTERM])
+open(sys.argv[2]).read()
+print("cleaned up", flush=True)
+sys.exit(3)
+"""
+
+
+@on_linux
+@pytest.mark.parametrize(
+    "script",
+    integration_after(
+        2,
+        [
+            "OPERATOR; echo unreachable",
+            "OPERATOR 2>&1 | cat | cat",
+            "exec OPERATOR",
+            "(OPERATOR; echo unreachable); echo unreachable",
+            "(OPERATOR; echo unreachable) | cat",
+            "sleep 600 & OPERATOR & wait",
+            "true | OPERATOR",
+        ],
+    ),
+)
+def test_sigterm_reaches_an_operator_behind_a_shell(start: Start, tmp_path: Path, script: str):
+    os.mkfifo(started := tmp_path / "started")
+    os.mkfifo(leave := tmp_path / "leave")
+    operator = shlex.join([sys.executable, "-S", "-c", GRACEFUL, str(started), str(leave)])
+    process = start("sh", "-c", script.replace("OPERATOR", operator))
+    started.read_text()
+    process.terminate()
+    leave.write_text("")
+    assert (wait_for_exit(process), (tmp_path / "log").read_text()) == (3, "cleaned up\n")
+
+
+@pytest.mark.parametrize(("handler", "code"), [("-", 143), ("''", 137)])
+def test_the_exit_code_without_a_graceful_stop(start: Start, tmp_path: Path, handler: str, code: int):
+    os.mkfifo(started := tmp_path / "started")
+    process = start("sh", "-c", f"trap {handler} TERM; echo >{started}; exec sleep 600")
+    started.read_text()
+    process.terminate()
+    if code == 137:
+        process.kill()
+    assert wait_for_exit(process) == code
+
+
+def test_sigterm_for_a_guard_that_is_still_starting_is_not_lost(start: Start):
+    process = start("sleep", "600")
+    process.terminate()
+    assert wait_for_exit(process) == 143
 
 
 def test_a_lost_port_is_recognized_by_its_holder_and_not_by_the_log(start: Start, tmp_path: Path):

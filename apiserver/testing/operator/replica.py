@@ -143,12 +143,11 @@ class Replica:
             self._leave(KILLED)
         if self.place is None:
             view = await self._wait_for_pods()
-        if view.deployment is None:
-            raise RuntimeError(f"the operator cannot start, because its Deployment {self.deployment_name} is gone")
+        deployment = self._require_deployment(view)
 
         if self.place is None:
             candidate = choose_candidate(view.candidates, must_run=False)
-            self._take(view.deployment, candidate)
+            self._take(deployment, candidate)
             if candidate is None or not candidate.is_running:
                 kind = "an invented pod" if candidate is None else "a pod that is not running"
                 log.warning("the operator starts in %s. %s", kind, explain_missing_pod(self.deployment_name, view))
@@ -163,6 +162,16 @@ class Replica:
             starting.result()
         while self.is_changing and starting.cancelled():  # noqa: ASYNC110 - the pod was terminated during the start
             await unpatched.sleep(POLL_S)
+
+    async def check_deployment(self) -> None:
+        """Raises RuntimeError if the Deployment is gone."""
+        await self._registry.catch_up()
+        self._require_deployment(await self._look())
+
+    def _require_deployment(self, view: View) -> Object:
+        if view.deployment is None:
+            raise RuntimeError(f"the operator cannot start, because its Deployment {self.deployment_name} is gone")
+        return view.deployment
 
     async def stay_down(self) -> None:
         """Keeps further processes from starting until `start`. The caller then kills or terminates the present one."""
@@ -218,7 +227,9 @@ class Replica:
     def _follow_own_pod(self, place: Place, view: View) -> None:
         departure = choose_departure(place, view)
         if _is_running(self._stopping):
-            if departure is not None:
+            if self._stand_in is not None and self._stand_in.has_rebooted:
+                self._supervisor.shorten_grace(0.0)
+            elif departure is not None:
                 self._supervisor.shorten_grace(departure.grace_s or 0.0)
         elif departure is not None:
             self._stopping = self._tasks.start(self._depart(departure), "stop of the operator")

@@ -168,11 +168,17 @@ class OperatorRunner:
         """Starts a process, and waits until the operator watches and its webhooks respond."""
         self._exit_message = self._why_down = ""
         self._is_exit_reported = False
-        if self._replica is not None:
-            await self._replica.start()
-        else:
-            await self.supervisor.start()
-            await self._wait_started(is_awaited=True)
+        supervisor = self.supervisor
+        try:
+            if self._replica is not None:
+                await self._replica.start()
+            else:
+                await supervisor.start()
+                await self._wait_started(is_awaited=True)
+        except BaseException:
+            if supervisor.state is ProcessState.STOPPED and not self._why_down:
+                self._why_down = "its last start has failed. `restart()` starts it again."
+            raise
 
     def _on_change_failed(self, error: Exception) -> None:
         """Fails the test as an exit does, because the operator could not continue in its next pod."""
@@ -333,7 +339,7 @@ class OperatorRunner:
         supervisor = self._open_supervisor
         if supervisor is None or supervisor.state is not ProcessState.STOPPED:
             return ""
-        cause = self._why_down or ("" if self._replica is None else self._replica.explain_absence())
+        cause = ("" if self._replica is None else self._replica.explain_absence()) or self._why_down
         if not cause:
             return ""
         down_s = unpatched.monotonic() - supervisor.stopped_s
@@ -349,6 +355,9 @@ class OperatorRunner:
 
         See `Operator.restart`.
         """
+        await self.check_exit(is_once=True)
+        if self._replica is not None:
+            await self._replica.check_deployment()  # before the kill, which would keep the operator down
         await self.kill()
         await self._start_process()
 

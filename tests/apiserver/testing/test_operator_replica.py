@@ -1,0 +1,30 @@
+"""One block of `run_operator` is one replica. These are the cheap cases; test_operator_replica_integration.py has the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from apiserver import LocalCluster
+from tests.apiserver.testing.replicas import DEPLOYMENT, command, create_site, install, wait_for_deletion
+
+
+def test_the_process_stops_with_its_deployment_and_a_wait_says_so():
+    with LocalCluster() as kube:
+        install(kube)
+        with kube.run_operator(command()) as operator:
+            pod = operator.pod
+            assert kube.get(f"pod/{pod}")["status"]["phase"] == "Running"
+            kube.delete(DEPLOYMENT)
+            wait_for_deletion(kube, pod)
+            assert (operator.pod, operator.logs()) == (None, f"started in {pod}\nstopped in {pod}\n")
+
+            with pytest.raises(RuntimeError, match="its Deployment default/operator is gone"):
+                operator.restart()  # which changes nothing
+            message = (
+                rf"down for \S+ s of real time, because its pod {pod} was deleted\. The Deployment \S+ does not exist"
+            )
+            with pytest.raises(TimeoutError, match=message):
+                kube.wait("secret/blog", timeout_s=0.01)
+
+            install(kube)
+            assert create_site(kube)["pod"] == operator.pod != pod

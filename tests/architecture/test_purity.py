@@ -52,6 +52,7 @@ DECIDING = [
     "apiserver/load/client/results.py",
     "apiserver/load/client/samples.py",
     "apiserver/testing/operator/idleness.py",
+    "apiserver/testing/operator/placement.py",
     "apiserver/testing/operator/samples.py",
     "apiserver/load/driver/contents.py",
     "kvcluster/bench/claims.py",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any
 
 import pytest
@@ -11,6 +12,8 @@ from kvcluster.support.timing.progress import MAX_CREDIT, Progress
 
 WEBHOOK = Hold("webhook", until_real_s=104)
 FOR_WEBHOOK = Wait(Cause.CALLS, 104)
+PROCESS = Hold("a process that stops", until_real_s=inf, allows_steps=True)
+FOR_PROCESS = Wait(Cause.CALLS, inf)
 FOR_CLIENTS = Wait(Cause.REACTIONS, 100.25)
 BRIEF = Skip(100.5, is_brief=True)
 
@@ -70,9 +73,18 @@ NOT_OUTRUN = [
     row("but not before a near deadline", "auto", Skip(101), deadline_s=101, are_sockets_quiet=False),
     row("nor in an advance", "auto", Skip(700), target_s=700, are_sockets_quiet=False),
 ]
+PROCESS_CHANGES = [
+    row("a change of a process holds a deadline", "auto", FOR_PROCESS, deadline_s=700, holds=[PROCESS]),
+    row("and an advance", "manual", FOR_PROCESS, target_s=1000, holds=[PROCESS]),
+    row("and its arrival", "manual", FOR_PROCESS, target_s=100, holds=[PROCESS]),
+    row("and the settling", "real", FOR_PROCESS, holds=[PROCESS]),
+    row("but not the steps of its next pod", "manual", BRIEF, target_s=1000, brief_s=100.5, holds=[PROCESS]),
+    row("unless a deadline comes first", "auto", FOR_PROCESS, brief_s=100.5, deadline_s=100.2, holds=[PROCESS]),
+    row("or a call runs too", "manual", FOR_WEBHOOK, brief_s=100.5, holds=[PROCESS, WEBHOOK]),
+]
 
 
-@pytest.mark.parametrize(("situation", "move"), [*EXACT, *DUE, *ENDS, *NOT_OUTRUN])
+@pytest.mark.parametrize(("situation", "move"), [*EXACT, *DUE, *ENDS, *NOT_OUTRUN, *PROCESS_CHANGES])
 def test_the_next_move(situation: Situation, move: Move):
     chosen = choose_move(situation)
     assert (type(chosen), chosen) == (type(move), move)

@@ -14,6 +14,7 @@ import pytest
 from apiserver.client import Client, HttpTransport, ServerUnreachableError, WatchStream
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.errors import StatusError
+from apiserver.objects import protobuf
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, RequestLog
 from kvcluster import AsyncCluster
@@ -214,3 +215,53 @@ async def test_only_the_leases_of_the_user_are_released(operator: Client, tester
         "leader": "",
         "other": "me",
     }
+
+
+MINE, THEIRS = {"holderIdentity": "me"}, {"holderIdentity": "them"}
+RENEWAL = {"renewTime": "2025-01-01T00:00:00.000000Z"}
+
+
+@pytest.mark.parametrize(
+    ("duration_s", "writes", "holder"),
+    [
+        pytest.param(60, [("operator", MINE)], "", id="an election"),
+        pytest.param(61, [("operator", MINE)], "me", id="a long lock"),
+        pytest.param(None, [("operator", MINE)], "me", id="a lock without an end"),
+        pytest.param(3600, [("operator", MINE), ("operator", RENEWAL)], "", id="a long election"),
+        pytest.param(3600, [("operator", MINE), ("tester", RENEWAL)], "me", id="a lock that its holder renews"),
+        pytest.param(3600, [("operator", MINE), ("operator", RENEWAL), ("operator", THEIRS)], "them", id="handed on"),
+        pytest.param(15, [("operator", MINE), ("tester", THEIRS)], "them", id="taken over"),
+        pytest.param(15, [("tester", THEIRS), ("operator", {"leaseTransitions": 1})], "them", id="another field"),
+        pytest.param(15, [("tester", THEIRS), ("operator", THEIRS)], "them", id="a write without an effect"),
+        pytest.param(15, [("tester", THEIRS), ("dry run", RENEWAL)], "them", id="a dry run"),
+    ],
+)
+async def test_only_the_lease_of_an_election_is_released(
+    operator: Client,
+    tester: Client,
+    injector: ApiFaultInjector,
+    duration_s: int | None,
+    writes: list[tuple[str, dict[str, Any]]],
+    holder: str,
+):
+    activity = injector.track("operator-1")
+    await tester.create(LEASES, {"metadata": {"name": "lock"}, "spec": {"leaseDurationSeconds": duration_s}}, "default")
+    for writer, spec in writes:
+        client = tester if writer == "tester" else operator
+        await client.patch(LEASES, "lock", {"spec": spec}, "default", dry_run=writer == "dry run")
+    await activity.release_leases()
+    assert (await tester.get(LEASES, "lock", "default"))["spec"]["holderIdentity"] == holder
+
+
+async def test_the_lease_of_a_client_that_speaks_protobuf_is_released(
+    server: ApiServer, tester: Client, injector: ApiFaultInjector
+):
+    activity = injector.track("operator-1")
+    spec = {**MINE, "leaseDurationSeconds": 15}
+    lease = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "leader"}, "spec": spec}
+    url = f"{server.url}/apis/coordination.k8s.io/v1/namespaces/default/leases"
+    headers = {"Authorization": "Bearer operator-1", "Accept": protobuf.MEDIA_TYPE}
+    async with aiohttp.ClientSession() as session, session.post(url, json=lease, headers=headers) as response:
+        assert (response.status, response.content_type) == (201, protobuf.MEDIA_TYPE)
+    await activity.release_leases()
+    assert (await tester.get(LEASES, "leader", "default"))["spec"]["holderIdentity"] == ""

@@ -110,8 +110,6 @@ def _draw_kube_plan(random: Random) -> Plan:
     if mode == "auto" and Code.TICKER in code:
         code.remove(Code.TICKER)  # "auto" rightly skips from tick to tick forever
     delays: Literal["fast", "realistic"] = random.choice(["fast", "realistic"])
-    if Code.LOOP in code:
-        delays = "fast"  # with realistic delays, each round of the loop is a brief step, so the clock makes progress
     return Plan("kube", mode, _draw_durations(random, names), tuple(code), delays)
 
 

@@ -202,6 +202,21 @@ def test_a_loop_ends_an_advance_and_is_named_by_each_wait(mode: Any, caplog: pyt
     assert caplog.text.count("Called meanwhile: controller Stamper") == 1
 
 
+def test_a_loop_whose_rounds_are_brief_steps_ends_an_advance():
+    clock = VirtualClock("manual")
+    server = ApiServerConfig(delays="realistic")
+
+    async def test() -> None:
+        async with AsyncLocalCluster(time=clock, nodes=0, controllers=[Stamper], server=server) as kube:
+            await kube.create(SECRET)
+            with pytest.raises(TimeoutError, match="controller Stamper"):
+                async with asyncio.timeout(WAIT_S):
+                    await kube.advance(days=365, stall_timeout_s=0.1)
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(test())
+
+
 @pytest.mark.parametrize("seconds", [0, -1, float("nan")])
 @pytest.mark.kube(time="manual", nodes=0)
 def test_an_invalid_stall_timeout_is_rejected(kube: LocalCluster, seconds: float):

@@ -4,6 +4,9 @@
 that was created meanwhile returns its credit. So 1,000 new pods make progress. A controller that writes one object again and
 again makes none, and neither does one that creates and deletes the same pod. Decision 0065 lists the simpler rules that failed.
 
+A second that the clock gains is progress too, unless a loop has dragged the clock through it. With realistic delays, each round
+of a loop is a brief step, because the controller sees its own write 0.05 s later.
+
 It reads no clock.
 """
 
@@ -20,6 +23,11 @@ MAX_CREDIT = 10
 """The writes to one object that count as progress. A pod needs about five."""
 GAIN_S = 1.0
 """The clock has moved on once it has skipped this much. Less says nothing: a loop of preemptions creeps by 0.6 ms per round."""
+LOOP_ROUNDS = 5
+"""An object that is written at this many different times within one second may be part of a loop.
+
+With realistic delays, a second has 20 rounds. So this finds a loop that leads through up to four objects.
+"""
 MAX_OBJECTS = 100_000
 """The objects whose writes one record counts. Writes to further objects count as progress, but no message names them."""
 MAX_NAMED = 3
@@ -44,6 +52,37 @@ class _Writes:
         self.revisions: deque[int] = deque(maxlen=KEPT_REVISIONS)
 
 
+class _Second:
+    """What has happened while the clock skipped its current second."""
+
+    def __init__(self) -> None:
+        self.skipped_s = 0.0
+        self.has_calls = False
+        self._has_pause = False  # a time without a pending brief step
+        self._written: set[bytes] = set()  # since the last skip
+        self._rounds: Counter[bytes] = Counter()
+
+    def on_write(self, key: bytes) -> None:
+        if len(self._written) < MAX_OBJECTS:
+            self._written.add(key)
+
+    def on_skip(self, seconds: float, *, is_step_pending: bool) -> None:
+        if seconds <= 0:
+            return
+        self.skipped_s += seconds
+        self._has_pause = self._has_pause or not is_step_pending
+        self._rounds.update(self._written)
+        self._written.clear()
+
+    @property
+    def is_loop(self) -> bool:
+        """Whether brief steps followed each other without a pause, while users' code ran and one object kept changing.
+
+        Each condition alone also holds for correct work: for the heartbeats of many nodes, or for a controller that ticks.
+        """
+        return not self._has_pause and self.has_calls and max(self._rounds.values(), default=0) >= LOOP_ROUNDS
+
+
 class Progress:
     """The writes and the calls into users' code since the clock last gained a second, during one `advance` or wait.
 
@@ -57,23 +96,30 @@ class Progress:
         self.steps = 0
         self.gains = 0
         self.calls: Counter[str] = Counter()
-        self._skipped_s = 0.0
+        self._second = _Second()
         self._objects: dict[bytes, _Writes] = {}
         self._credit = 0
         self._max_credit = 0
 
-    def on_skip(self, seconds: float) -> None:
-        self._skipped_s += seconds
-        if self._skipped_s < GAIN_S:
+    def on_skip(self, seconds: float, *, is_step_pending: bool) -> None:
+        self._second.on_skip(seconds, is_step_pending=is_step_pending)
+        if self._second.skipped_s < GAIN_S:
+            return
+        second, self._second = self._second, _Second()
+        if second.is_loop:
             return
         self.steps += 1
         self.gains += 1
         self.calls.clear()
         self._objects.clear()
-        self._skipped_s = 0.0
         self._credit = self._max_credit = 0
 
+    def on_call(self, callee: str) -> None:
+        self.calls[callee] += 1
+        self._second.has_calls = True
+
     def on_write(self, key: bytes, kind: WriteKind, revision: int) -> None:
+        self._second.on_write(key)
         writes = self._objects.get(key)
         if writes is None:
             writes = _Writes()
@@ -121,9 +167,9 @@ class Activity:
         finally:
             self._records.remove(progress)
 
-    def on_skip(self, seconds: float) -> None:
+    def on_skip(self, seconds: float, *, is_step_pending: bool) -> None:
         for progress in self._records:
-            progress.on_skip(seconds)
+            progress.on_skip(seconds, is_step_pending=is_step_pending)
 
     def on_write(self, key: bytes, kind: WriteKind, revision: int) -> None:
         self.writes += 1
@@ -132,7 +178,7 @@ class Activity:
 
     def on_call(self, callee: str) -> None:
         for progress in self._records:
-            progress.calls[callee] += 1
+            progress.on_call(callee)
 
     def describe(self, progress: Progress, running_callees: Iterable[str], *, min_count: int = 1) -> str:
         """Returns lines that name the callees and the most written objects, each after a newline; "" if there are none.

@@ -542,8 +542,8 @@ class VirtualClock(_Timers):
             )
         else:
             problem = (
-                f"the cluster has been busy for {without_gain_s:g} s of real time while its clock stood still. That is large "
-                f"work or a loop; the limit is {STALL_LIMIT_FACTOR} times stall_timeout_s={timeout_s:g}"
+                f"the cluster has been busy for {without_gain_s:g} s of real time while its clock stood still or crept. "
+                f"That is large work or a loop; the limit is {STALL_LIMIT_FACTOR} times stall_timeout_s={timeout_s:g}"
             )
         activity = self.loop.clock_activity.describe(advance.progress, list_holding_callees(self.loop))
         message = f"advance has {self.remaining_advance_s:g} s left, but {problem}.{activity}"
@@ -731,7 +731,7 @@ class VirtualClock(_Timers):
             self._reached_s = to_s
         if situation.target_s is None:
             self.auto_skipped_s += to_s - now_s
-        self.loop.clock_activity.on_skip(to_s - now_s)
+        self.loop.clock_activity.on_skip(to_s - now_s, is_step_pending=situation.brief_s < math.inf)
         self._move_to(to_s)
 
     def _move_to(self, to_s: float) -> None:

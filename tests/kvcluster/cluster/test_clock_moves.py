@@ -110,5 +110,26 @@ def test_which_writes_are_progress(writes: list[tuple[bytes, Any]], steps: int):
 def test_a_clock_that_creeps_makes_progress_only_with_each_whole_second():
     progress = Progress()
     for _ in range(2500):
-        progress.on_skip(0.001)
+        progress.on_skip(0.001, is_step_pending=True)
     assert progress.steps == progress.gains == 2
+
+
+@pytest.mark.parametrize(
+    ("objects", "has_calls", "has_pauses", "gains"),
+    [
+        pytest.param(1, True, False, 0, id="a controller that rewrites its object"),
+        pytest.param(3, True, False, 0, id="a loop through three objects"),
+        pytest.param(100, True, False, 10, id="many objects that take turns"),
+        pytest.param(1, True, True, 10, id="a controller that ticks"),
+        pytest.param(1, False, False, 10, id="the cluster's own work"),
+    ],
+)
+def test_which_seconds_of_brief_steps_are_gained(objects: int, has_calls: bool, has_pauses: bool, gains: int):
+    progress = Progress()
+    for step in range(160):
+        if has_calls:
+            progress.on_call("controller")
+        for _ in range(10):  # writes at the same time are one round
+            progress.on_write(b"%d" % (step % objects), "update", step)
+        progress.on_skip(1 / 16, is_step_pending=not (has_pauses and step % 2))
+    assert progress.gains == gains

@@ -69,6 +69,8 @@ class SessionScopes:
         depend on the cluster too, so the names are kept here.
         """
         self._uid_series = count(1)
+        self._periods_began_s = 0.0
+        """The monotonic time of the virtual clock at the start or the last restore, from which heartbeats and resyncs count."""
         self._wider_env_blocks: set[EnvBlock] = set()
         """The calls of `env()` without a block that wider fixtures have made. They outlast the running test."""
 
@@ -100,16 +102,34 @@ class SessionScopes:
         # the previous test permanent, for example one by its operator.
         if self._restored is None or self._restored is not self._cluster.snapshots.baseline:
             self._thread.run(self._cluster.snapshots.set_baseline)
-            # A restore starts periods anew, such as those of heartbeats. With a manual clock, a test must pass the same
-            # deadlines whether or not it is the first one, so the first one begins with a restore too.
-            clock = self._cluster.time.virtual_clock
-            if self._before_test is None and clock is not None and clock.mode == "manual":
-                self._restore(self._cluster.snapshots.baseline)
+            uses_cluster = not {FIXTURE, *self.hidden_dependents}.isdisjoint(declared)
+            if self._before_test is None and uses_cluster and self._have_periods_shifted():
+                self._restore_before(test)
         self._before_test = self._cluster.snapshots.baseline
 
         # The fixture `kube` checks its arguments, but a test may have a marker and use only the session's cluster.
         if FIXTURE in declared and "kube" not in declared:
             check_arguments(self._kube, read_markers(test, "kube"))
+
+    def _have_periods_shifted(self) -> bool:
+        """Returns whether a manual clock has moved since the start or the last restore.
+
+        A restore starts periods anew, such as those of heartbeats. A test must pass the same deadlines whether or not it is the
+        first one, so the first one then needs a restore too. Otherwise that would only restart operators and break watches.
+        """
+        clock = self._cluster.time.virtual_clock
+        return clock is not None and clock.mode == "manual" and clock.monotonic_s() > self._periods_began_s
+
+    def _restore_before(self, test: pytest.Item) -> None:
+        """Restores the baseline. A failure, such as the exit of an operator, is an error of the test's teardown.
+
+        This runs in the hook `pytest_fixture_setup`. After an exception there, pytest could never set that fixture up again.
+        """
+        try:
+            self._restore(self._cluster.snapshots.baseline)
+        except Exception as error:
+            error.add_note(f"This happened when {FIXTURE} restored its cluster before the test.")
+            test.addfinalizer(partial(_raise, error))
 
     def _end_test(self, request: pytest.FixtureRequest | None) -> None:
         """Restores the state that `begin_test` has saved, if the test has used the cluster."""
@@ -136,7 +156,10 @@ class SessionScopes:
         server = state.server._replace(uid_series=next(self._uid_series))
         self._restored = state._replace(server=server)
         self._cluster.snapshots.baseline = self._restored  # the test may have set another baseline
+        clock = self._cluster.time.virtual_clock
+        began_s = 0.0 if clock is None else clock.monotonic_s()
         self._thread.run(self._cluster.snapshots.reset)
+        self._periods_began_s = began_s
 
     def on_wider_fixture(self) -> None:
         """Makes the next test save the state anew, because a wider fixture was set up or torn down."""
@@ -167,6 +190,10 @@ class SessionScopes:
         self._before_test = add_changes(self._before_test, before_setup, after_setup)
         if is_baseline:
             self._cluster.snapshots.baseline = self._before_test
+
+
+def _raise(error: Exception) -> None:
+    raise error
 
 
 def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSnapshot) -> ClusterSnapshot:

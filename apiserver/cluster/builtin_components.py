@@ -265,7 +265,7 @@ class BuiltinComponents:
             agents = {f"{CONTROLLERS_AGENT}/{name}" for name in self._list_custom_controllers()}
             observers = Observers(
                 self.server, self.fault_injector.faults, self.supervisor, self.clock, CONTROLLERS_AGENT,
-                self._find_custom_inputs, custom_agents=agents, has_real_nodes=settings.runtime != "simulated",
+                self.find_custom_inputs, custom_agents=agents, has_real_nodes=settings.runtime != "simulated",
             )  # fmt: skip
             observers.start()
             self._skipper = observers.skipper
@@ -370,7 +370,15 @@ class BuiltinComponents:
         """Returns the names of the user's own controllers."""
         return [controller.__name__ for controller in self.settings.controllers or () if isinstance(controller, type)]
 
-    def _find_custom_inputs(self) -> set[ResourceName]:
+    def list_custom_agents(self) -> list[str]:
+        """Returns the user agents of the user's own controllers."""
+        return [f"{CONTROLLERS_AGENT}/{name}" for name in self._list_custom_controllers()]
+
+    def describe_custom_errors(self) -> list[str]:
+        """Returns a sentence for each of the user's own controllers whose last attempt for some key has raised."""
+        return [] if self._manager is None else self._manager.describe_custom_errors()
+
+    def find_custom_inputs(self) -> set[ResourceName]:
         """Returns the resources for which the user's own controllers have informers."""
         resources: set[ResourceName] = set()
         if self._manager is not None:

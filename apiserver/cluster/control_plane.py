@@ -62,6 +62,8 @@ class ControlPlane:
         self._front = front
         self._virtual_clock = front.clock if isinstance(front.clock, VirtualClock) else None
         self.kv = kv
+        self.logs_from_start = False
+        """Whether the request log has begun before the first request."""
         self.server = ApiServer(front.server, kv, front.clock, listener=front.listener)
         self.records = Records(self.server.registry, kv, self._connect)
         self.server.control = self.records.with_fallback(lambda request, _: self.control.handle(request))
@@ -95,6 +97,7 @@ class ControlPlane:
         await builtin.prepare(None if snapshot is None else snapshot.components)
         if snapshot is not None:
             await self.records.begin()
+        self.logs_from_start = logs_requests
         if logs_requests:
             builtin.intercept_requests()
         builtin.start()

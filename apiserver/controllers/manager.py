@@ -30,16 +30,14 @@ from apiserver.client import (
     LoopClock,
     Object,
     ResourceName,
-    ServerUnreachableError,
     TimerClock,
 )
 from apiserver.controllers.catalog import Factory, choose_controllers, is_custom
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
+from apiserver.controllers.reconcile_errors import ReconcileErrors
 from apiserver.controllers.requeues import Requeues
-from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
-from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.concurrency.user_code import is_own_object, running_user_code
 from kvcluster.support.configuration.argument_types import check_choice, checked
@@ -126,6 +124,7 @@ class ControllerManager:
         self._custom_informers: list[_CustomInformers] = []
         self._client = client
         self._custom_client = custom_client
+        self._custom_errors: list[ReconcileErrors] = []
         self._has_run = False
         self._clock = clock
         self._features = find_features(version, feature_gates)
@@ -216,12 +215,16 @@ class ControllerManager:
         callees = Callees()
         activity = find_activity(asyncio.get_running_loop())
         requeues = Requeues(controller.queue, activity)
+        errors = ReconcileErrors(name, is_built_in)
+        if not is_built_in:
+            self._custom_errors.append(errors)
 
         async def reconcile_holding_clock(key: Hashable) -> None:
             writes_at_start = activity.writes
             try:
                 with callees.hold(f"controller {name}", is_poll=partial(requeues.is_polling, key)):
                     await controller.reconcile(key)
+                errors.forget(key)
             finally:
                 requeues.on_reconciled(key, writes_at_start)
 
@@ -229,7 +232,7 @@ class ControllerManager:
         with nullcontext() if is_built_in else running_user_code():
             if not is_built_in:  # the queue checks only the wrapper
                 check_callback("reconcile", controller.reconcile, ["key"], is_awaited=True)
-            await controller.queue.run(controller.workers, reconcile, partial(_log_error, name, is_built_in))
+            await controller.queue.run(controller.workers, reconcile, errors.report)
 
     def _recorder(self, component: str, client: Client | None = None) -> EventRecorder:
         recorder = EventRecorder(client or self._client, component=component, clock=self._clock)
@@ -239,6 +242,10 @@ class ControllerManager:
     def is_idle(self) -> bool:
         """Returns whether no key is queued or being reconciled. Delayed keys may be pending."""
         return all(controller.queue.is_idle() for controller in self.controllers.values())
+
+    def describe_custom_errors(self) -> list[str]:
+        """Returns a sentence for each custom controller whose last attempt for some key has raised."""
+        return [sentence for errors in self._custom_errors if (sentence := errors.describe_last())]
 
     def describe_not_served(self) -> list[str]:
         """Returns a message for each resource that a custom controller watches, and that the server does not serve."""
@@ -259,14 +266,3 @@ def _name_consumers(inputs: Mapping[str, set[ResourceName]], resource: ResourceN
 
 def _warn_not_served(inputs: Mapping[str, set[ResourceName]], resource: ResourceName, message: str) -> None:
     log.warning("%s: %s", _name_consumers(inputs, resource), message)
-
-
-def _log_error(name: str, is_built_in: bool, key: object, error: Exception) -> None:
-    if isinstance(error, StatusError) and error.reason in ("AlreadyExists", "Conflict", "NotFound"):
-        log.debug("%s %s: %s", name, key, error)
-    elif isinstance(error, StatusError | ServerUnreachableError):
-        log.warning("%s %s: %s", name, key, error)
-    elif is_built_in and not isinstance(error, ORDINARY_ERRORS):
-        report_bug(f"{name} {key}", error)
-    else:
-        log.error("%s %s", name, key, exc_info=error)

@@ -39,6 +39,7 @@ REQUIRED_CONDITIONS = ("Accepted", "ResolvedRefs", "Synced")
 FAILURE_CONDITIONS = ("Failed", "Degraded", "Error", "Denied", "Dangling")
 READY_PHASES = ("ready", "running", "active", "available", "bound", "healthy", "succeeded", "complete", "completed")
 UNREADY_PHASES = ("pending", "creating", "provisioning", "initializing", "progressing", "degraded", "error", "failed")
+NO_REPORT = "no controller has reported on it"
 
 
 def explain_by_convention(obj: KubeObject, *, is_custom: bool) -> Obstacle | None:
@@ -93,7 +94,7 @@ def _explain_without_conditions(obj: KubeObject, *, is_custom: bool) -> Obstacle
     if not is_custom or phase.lower() in READY_PHASES or status.get("ready") is True:
         return None
     if not status:
-        return Obstacle("it has no status", "no controller has reported on it", obj, Severity.UNKNOWN, "NoStatus")
+        return Obstacle("it has no status", NO_REPORT, obj, Severity.UNKNOWN, "NoStatus")
     others = [
         condition
         for condition in list_conditions(obj)

@@ -40,11 +40,13 @@ from kvcluster.errors import CompactedError, IncompleteRecordError
 
 HIGH_CHURN_RESOURCES = ("events", "leases")
 """Resources that a history of all objects omits, because they change constantly."""
-MIN_LINES = 5
+MIN_LINES = 4
 """The minimum number of lines that `History.about` shows for an object, if it has that many.
 
-Fewer would not hold its name, an ellipsis and one change with its diff. Objects that get none are counted.
+Fewer would not hold its name and one change with some of its diff.
 """
+MAX_COLLAPSED_NAMES = 4
+"""The names in the line of `History.about` for the other objects. More would not fit the width of a terminal."""
 UNREADABLE = '{"metadata": {}}'
 """The placeholder for an object that another server has encrypted."""
 TIME_WIDTH = len("17:04:05.120")
@@ -103,40 +105,52 @@ class History(list[HistoryEntry]):
         return "\n".join(lines) or "nothing changed"
 
     def _by_object(self) -> dict[str, list[str]]:
-        """Returns the lines for each object. Objects are ordered by their first change."""
+        """Returns the lines for each object."""
+        return {name: [name, *_indent(changes)] for name, changes in self._group().items()}
+
+    def _group(self) -> dict[str, list[HistoryEntry]]:
+        """Returns the changes of each object. Objects are ordered by their first change."""
         by_object: dict[str, list[HistoryEntry]] = {}
         for change in self:
             by_object.setdefault(change.object, []).append(change)
-        return {name: [name, *_indent(changes)] for name, changes in by_object.items()}
+        return by_object
+
+    def is_mentioned_in(self, text: str) -> bool:
+        """Returns whether a text, such as an error message, has the name of an object that has changed."""
+        return any(_find_mention(name, text) >= 0 for name in self._group())
 
     def about(self, text: str, max_lines: int) -> str:
         """Summarizes the history for a failure report.
 
         Args:
-            text: A string, such as an error message. The objects that it mentions come first, in its order; the latest
-                changes of the other objects follow.
+            text: A string, such as an error message. The objects that it mentions come first, in its order, with their
+                latest changes. The other objects share one line.
             max_lines: The maximum number of lines.
 
         Returns:
             The summary.
         """
-        blocks = self._by_object()
+        blocks = self._group()
         positions = {name: position for name in blocks if (position := _find_mention(name, text)) >= 0}
         named = sorted(positions, key=positions.__getitem__)
-        # The API server's own objects come last: `run_operator` makes it create more than a hundred default roles.
-        of_clients = {change.object for change in self if change.by != API_SERVER}
-        others = [name for name in reversed(blocks) if name not in positions]
-        order = [*named, *sorted(others, key=lambda name: name not in of_clients)]
         lines: list[str] = []
-        for number, name in enumerate(order):
+        shown = set()
+        for number, name in enumerate(named):
             remaining = max_lines - len(lines) - 1
             if remaining < MIN_LINES:
-                lines.append(f"… and {len(order) - number} more objects; kube.history() has all changes")
                 break
-            sharing = (len(named) if number < len(named) else len(order)) - number
-            allowed = max(remaining // sharing, MIN_LINES)
-            block = blocks[name]
-            lines += block if len(block) <= allowed else [name, "  …", *block[2 - allowed :]]
+            allowed = max(remaining // (len(named) - number), MIN_LINES)
+            lines += _format_latest(name, blocks[name], allowed)
+            shown.add(name)
+
+        # The API server's own objects come last: `run_operator` makes it create more than a hundred default roles.
+        of_clients = {change.object for change in self if change.by != API_SERVER}
+        others = sorted(
+            (name for name in reversed(blocks) if name not in shown), key=lambda name: name not in of_clients
+        )
+        if others:
+            rest = f" and {len(others) - MAX_COLLAPSED_NAMES} more" if len(others) > MAX_COLLAPSED_NAMES else ""
+            lines.append(f"… {', '.join(others[:MAX_COLLAPSED_NAMES])}{rest}; `pytest -vv` shows all changes")
         return self._join(lines)
 
 
@@ -157,8 +171,8 @@ class IncompleteHistory(History):
     def __repr__(self) -> str:
         return str(self)
 
-    def _by_object(self) -> dict[str, list[str]]:
-        return self._kept._by_object()
+    def _group(self) -> dict[str, list[HistoryEntry]]:
+        return self._kept._group()
 
     def check_complete(self) -> NoReturn:
         raise self._error.with_traceback(None)
@@ -177,6 +191,18 @@ def _find_mention(change_object: str, text: str) -> int:
     name = change_object.partition("/")[2].partition(" ")[0]
     match = re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", text)
     return -1 if match is None else match.start()
+
+
+def _format_latest(name: str, changes: Sequence[HistoryEntry], max_lines: int) -> list[str]:
+    """Returns the name of an object, and as many of its latest changes as fit. The last one is cut if it is too long."""
+    lines = list(_indent(changes[-1:]))
+    if len(lines) >= max_lines:
+        lines = [*lines[: max_lines - 2], f"{lines[max_lines - 2]} …"]
+    omitted = len(changes) - 1
+    while omitted and len(lines) + len(earlier := list(_indent([changes[omitted - 1]]))) < max_lines:
+        lines[:0] = earlier
+        omitted -= 1
+    return [f"{name} (without {omitted} earlier of its changes)" if omitted else name, *lines]
 
 
 def _indent(changes: Iterable[HistoryEntry]) -> Iterator[str]:

@@ -46,10 +46,12 @@ class ClientEnvironment:
     Attributes:
         account_kubeconfig_path: The kubeconfig of the ServiceAccount that `env` has selected, while its block runs.
             Otherwise it is None, and clients act as the administrator.
+        was_used: Whether `env` has pointed the clients of this process at the cluster.
     """
 
     def __init__(self, backend: Backend) -> None:
         self.account_kubeconfig_path: Path | None = None
+        self.was_used = False
         self._backend = backend
         self._account_dir: PrivateDir | None = None
 
@@ -85,6 +87,7 @@ class ClientEnvironment:
 
     def redirect(self, account: Account | None, undo: ExitStack) -> Path:
         """Points the clients of this process at the cluster, and returns their kubeconfig. `undo` gets the reverse changes."""
+        self.was_used = True
         if account is not None:
             # The blocks can be nested, so the end of this block selects the account of the outer one again.
             undo.callback(self._select, self.account_kubeconfig_path)

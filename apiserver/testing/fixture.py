@@ -21,11 +21,12 @@ import pytest
 
 from apiserver.config import ApiServerConfig
 from apiserver.features import DEFAULT_VERSION, parse_pin
-from apiserver.testing.access import backend_of, thread_of
+from apiserver.testing.access import backend_of
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local import LocalCluster
 from apiserver.testing.session import FIXTURE, SessionScopes, check_arguments
 from kvcluster.support.failures import Failure
+from kvcluster.support.faults.checks import find_checks
 from kvcluster.support.sockets.proxies import bypassing_proxy
 from kvcluster.testing.fixture import SEED, read_markers
 from kvcluster.testing.reports import add_section
@@ -33,11 +34,6 @@ from kvcluster.testing.unused_faults import check_faults_of
 
 if TYPE_CHECKING:
     from apiserver.testing.real import RealSession, RunHooks
-
-# The maximum numbers of lines for each subject of a failure report. Together they fill one screen.
-MAX_CHANGES = 28
-MAX_UNREADY = 5
-MAX_REQUESTS = 8
 
 
 class KubeFixtures:
@@ -129,40 +125,13 @@ def open_real_session(hooks: RunHooks, version: str | None) -> Iterator[RealSess
 
 
 def _describe_unready(kube: KubeCluster, failure: Failure) -> str:
-    """Returns the lines of a failure report that say what is not ready; "" if everything is ready."""
-    lines = kube.why().splitlines()
-    if not lines:
-        return ""
-    report = "Not ready:\n"
-    for line in lines[:MAX_UNREADY]:
-        report += f"  {line}\n"
-    return report
+    """Returns the report about a real cluster, which has no request log and no history."""
+    from apiserver.testing.failures.report import describe_unready  # noqa: PLC0415 - only a failed test needs it
+
+    return describe_unready(kube.why().splitlines(), failure)
 
 
 def _describe(kube: LocalCluster, failure: Failure) -> str:
-    """Returns the section of a failure report: the last requests, what is not ready, the changes and the operators.
-
-    The requests are those of the code under test, so they come first.
-    """
-    from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - only a failed test needs it
-
-    changes = (
-        thread_of(kube)
-        .run(backend_of(kube).reports.read_kept_history)
-        .about(f"{failure.error}\n{failure.source}", MAX_CHANGES)
-    )
-    requests = kube.requests.tail(MAX_REQUESTS)
-    report = ""
-    has_requests = "\n" in requests  # a table with rows has several lines
-    if has_requests:
-        report += f"Last requests:\n{requests}\n"
-    if states := thread_of(kube).run(backend_of(kube).reports.describe_seen_states):
-        report += f"{states}\n"
-    report += _describe_unready(kube, failure)
-    record = thread_of(kube).run(backend_of(kube).reports.read_assumptions)
-    if assumptions := describe_assumptions(record.without_plain_servers()):
-        report += f"{assumptions}\n"
-    report += f"Changes:\n{changes}"
-    for operator in backend_of(kube).operators.attached:
-        report += f"\n\n{thread_of(kube).run(operator.describe)}"
-    return report
+    checks = find_checks(kube)
+    assert checks is not None
+    return checks.describe_failure(failure)

@@ -13,6 +13,7 @@ a test notices what would fail on a real cluster.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING
 
 from apiserver.client import Client, ManifestError, Manifests, Object, load_manifests
 from apiserver.testing import cert_manager
@@ -20,6 +21,9 @@ from apiserver.testing.objects import PREREQUISITES, ObjectCommands
 from apiserver.testing.packages import OLM_ADVICE
 from kvcluster.support.gaps import LogGaps
 from kvcluster.support.timing.clock import Clock
+
+if TYPE_CHECKING:
+    from apiserver.testing.failures.evidence import Evidence
 
 BINDINGS = ("RoleBinding", "ClusterRoleBinding")
 CALLERS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration", "APIService")
@@ -41,6 +45,7 @@ class InstallingCommands(ObjectCommands):
         settle: Lets the controllers process what has been written.
         on_note: Receives a sentence about each deviation from the manifests.
         find_log_gap: Returns what the current or previous log of a pod's container lacks.
+        collect_evidence: Reads the cluster's records, for the message of a wait that has timed out.
     """
 
     def __init__(
@@ -52,9 +57,11 @@ class InstallingCommands(ObjectCommands):
         settle: Callable[[], Awaitable[None]],
         on_note: Callable[[str], None],
         find_log_gap: Callable[[Object, str, bool], LogGaps],
+        collect_evidence: Callable[[], Awaitable[Evidence]],
     ) -> None:
         super().__init__(client, "test", timeout_hint=timeout_hint)
         self._cluster_clock = clock
+        self._collect_evidence = collect_evidence
         self._settle = settle
         self._on_note = on_note
         self._find_gap_in_fleet = find_log_gap

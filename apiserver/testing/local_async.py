@@ -29,6 +29,7 @@ from kvcluster.client import TlsConfig
 from kvcluster.support.concurrency.callers import AsyncCaller, DirectCaller, ThreadCaller, in_cluster_loop
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.arguments import with_arguments_of
+from kvcluster.support.failures import Failure
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.open_streams import wait_for_stream
@@ -78,9 +79,14 @@ class AsyncLocalCluster(AsyncKubeCluster):
     def _attach(self, backend: LocalBackend, caller: AsyncCaller) -> None:
         self._local_backend = backend
         self._caller = caller
-        self._checks = Checks(caller.thread, backend.ledger, partial(_take_warnings, backend))
+        self._checks = Checks(caller.thread, backend.ledger, partial(_take_warnings, backend), self._describe_failure)
         self._environment = ClientEnvironment(backend)
         backend.lifecycle.steps.append(self._environment.close)
+
+    async def _describe_failure(self, failure: Failure) -> str:
+        from apiserver.testing.failures.report import describe_failure  # noqa: PLC0415 - only a failed test needs it
+
+        return await describe_failure(self._backend, failure, was_env_used=self._environment.was_used)
 
     @property
     def _backend(self) -> LocalBackend:

@@ -9,7 +9,8 @@ import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
-from typing import TypeVar
+from difflib import get_close_matches
+from typing import TYPE_CHECKING, TypeVar
 
 from apiserver.client import Client, Object, ServedResource, is_deleting, wait_for
 from apiserver.client.conditions import describe_state
@@ -18,9 +19,12 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
 from apiserver.testing.states import Until, format_wait_target, is_in_state, names_status
 from kvcluster.support.concurrency.tasks import Nursery
-from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.wait_limits import WaitLimit
+
+if TYPE_CHECKING:
+    from apiserver.testing.failures.evidence import Evidence
+    from apiserver.testing.failures.waits import Timeout
 
 MAX_NAMESPACES = 3
 """The number of other namespaces that a message names. More would not help to notice a forgotten `namespace=`."""
@@ -37,7 +41,8 @@ class ObjectWait:
         namespace: The namespace of the objects. It is ignored for a cluster-scoped resource.
         is_default_namespace: Whether the caller may have named no namespace.
         all_namespaces: Where to look for objects that are missing there; None is the whole cluster.
-        hint: The end of every message about a timeout.
+        hint: The end of the first line of every message about a timeout.
+        collect_evidence: Reads the records of a fake cluster, after a timeout; None for a real cluster.
     """
 
     client: Client
@@ -49,6 +54,7 @@ class ObjectWait:
     until: Until
     timeout_s: float
     hint: str
+    collect_evidence: Callable[[], Awaitable[Evidence]] | None
     _limit: WaitLimit = field(init=False)
 
     def __post_init__(self) -> None:
@@ -76,10 +82,9 @@ class ObjectWait:
 
             if is_done([last] if last else []) or await self._watch(resource, is_done, field_selector=selector):
                 return last or {}
-            raise self._timeout_error(subject, await self._explain(resource, name, last))
+            raise await self._build_error(await self._explain(resource, name, last))
 
-        subject = f"{self.resource_name}/{name}"
-        return await self._while_served(subject, wait)
+        return await self._while_served(f"{self.resource_name}/{name}", wait)
 
     async def for_labels(self, selector: str, count: int) -> list[Object]:
         """Waits for all objects that match a label selector, and for at least `count` unless they are to be deleted."""
@@ -100,14 +105,8 @@ class ObjectWait:
             if is_done(last) or await self._watch(resource, is_done, label_selector=selector):
                 return sorted(last, key=lambda obj: obj["metadata"]["name"])
             if pending := find_pending():
-                name = pending["metadata"]["name"]
-                raise self._timeout_error(f"{self.resource_name}/{name}", await self._explain(resource, name, pending))
-            message = f"{len(last)} {resource.name.plural} match {selector!r} after {self._limit.describe()}"
-            elsewhere = await self._find_elsewhere(resource, label_selector=selector)
-            others = f"; some are not in the namespace {self.namespace}, but in {elsewhere}" if elsewhere else ""
-            raise TimeoutError(
-                f"{message}: expected at least {count}{others}{self.hint}{self._limit.describe_activity()}"
-            )
+                raise await self._build_error(await self._explain(resource, pending["metadata"]["name"], pending))
+            raise await self._build_error(await self._explain_count(resource, selector, len(last), count))
 
         return await self._while_served(self.resource_name, wait)
 
@@ -131,8 +130,7 @@ class ObjectWait:
                     raise
                 self.resources.forget()
             if self._limit.is_expired:
-                reason = f'the server has no resource "{self.resource_name}"; is its CRD installed?'
-                raise self._timeout_error(subject, reason)
+                raise await self._build_error(await self._explain_unserved(subject))
             await unpatched.sleep(POLL_S)
 
     def _scope_of(self, resource: ServedResource) -> str | None:
@@ -142,10 +140,21 @@ class ObjectWait:
         self, resource: ServedResource, is_done: Callable[[Collection[Object]], bool], **selector: str
     ) -> bool:
         """Returns whether `is_done` has become true before the deadline."""
+        errors_of_predicate: list[TimeoutError] = []
+
+        def ask(matches: Collection[Object]) -> bool:
+            try:
+                return is_done(matches)
+            except TimeoutError as error:  # it must not pass for the timeout of the wait
+                errors_of_predicate.append(error)
+                raise
+
         with suppress(TimeoutError):
             async with self._limit.enforce():
-                await wait_for(self.client, resource.name, is_done, self._scope_of(resource), **selector)
+                await wait_for(self.client, resource.name, ask, self._scope_of(resource), **selector)
             return True
+        if errors_of_predicate:
+            raise errors_of_predicate[0]
         return False
 
     async def _find_elsewhere(
@@ -176,28 +185,57 @@ class ObjectWait:
                 stacklevel=1,
             )
 
-    def _timeout_error(self, subject: str, reason: str) -> TimeoutError:
-        failure = "does not exist" if self.until == "exists" else f"is not {format_wait_target(self.until)}"
-        message = f"{subject} {failure} after {self._limit.describe()}: {reason}{self.hint}"
-        return TimeoutError("\n".join(map(sanitize, [message, *self._limit.describe_activity().splitlines()[1:]])))
+    async def _build_error(self, timeout: Timeout) -> TimeoutError:
+        from apiserver.testing.failures.waits import explain_timeout
 
-    async def _explain(self, resource: ServedResource, name: str, obj: Object | None) -> str:
-        """Returns why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""
+        activity = self._limit.describe_activity()
+        return TimeoutError(await explain_timeout(self.client, timeout, self.collect_evidence, self.hint, activity))
+
+    def _format_headline(self, subject: str) -> str:
+        failure = "does not exist" if self.until == "exists" else f"is not {format_wait_target(self.until)}"
+        return f"{subject} {failure} after {self._limit.describe()}"
+
+    async def _explain_unserved(self, subject: str) -> Timeout:
+        from apiserver.testing.failures.waits import Timeout
+
+        advice = "is its CRD installed?"
+        with suppress(StatusError, ServerUnreachableError):
+            served = (await self.resources.refresh()).resources
+            names = {name for resource in served for name in (resource.name.plural, resource.kind.lower())}
+            if near := get_close_matches(self.resource_name.lower().partition(".")[0], names, n=1, cutoff=0.8):
+                advice += f' It has "{near[0]}"'
+        reason = f'the server has no resource "{self.resource_name}"; {advice}'
+        return Timeout(self._format_headline(subject), reason, self.until)
+
+    async def _explain_count(self, resource: ServedResource, selector: str, found: int, count: int) -> Timeout:
+        from apiserver.testing.failures.waits import Timeout
+
+        headline = f"{found} {resource.name.plural} match {selector!r} after {self._limit.describe()}"
+        reason = f"expected at least {count}"
+        if elsewhere := await self._find_elsewhere(resource, label_selector=selector):
+            reason += f"; some are not in the namespace {self.namespace}, but in {elsewhere}"
+        return Timeout(headline, reason, self.until, resource, self._scope_of(resource), selector=selector)
+
+    async def _explain(self, resource: ServedResource, name: str, obj: Object | None) -> Timeout:
+        """Finds out why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""
         from apiserver.diagnosis.health import find_outage
         from apiserver.diagnosis.report import report_object
         from apiserver.diagnosis.verdicts import Verdict
+        from apiserver.testing.failures.waits import Timeout
 
-        if outage := await find_outage(self.client):
-            return outage
-        if obj is None and (elsewhere := await self._find_elsewhere(resource, field_selector=name_selector(name))):
-            return f"it is not in the namespace {self.namespace}, but in {elsewhere}"
         until = self.until
-        if obj is None or (until == "deleted" and not is_deleting(obj)) or names_status(until):
-            return describe_state(obj)
-        with suppress(StatusError, ServerUnreachableError):
-            verdict, lines, _ = await report_object(self.client, resource.kind, obj)
-            return "; ".join([describe_state(obj), *lines] if verdict is Verdict.READY else lines)
-        return describe_state(obj)
+        headline = self._format_headline(f"{self.resource_name}/{name}")
+        timeout = Timeout(headline, describe_state(obj), until, resource, self._scope_of(resource), name, obj=obj)
+        if outage := await find_outage(self.client):
+            timeout.reason, timeout.is_explained = outage, True
+        elif obj is None:
+            if elsewhere := await self._find_elsewhere(resource, field_selector=name_selector(name)):
+                timeout.reason = f"it is not in the namespace {self.namespace}, but in {elsewhere}"
+        elif (until != "deleted" or is_deleting(obj)) and not names_status(until):
+            with suppress(StatusError, ServerUnreachableError):
+                timeout.verdict, lines, _ = await report_object(self.client, resource.kind, obj)
+                timeout.reason = "; ".join([timeout.reason, *lines] if timeout.verdict is Verdict.READY else lines)
+        return timeout
 
 
 def _uid_of(obj: Object) -> str | None:

@@ -10,7 +10,7 @@ import builtins
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
 from apiserver.client import (
     Client,
@@ -36,6 +36,9 @@ from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
 from kvcluster.support.gaps import LogGaps, check_since
 from kvcluster.support.timing.clock import Clock
 from kvcluster.support.timing.wait_limits import WAIT_S
+
+if TYPE_CHECKING:
+    from apiserver.testing.failures.evidence import Evidence
 
 Patch = Object | list[Object]
 MaybeNone = Any
@@ -104,6 +107,7 @@ class ObjectCommands:
         self._timeout_hint = f"; {timeout_hint}" if timeout_hint else ""
         self._resources = ServedResources(client)
         self._cluster_clock: Clock | None = None  # The Kubernetes API does not reveal it.
+        self._collect_evidence: Callable[[], Awaitable[Evidence]] | None = None  # Only a fake cluster has any.
 
     @property
     def client(self) -> Client:
@@ -446,6 +450,7 @@ class ObjectCommands:
             until,
             timeout_s,
             self._timeout_hint,
+            self._collect_evidence,
         )
 
     async def install_webhooks(

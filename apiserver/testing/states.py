@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from apiserver.client import Object
 from apiserver.client.conditions import explain_staleness, match_condition, status_of
+from apiserver.objects.kinds.core.pod_row import pod_status
 from kvcluster.support.predicates import check_callback, is_true
 
 ROLLED_OUT = "rolled out"
@@ -16,6 +17,8 @@ CONDITION_PREFIX = "condition="
 
 KUBECTL_STATES = {"create": "exists", "delete": "deleted"}
 """The other values of kubectl's `--for`, and our names for them."""
+
+POD_PHASES = ("pending", "running", "succeeded", "failed", "unknown")
 
 Until = str | Callable[[Object], object]
 
@@ -43,6 +46,13 @@ def names_status(until: Until) -> bool:
     return isinstance(until, str) and "=" in _without_prefix(until)
 
 
+def find_word(until: Until) -> str:
+    """Returns the name of the condition or the phase that a state stands for; "" for a predicate or one of our own states."""
+    if not isinstance(until, str) or until.lower() in ("exists", "deleted", ROLLED_OUT):
+        return ""
+    return _without_prefix(until).partition("=")[0]
+
+
 def _without_prefix(until: str) -> str:
     if until.lower().startswith(CONDITION_PREFIX):
         return until[len(CONDITION_PREFIX) :]
@@ -67,7 +77,7 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
     if obj is None:
         return False
     if not isinstance(until, str):
-        return is_true(until(obj))
+        return _ask_predicate(kind, obj, until)
     if until == "exists":
         return True
     if until.lower() == ROLLED_OUT:
@@ -78,7 +88,24 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
         return condition["status"].lower() == (value if equals else "true") and not explain_staleness(obj, condition)
     phase = status_of(obj).get("phase")
     is_current = kind == "Pod" or not explain_staleness(obj)  # a pod's phase does not depend on spec changes
-    return isinstance(phase, str) and phase.lower() == until.lower() and is_current
+    if isinstance(phase, str) and phase.lower() == until.lower():
+        return is_current
+    # A phase always means the phase, although kubectl may show something else, such as "Terminating".
+    return kind == "Pod" and until.lower() not in POD_PHASES and pod_status(obj).lower() == until.lower()
+
+
+def _ask_predicate(kind: str, obj: Object, predicate: Callable[[Object], object]) -> bool:
+    try:
+        result = predicate(obj)
+    except Exception as error:
+        fields = ", ".join(status_of(obj))
+        status = f"whose status has only these fields: {fields}" if fields else "which has no status yet"
+        error.add_note(
+            f"The function `until` of a wait has raised this for {kind.lower()}/{obj['metadata']['name']}, {status}. "
+            "It is called for every state of the object, so read a field that appears later with `.get(…)`."
+        )
+        raise
+    return is_true(result)
 
 
 def _is_rolled_out(kind: str, obj: Object) -> bool:

@@ -6,11 +6,14 @@ import inspect
 import unittest
 from collections.abc import Callable, Container, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, TypeVar
 from unittest.mock import patch
 
+from kvcluster.cluster import Cluster
+from kvcluster.support.failures import Failure, build_report, read_source
 from kvcluster.support.faults.checks import Checks, find_checks, judge_test
+from kvcluster.testing.etcd_report import describe_etcd
 
 AnyCluster = TypeVar("AnyCluster")
 Block = Callable[[], AbstractContextManager[None]]
@@ -20,7 +23,8 @@ class ClusterTestCase(unittest.TestCase):
     """A `unittest.TestCase` whose clusters are checked like those of the pytest fixtures `kube` and `etcd`.
 
     A test fails if a fault had no effect, if the simulation or a callback failed, or if a call was never awaited. A test
-    that is skipped or fails by itself is not checked. For coroutines, also derive from `IsolatedAsyncioTestCase`.
+    that is skipped or fails by itself is not checked; a failed test gets the report about its clusters as a note of its
+    exception. For coroutines, also derive from `IsolatedAsyncioTestCase`.
 
     Args:
         methodName: The name of the test's method, which unittest passes.
@@ -38,6 +42,8 @@ class ClusterTestCase(unittest.TestCase):
         super().__init__(methodName)
         self.__method_name = methodName
         self.__checks: list[Checks] = []
+        self.__reports: list[Callable[[Failure], str]] = []
+        self.__reported_error: Exception | None = None
 
     def enter_cluster(self, cluster: AbstractContextManager[AnyCluster]) -> AnyCluster:
         """Starts a cluster for this test, and stops it afterward. Call it in `setUp`, or in the test.
@@ -57,6 +63,9 @@ class ClusterTestCase(unittest.TestCase):
             raise TypeError(f"cluster must be a LocalCluster or a Cluster, not {type(cluster).__name__}")
         self.__checks.append(checks)
         self.addCleanup(self.__checks.remove, checks)
+        describe = partial(describe_etcd, started) if isinstance(started, Cluster) else checks.describe_failure
+        self.__reports.append(describe)
+        self.addCleanup(self.__reports.remove, describe)
         self.addCleanup(checks.check_simulation)  # it may fail in `tearDown`
         return started
 
@@ -110,7 +119,17 @@ class ClusterTestCase(unittest.TestCase):
                 checks.add_notes_to(error)
                 with suppress(TimeoutError):  # a callback blocks the cluster, which the stop will report
                     checks.waive()
+            self.__add_reports_to(error)
             raise
+
+    def __add_reports_to(self, error: BaseException) -> None:
+        """Adds the reports that pytest would show as sections. For unittest, they are notes of the exception."""
+        if not isinstance(error, Exception) or isinstance(error, unittest.SkipTest) or error is self.__reported_error:
+            return
+        self.__reported_error = error  # the error of a subtest may leave the test too
+        failure = Failure(error, read_source(getattr(self, self.__method_name, None)))
+        for report in [build_report(describe, failure) for describe in self.__reports]:
+            error.add_note(f"\n{report}")
 
     @contextmanager
     def __checking(self) -> Iterator[None]:

@@ -68,7 +68,7 @@ async def test_an_error_during_the_stop_is_reported_and_causes_no_restart(caplog
 
 
 async def test_a_task_is_restarted_with_a_backoff_until_its_owner_must_give_up():
-    on_failure, clock = Mock(), Mock(monotonic_s=lambda: 0.0, sleep=AsyncMock())
+    on_failure, clock = Mock(), Mock(spec=["monotonic_s", "sleep"], monotonic_s=lambda: 0.0, sleep=AsyncMock())
     tasks = Tasks(on_failure)
     tasks.keep_running(fail, "planted", clock=clock)
     await tasks.wait()

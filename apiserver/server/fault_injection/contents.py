@@ -8,7 +8,7 @@ from typing import Any
 from apiserver.server.http import Request, RequestInfo, decode_content, selected_field_value
 
 
-def _decode_object(body: bytes, media_type: str) -> dict[str, Any]:
+def decode_object(body: bytes, media_type: str = "") -> dict[str, Any]:
     """Returns the object in a body; {} if there is none."""
     try:
         obj = decode_content(body, media_type)
@@ -19,14 +19,14 @@ def _decode_object(body: bytes, media_type: str) -> dict[str, Any]:
 
 def find_metadata(body: bytes, media_type: str = "") -> dict[str, Any]:
     """Returns the metadata of the object in a body; {} if there is none."""
-    metadata = _decode_object(body, media_type).get("metadata")
+    metadata = decode_object(body, media_type).get("metadata")
     return metadata if isinstance(metadata, dict) else {}
 
 
 def is_dry_run(request: Request) -> bool:
     """Returns whether a write that was served is a dry run. The options of a delete may be in its body."""
     if request.method == "DELETE" and request.body:
-        return bool(_decode_object(request.body, request.headers.get("content-type", "")).get("dryRun"))
+        return bool(decode_object(request.body, request.headers.get("content-type", "")).get("dryRun"))
     return "dryRun" in request.query
 
 

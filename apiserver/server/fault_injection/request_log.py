@@ -12,13 +12,15 @@ clients. A query raises IncompleteRecordError if it could have selected a reques
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from http import HTTPStatus
 from typing import Any, NamedTuple, Unpack
 
+import orjson
+
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.meta import format_local_time, format_micro_time
-from apiserver.server.fault_injection.contents import find_metadata, object_name
+from apiserver.server.fault_injection.contents import decode_object, find_metadata, object_name
 from apiserver.server.fault_injection.matching import Match, RequestMatcher
 from apiserver.server.http import Request, RequestInfo, Response, Serve, decode_content, is_builtin_component
 from apiserver.server.registry import Registry
@@ -29,6 +31,8 @@ from kvcluster.support.timing.clock import Clock
 from kvcluster.support.timing.wait_limits import REQUEST_WAIT_S
 
 SETTING = "ApiServerConfig(max_logged_requests=…), which is --max-logged-requests of `apiserver up`"
+MAX_ERROR_BYTES = 8192
+"""The size up to which an entry keeps an error. A validation error may quote the whole object; a denial needs about 400."""
 
 
 class _Kind(NamedTuple):
@@ -62,7 +66,7 @@ class LoggedRequest:
         process: The ID of the sender's ServiceAccount token, or else the name of the user who has authenticated.
         user_agent: The User-Agent header.
         status: The HTTP status code; 0 if there was no response.
-        denial: The server's message if the status is 403; otherwise "".
+        warnings: The server's warnings, such as 'unknown field "spec.replica"'.
         faults: The faults that were injected, such as "fail 500". For a watch, the list grows while it is open.
 
     Example:
@@ -74,7 +78,7 @@ class LoggedRequest:
     __slots__ = (
         "number", "time_s", "duration_s", "status", "method", "path", "query", "user", "user_agent", "info", "faults",
         "verb", "group", "resource", "namespace", "subresource", "_body", "_media_type", "_response_body",
-        "_features", "process", "denial", "_names",
+        "_features", "process", "warnings", "_error_body", "_names",
     )  # fmt: skip
 
     def __init__(
@@ -106,7 +110,24 @@ class LoggedRequest:
         # Keep the written object. This is cheap, because the watch cache usually holds the same bytes.
         is_write = response is not None and request.method != "GET" and response.status < 300
         self._response_body: bytes | None = response.body if is_write and response is not None else b""
-        self.denial = _read_message(response) if response is not None and self.status == HTTPStatus.FORBIDDEN else ""
+        self.warnings = () if response is None else response.warnings
+        self._error_body = b""
+        if response is not None and self.status >= HTTPStatus.BAD_REQUEST:
+            self._error_body = response.body  # it is decoded only if somebody asks
+            if len(response.body) > MAX_ERROR_BYTES:
+                message = _read_message(response.body)[:MAX_ERROR_BYTES].rpartition(" ")[0]
+                self._error_body = orjson.dumps({"message": f"{message} …"})
+
+    @property
+    def message(self) -> str:
+        """The server's message if the request has failed; otherwise "". It may quote values of the object."""
+        with using_features(self._features):
+            return _read_message(self._error_body) if self._error_body else ""
+
+    @property
+    def denial(self) -> str:
+        """The server's message if the status is 403; otherwise ""."""
+        return self.message if self.status == HTTPStatus.FORBIDDEN else ""
 
     @property
     def name(self) -> str:
@@ -173,6 +194,12 @@ class LoggedRequest:
             return find_metadata(self._response_body) if self._response_body else {}
 
     @property
+    def returned(self) -> dict[str, Any]:
+        """Internal: the object that a write returned; {} for other requests, or if the body was dropped."""
+        with using_features(self._features):
+            return decode_object(self._response_body) if self._response_body else {}
+
+    @property
     def body(self) -> bytes:
         """The request body as it was sent.
 
@@ -231,9 +258,9 @@ class LoggedRequest:
         )
 
 
-def _read_message(response: Response) -> str:
+def _read_message(body: bytes) -> str:
     try:
-        return str(decode_content(response.body)["message"])
+        return str(decode_content(body)["message"])
     except (ValueError, LookupError, TypeError):  # a proxied response need not be a Status
         return ""
 
@@ -252,11 +279,13 @@ class RequestLog:
         listeners: The functions that are called with each new entry.
         on_response: Gets each request with its response, and returns the response to send; or None.
         buffer: The entries.
+        has_cleared_clients: Whether `clear` has removed requests of clients.
     """
 
     def __init__(self, registry: Registry, clock: Clock, size: int = MAX_REQUESTS) -> None:
         self.listeners: list[Callable[[LoggedRequest], object]] = []
         self.on_response: Callable[[Request, Response], Response] | None = None
+        self.has_cleared_clients = False
         self._registry = registry
         self._clock = clock
         self._in_flight: dict[int, tuple[float, Request]] = {}  # by number, with the arrival time
@@ -308,6 +337,14 @@ class RequestLog:
     def __bool__(self) -> bool:
         return bool(self.buffer.of_clients)
 
+    def list_without_gap(self, own_agents: Collection[str]) -> list[LoggedRequest] | None:
+        """Returns the requests of clients and of some components, oldest first; None if any of them was dropped."""
+        return self.buffer.list_without_gap(lambda kind: kind.user_agent in own_agents)
+
+    def summarize(self, count: int, omit: Callable[[LoggedRequest], bool]) -> str:
+        """Formats the latest requests of clients like `tail`, but with one row for each run of equal requests."""
+        return self.buffer.summarize(count, self._build_query(None, {}), omit)
+
     def _build_query(self, since: float | None, match: Match) -> Query[LoggedRequest]:
         check_since(since, self._clock)
         matcher = RequestMatcher(self._registry.catalog, **match)
@@ -346,4 +383,5 @@ class RequestLog:
 
     def clear(self) -> None:
         """Removes all requests from the log."""
+        self.has_cleared_clients |= bool(self.buffer.of_clients)
         self.buffer.clear()

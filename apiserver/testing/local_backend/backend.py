@@ -63,7 +63,7 @@ from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.testing.applied import AppliedObjects, read_crds
 from apiserver.testing.local_backend.accounts import LocalAccounts
 from apiserver.testing.local_backend.cluster_time import ClusterTime
-from apiserver.testing.local_backend.commands import PlaneCommands
+from apiserver.testing.local_backend.commands import TEST_AGENT, PlaneCommands
 from apiserver.testing.local_backend.endpoint import LocalEndpoint
 from apiserver.testing.local_backend.initial_objects import InitialObjects
 from apiserver.testing.local_backend.operators import Operators
@@ -85,6 +85,7 @@ if TYPE_CHECKING:
     from apiserver.controllers.clouds import Cloud as CloudProvider
     from apiserver.nodes.simulated import Fleet
     from apiserver.server import ApiServer
+    from apiserver.testing.failures.evidence import Evidence
     from kvcluster import AsyncCluster
 else:
     # The checks of arguments evaluate this annotation, and few clusters load the cloud controllers. See `_check_provider`.
@@ -302,8 +303,8 @@ class LocalBackend:
         self.endpoint = LocalEndpoint(self.planes, self.cluster_store, access)
         token_timers = self.timers if virtual_clock is None else virtual_clock.deferred_timers
         self.accounts = LocalAccounts(self.planes, token_timers, self.ledger)
-        connect = partial(self.client, user_agent="test/kvcluster")
-        self.commands = PlaneCommands(self.planes, self.time, self.timers, self.ledger, connect)
+        connect = partial(self.client, user_agent=TEST_AGENT)
+        self.commands = PlaneCommands(self.planes, self.time, self.timers, self.ledger, connect, self._collect_evidence)
         self.operators = Operators()
         self.reports = Reports(self.planes)
         self.lifecycle = Lifecycle("the cluster", self._list_stop_steps(), stop_timeout_s)
@@ -409,6 +410,11 @@ class LocalBackend:
         if not self._initial_objects.is_empty:
             await self.snapshots.set_baseline()
 
+    async def _collect_evidence(self) -> Evidence:
+        from apiserver.testing.failures.evidence import collect_evidence  # noqa: PLC0415 - only a timeout needs it
+
+        return await collect_evidence(self)
+
     def _has_own_nodes(self) -> bool:
         """Returns the value of `ApiServerConfig.has_own_nodes` for this cluster."""
         if self.settings.nodes > 0:
@@ -429,7 +435,7 @@ class LocalBackend:
             TimeoutError: No further node became ready within `timeout_s`.
             ValueError: Real nodes cannot run pods on this host.
         """
-        readiness = self.planes.current.builtin.wait_ready(self.client(user_agent="test/kvcluster"), timeout_s)
+        readiness = self.planes.current.builtin.wait_ready(self.client(user_agent=TEST_AGENT), timeout_s)
         if self.settings.runtime == "simulated":
             await readiness
         else:

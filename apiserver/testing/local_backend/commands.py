@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
-from typing import cast
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, cast
 from weakref import WeakKeyDictionary
 
 from apiserver.client import Client, Object, TimerClock
@@ -19,10 +19,15 @@ from apiserver.testing.objects import ObjectCommands
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.gaps import LogGaps
 
+if TYPE_CHECKING:
+    from apiserver.testing.failures.evidence import Evidence
+
 log = logging.getLogger(__package__)
 
+TEST_AGENT = "test/kvcluster"
+"""The user agent of the commands."""
 OBSERVED_HINT = 'with delays="observed", each state of a pod waits for your client, for up to `observer_timeout_s`'
-MANUAL_TIME_HINT = 'with time="manual", no timer of the cluster fires until you call `advance`'
+MANUAL_TIME_HINT = 'with time="manual", no deadline of the cluster passes until you call `advance`'
 
 
 class PlaneCommands:
@@ -34,13 +39,20 @@ class PlaneCommands:
         timers: The cluster's time and timers.
         ledger: Receives the warnings that an object has no effect.
         connect: Creates the client of the commands.
+        collect_evidence: Reads the cluster's records, for the message of a wait that has timed out.
 
     Attributes:
         notes: Sentences that say how the cluster has deviated from the manifests of an operator.
     """
 
     def __init__(
-        self, planes: Planes, time: ClusterTime, timers: TimerClock, ledger: Ledger, connect: Callable[[], Client]
+        self,
+        planes: Planes,
+        time: ClusterTime,
+        timers: TimerClock,
+        ledger: Ledger,
+        connect: Callable[[], Client],
+        collect_evidence: Callable[[], Awaitable[Evidence]],
     ) -> None:
         self.notes: list[str] = []
         self._planes = planes
@@ -48,6 +60,7 @@ class PlaneCommands:
         self._timers = timers
         self._ledger = ledger
         self._connect = connect
+        self._collect_evidence = collect_evidence
         self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
 
     @property
@@ -69,6 +82,7 @@ class PlaneCommands:
                 settle=self._time.settle_briefly,
                 on_note=self._note,
                 find_log_gap=self._find_log_gap,
+                collect_evidence=self._collect_evidence,
             )
         return self._commands[plane]
 

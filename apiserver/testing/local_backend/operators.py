@@ -32,6 +32,9 @@ class AttachedOperator(Protocol):
     async def check_exit(self, *, is_once: bool = False) -> None:
         """Raises AssertionError if the operator has exited; with `is_once`, only if no call has raised it yet."""
 
+    def find_last_error(self) -> str:
+        """Returns the last line of the operator's log that reports an error; "" if there is none. It is not redacted."""
+
     async def describe(self) -> str:
         """Returns the operator's section of a failure report."""
 

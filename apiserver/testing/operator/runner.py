@@ -25,6 +25,7 @@ from apiserver.testing.operator.idleness import (
     find_frequent_request,
     judge_client,
 )
+from apiserver.testing.operator.log_lines import collapse_repeats, find_last_error
 from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 from apiserver.testing.operator.redaction import LOG_LINES, read_hidden_values, redact
@@ -140,7 +141,7 @@ class OperatorRunner:
             self._notes.append(chosen.note)
         if supervisor.pod.limitations:
             self._notes.append(supervisor.pod.limitations)
-            log.warning("%s", supervisor.pod.limitations)
+            log.info("%s", supervisor.pod.limitations)
         self._resources.enter_context(explaining_timeouts(self._explain_downtime))
         if chosen.deployment is not None:
             self._replica = Replica(
@@ -420,6 +421,10 @@ class OperatorRunner:
                     rules.append(rule)
         return rules
 
+    def find_last_error(self) -> str:
+        """Returns the last line of the operator's log that reports an error; "" if there is none. It is not redacted."""
+        return find_last_error(self._read_log())
+
     async def describe(self) -> str:
         """Returns the operator's part of a failure report, without the values of Secrets."""
         hidden_values = await read_hidden_values(self._cluster)
@@ -430,7 +435,7 @@ class OperatorRunner:
             lines += ["", "Denied requests of the operator:"]
             lines += [f"    {rule}" for rule in missing_rules]
         lines += ["", "Last lines of the operator's log:"]
-        for line in self._read_log()[-LOG_LINES:] or ["no output"]:
+        for line in collapse_repeats(self._read_log())[-LOG_LINES:] or ["no output"]:
             lines.append(f"    {line}".rstrip())
         return sanitize(redact("\n".join(lines).strip(), hidden_values))
 

@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import os
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from kvcluster.support.concurrency.failed_checks import FailedChecks
 from kvcluster.support.concurrency.lifecycle import Lifecycle
 from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.concurrency.unstarted_calls import UnstartedCalls
 from kvcluster.support.errors import SimulationError, UnusedFaultError
+from kvcluster.support.failures import Failure
 from kvcluster.support.faults.ledger import Ledger
 
 
@@ -25,6 +27,7 @@ class Checks:
         thread: The thread of the cluster, or None if the cluster runs in the caller's event loop.
         ledger: The ledger of the cluster.
         take_warnings: Returns the warnings for a test that has passed, and forgets them. It runs in the cluster's loop.
+        describe: Returns the report about the cluster after a failed test. It runs in the cluster's loop too.
     """
 
     def __init__(
@@ -32,7 +35,9 @@ class Checks:
         thread: LoopThread | None,
         ledger: Ledger,
         take_warnings: Callable[[], list[Warning]] = list,
+        describe: Callable[[Failure], Awaitable[str]] | None = None,
     ) -> None:
+        self._describe = describe
         self.thread = thread
         self._ledger = ledger
         self._take_warnings = take_warnings
@@ -99,6 +104,12 @@ class Checks:
         # This does not wait for the cluster's loop, which a callback may block. At worst, a new failure is missed.
         if report := self._ledger.take_failures():
             error.add_note(f"Before this error, {report}")
+
+    def describe_failure(self, failure: Failure) -> str:
+        """Returns the report about a blocking cluster after a failed test; "" if it has none."""
+        if self._describe is None or self.thread is None:
+            return ""
+        return self.thread.run(partial(self._describe, failure))
 
     def issue_warnings(self) -> None:
         """Issues the warnings for a test that has passed."""

@@ -10,6 +10,7 @@ import asyncio
 import re
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from itertools import groupby, islice
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from kvcluster.support.gaps import Gap, build_gap_error
@@ -209,6 +210,12 @@ class RequestBuffer(Generic[Entry]):
         self._check(self.gap, "any request")
         return entries
 
+    def list_without_gap(self, covers_own_kind: Callable[[Any], bool]) -> list[Entry] | None:
+        """Returns the requests of clients and some of the cluster's own, oldest first; None if any of them was dropped."""
+        if self._dropped_of_clients or any(kind is None or covers_own_kind(kind) for kind in self._dropped_own):
+            return None
+        return in_order([*self.of_clients, *(entry for entry in self._own if covers_own_kind(entry.kind))])
+
     def find(self, query: Query[Entry]) -> list[Entry]:
         """Returns the matching entries, oldest first. Raises IncompleteRecordError."""
         matching = query.select((*self.of_clients, *self._own))
@@ -218,8 +225,21 @@ class RequestBuffer(Generic[Entry]):
     def tail(self, count: int, query: Query[Entry]) -> str:
         """Formats the latest requests as a table, including those in flight. A line above it shows the gap."""
         matching = query.select((*self.of_clients, *self._own, *self._find_in_flight()))
-        rows = [self._columns, *(entry.cells for entry in matching[max(len(matching) - count, 0) :])]
-        table = "\n".join(align(rows))
+        return self._format_table([entry.cells for entry in matching[max(len(matching) - count, 0) :]], query)
+
+    def summarize(self, count: int, query: Query[Entry], omit: Callable[[Entry], bool]) -> str:
+        """Works like `tail`, but omits some requests, and has one row for a run of requests that differ only in their time."""
+        matching = query.select((*self.of_clients, *self._own, *self._find_in_flight()))
+        rows: list[tuple[str, ...]] = []
+        latest_first = (entry.cells for entry in reversed(matching) if not omit(entry))
+        for _, equal_rows in islice(groupby(latest_first, key=lambda cells: cells[1:]), count):
+            latest, *earlier = equal_rows
+            repeats = f" ({len(earlier) + 1} times)" if earlier else ""
+            rows.insert(0, (*latest[:-1], f"{latest[-1]}{repeats}".strip()))
+        return self._format_table(rows, query)
+
+    def _format_table(self, rows: Sequence[tuple[str, ...]], query: Query[Entry]) -> str:
+        table = "\n".join(align([self._columns, *rows]))
         if gap := _describe_gap(self._find_gap(query)):
             return f"{gap}\n{table}"
         return table

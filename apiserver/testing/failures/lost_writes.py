@@ -1,0 +1,359 @@
+"""Finds the writes in a request log that were lost and never repaired.
+
+A write is lost if the server has rejected it, or has accepted it without some of its fields. Healthy clients lose writes
+all the time, so the ordinary ways are left out: see `_is_harmless_failure` and `_is_repaired`. The rest is evidence and no
+proof, which is why messages introduce it with "before that".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from difflib import get_close_matches
+from enum import Enum, auto
+from http import HTTPStatus
+from typing import Any
+
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
+from apiserver.server.fault_injection import LoggedRequest
+
+WRITE_VERBS = ("create", "update", "patch", "delete", "deletecollection")
+DELETE_VERBS = ("delete", "deletecollection")
+DISPOSABLE_RESOURCES = ("events", "leases")
+"""Clients ignore the loss of an Event, and compete for a Lease on purpose."""
+UNKNOWN_FIELD = re.compile(r'unknown field "(?P<path>.*)"')
+"""The server's warning about a field that it has pruned."""
+BOOKKEEPING_FIELDS = ("resourceVersion", "managedFields", "generation", "creationTimestamp")
+"""Fields that differ between two versions of an object although its writer wants the same."""
+MAX_PATHS = 5
+
+Key = tuple[str, str, str, str]
+"""The group, the resource, the namespace and the name of an object."""
+
+
+class Loss(Enum):
+    """How a write was lost."""
+
+    REJECTED = auto()
+    PRUNED = auto()
+    STATUS_IGNORED = auto()
+
+
+@dataclass
+class LostWrite:
+    """A write that has not taken effect, with the number of its attempts.
+
+    Attributes:
+        request: The last attempt.
+        outcome: What has happened, such as "got 409: …". It may quote a Secret, so it must be redacted.
+        paths: The fields that were pruned.
+    """
+
+    request: LoggedRequest
+    loss: Loss
+    outcome: str
+    paths: Sequence[str] = ()
+    attempts: int = 1
+
+    def __str__(self) -> str:
+        repeats = f" ({self.attempts} times)" if self.attempts > 1 else ""
+        return f"{self.request.summary}{repeats} {self.outcome}"
+
+    @property
+    def owner_names(self) -> list[str]:
+        """The names in the owner references of the object that was sent."""
+        owners = _look_up(_read_sent(self.request), "metadata.ownerReferences")
+        if not isinstance(owners, list):
+            return []
+        return [str(owner.get("name")) for owner in owners if isinstance(owner, dict)]
+
+
+def find_lost_writes(requests: Iterable[LoggedRequest], catalog: Catalog, test_agent: str) -> list[LostWrite]:
+    """Returns the writes that were lost and never repaired, oldest first.
+
+    Args:
+        requests: A log without gaps, oldest first.
+        catalog: The resources that the server has now.
+        test_agent: The user agent of the commands of `kube`. They raise their errors, so the test has seen those.
+    """
+    lost_by_key: dict[Key, list[LostWrite]] = {}
+    stored_by_key: dict[Key, LoggedRequest] = {}
+    for request in filter(_is_lasting_write, requests):
+        key = _key_of(request)
+        lost = lost_by_key.setdefault(key, [])
+        if _has_succeeded(request) or _has_found_goal_reached(request):
+            lost[:] = [write for write in lost if not _is_repaired(write, request)]
+        if _has_succeeded(request):
+            stored_by_key[key] = request
+            new_losses = _find_dropped_parts(request, catalog)
+        elif request.user_agent == test_agent or _is_harmless_failure(request, stored_by_key.get(key), catalog):
+            continue
+        else:
+            new_losses = [LostWrite(request, Loss.REJECTED, describe_rejection(request, catalog))]
+        for write in new_losses:
+            for earlier in [earlier for earlier in lost if _is_retry(write, earlier)]:
+                write.attempts += earlier.attempts
+                lost.remove(earlier)
+            lost.append(write)
+    return sorted((write for lost in lost_by_key.values() for write in lost), key=lambda write: write.request.number)
+
+
+def find_denied_reads(requests: Iterable[LoggedRequest], group: str, plural: str) -> list[LoggedRequest]:
+    """Returns the last denied read of a resource by each user, unless a later read of that user has succeeded.
+
+    A client that may not list all namespaces often falls back to its own one.
+    """
+    denied: dict[str, LoggedRequest] = {}
+    for request in requests:
+        if (request.group, request.resource) != (group, plural) or request.verb in WRITE_VERBS or request.faults:
+            continue
+        if request.denial:
+            denied[request.user] = request
+        elif _has_succeeded(request) and request.user in denied and denied[request.user].verb == request.verb:
+            del denied[request.user]
+    return list(denied.values())
+
+
+def describe_rejection(request: LoggedRequest, catalog: Catalog) -> str:
+    """Returns the status and the server's message. For a 404, it says what is missing, which that message does not."""
+    reason = request.message
+    if request.status == HTTPStatus.NOT_FOUND:
+        reason = _explain_unserved(request, catalog) or reason
+    return f"got {request.status}: {' '.join(reason.split())}".removesuffix(": ")
+
+
+# ---- which requests count ----
+
+
+def _is_lasting_write(request: LoggedRequest) -> bool:
+    """Returns whether the request is meant to change an object that a test might wait for."""
+    if request.verb not in WRITE_VERBS or not request.resource or "dryRun" in request.query:
+        return False
+    if request.resource in DISPOSABLE_RESOURCES or request.info.is_long_running:
+        return False
+    return request.group not in ("authorization.k8s.io", "authentication.k8s.io")  # reviews are questions
+
+
+def _key_of(request: LoggedRequest) -> Key:
+    name = "" if request.has_generated_name else request.name  # the retry of such a create gets another name
+    return request.group, request.resource, request.namespace, name
+
+
+def _has_succeeded(request: LoggedRequest) -> bool:
+    return HTTPStatus.OK <= request.status < HTTPStatus.MULTIPLE_CHOICES
+
+
+def _has_found_goal_reached(request: LoggedRequest) -> bool:
+    """Returns whether a create has found its object, or a delete has not."""
+    if request.faults:
+        return False
+    if request.verb in DELETE_VERBS:
+        return request.status == HTTPStatus.NOT_FOUND
+    return request.verb == "create" and request.status == HTTPStatus.CONFLICT and not request.subresource
+
+
+def _is_harmless_failure(request: LoggedRequest, last_stored: LoggedRequest | None, catalog: Catalog) -> bool:
+    """Returns whether healthy clients fail like this too, or the test has caused the failure, or its outcome is unknown."""
+    if request.faults or request.status < HTTPStatus.BAD_REQUEST or _has_found_goal_reached(request):
+        return True
+    if "because it is being terminated" in request.message:  # the namespace
+        return True
+    if request.status == HTTPStatus.NOT_FOUND:
+        # The object was deleted while its controller was at work.
+        is_object_gone = request.message.startswith(request.resource) and f'"{request.name}"' in request.message
+        return is_object_gone and not _explain_unserved(request, catalog)
+    if request.status == HTTPStatus.CONFLICT and request.verb in ("update", "patch") and last_stored is not None:
+        # A controller with a stale cache repeats its own write. It does not retry, because nothing is left to do.
+        return _is_stored(request, last_stored)
+    return False
+
+
+def _is_retry(write: LostWrite, earlier: LostWrite) -> bool:
+    return (write.loss, write.paths, write.request.summary) == (earlier.loss, earlier.paths, earlier.request.summary)
+
+
+# ---- what was lost ----
+
+
+def _find_resource(request: LoggedRequest, catalog: Catalog) -> Resource | None:
+    return catalog.find(request.group, request.info.version, request.resource)
+
+
+def _explain_unserved(request: LoggedRequest, catalog: Catalog) -> str:
+    """Says why the server has no such path; "" if it has one now."""
+    if not request.resource:
+        return ""
+    resource = _find_resource(request, catalog)
+    if resource is None:
+        return _explain_missing_resource(request, catalog)
+    if request.subresource and all(served.name != request.subresource for served in resource.subresources):
+        advice = "; its CRD must list it under `subresources`" if resource.is_custom else ""
+        return f"{request.resource} have no subresource /{request.subresource}{advice}"
+    if request.info.has_namespace and not resource.namespaced:
+        return f"{request.resource} are cluster-scoped, but the path has a namespace"
+    if resource.namespaced and not request.namespace and (request.info.name or request.verb == "create"):
+        return f"{request.resource} are namespaced, but the path has no namespace"
+    return ""
+
+
+def _explain_missing_resource(request: LoggedRequest, catalog: Catalog) -> str:
+    wanted = _format_resource(request.resource, request.group, request.info.version)
+    plurals = {served.plural for served in catalog.resources()}
+    near_plurals = get_close_matches(request.resource.lower(), plurals, n=1, cutoff=0.85)
+    alternatives = [
+        _format_resource(served.plural, served.group, served.version)
+        for served in catalog.resources()
+        if served.plural in near_plurals
+    ]
+    if alternatives:
+        return f"the server does not serve {wanted}; it serves {' and '.join(alternatives[:2])}"
+    return f"the server does not serve {wanted}; is its CRD installed?"
+
+
+def _format_resource(plural: str, group: str, version: str) -> str:
+    return f"{plural} in {group}/{version}" if group else f"{plural} in {version}"
+
+
+def _find_dropped_parts(request: LoggedRequest, catalog: Catalog) -> list[LostWrite]:
+    """Returns what the server has dropped from a write that it has accepted."""
+    resource = _find_resource(request, catalog)
+    if resource is None or request.verb in DELETE_VERBS:
+        return []
+    dropped = []
+    if paths := _list_pruned_paths(request):
+        schema = "the schema of the CRD" if resource.is_custom else f"the kind {resource.kind}"
+        outcome = f"lost {', '.join(paths[:MAX_PATHS])}: the server prunes fields that {schema} does not have"
+        dropped.append(LostWrite(request, Loss.PRUNED, outcome, paths))
+    if _has_ignored_status(request, resource):
+        outcome = f"lost its status: only the subresource {request.resource}/status writes the status"
+        dropped.append(LostWrite(request, Loss.STATUS_IGNORED, outcome))
+    return dropped
+
+
+def _list_pruned_paths(request: LoggedRequest) -> list[str]:
+    paths = [match["path"] for match in map(UNKNOWN_FIELD.fullmatch, request.warnings) if match]
+    if not paths:
+        return []
+    # Go's encoder sends empty fields, such as `creationTimestamp: null` in a pod template. Nobody misses those.
+    sent = _read_sent(request)
+    return [path for path in paths if _look_up(sent, path) not in (None, {}, [], "")]
+
+
+def _has_ignored_status(request: LoggedRequest, resource: Resource) -> bool:
+    if request.subresource or all(served.name != "status" for served in resource.subresources):
+        return False
+    if request.verb != "patch" and not resource.is_custom:
+        return (
+            False  # copies of built-in objects, such as the output of `kubectl get`, carry a status that nobody means
+        )
+    status = _read_sent(request).get("status")
+    stored = request.returned
+    return bool(stored) and not _is_contained(status, stored.get("status"))
+
+
+# ---- what repairs it ----
+
+
+def _is_repaired(write: LostWrite, later: LoggedRequest) -> bool:
+    """Returns whether a later request for the same object, which has reached its goal, makes up for a lost write."""
+    lost = write.request
+    if later.verb in DELETE_VERBS:
+        return lost.verb != "create" or _has_succeeded(later)
+    if not _has_succeeded(later):  # AlreadyExists
+        return write.loss is Loss.REJECTED and lost.verb == "create"
+    if write.loss is Loss.PRUNED:
+        return not later.returned or all(_look_up(later.returned, path) is not _ABSENT for path in write.paths)
+    if write.loss is Loss.STATUS_IGNORED:
+        return later.subresource == "status" and _list_sections(later) >= _list_sections(lost, only="status")
+    if lost.verb in DELETE_VERBS:
+        return False
+    if lost.verb == "create":
+        return lost.subresource in ("", later.subresource)
+    if lost.subresource != later.subresource:
+        return _is_stored(lost, later)
+    # Nobody knows what an update was meant to change, so any later write may be its retry.
+    return "update" in (lost.verb, later.verb) or _list_sections(later) >= _list_sections(lost)
+
+
+def _list_sections(request: LoggedRequest, only: str = "") -> set[str]:
+    """Returns the parts of an object that a request writes, such as "spec" and "metadata.labels"."""
+    sections = set()
+    for field, value in _read_sent(request).items():
+        if field == "metadata" and isinstance(value, dict):
+            sections |= {f"metadata.{name}" for name in value if name not in BOOKKEEPING_FIELDS}
+        elif field not in ("apiVersion", "kind"):
+            sections.add(field)
+    return sections & {only} if only else sections
+
+
+def _is_stored(request: LoggedRequest, other: LoggedRequest) -> bool:
+    """Returns whether the object that another write has returned has everything that a request has sent."""
+    sent, stored = _read_sent(request), other.returned
+    if request.subresource == "status":
+        return "status" in sent and _is_contained(sent["status"], stored.get("status"))
+    return bool(sent) and _is_contained({field: value for field, value in sent.items() if field != "status"}, stored)
+
+
+def _is_contained(sent: Any, stored: Any) -> bool:
+    """Compares two parts of objects. Timestamps and empty values, which Go's encoder sends, do not count."""
+    if not sent:
+        return not isinstance(sent, bool | int) or not stored
+    if isinstance(sent, dict):
+        fields = stored if isinstance(stored, dict) else {}
+        return all(
+            _is_contained(value, fields.get(name))
+            for name, value in sent.items()
+            if name not in BOOKKEEPING_FIELDS and not str(name).endswith("Time")
+        )
+    if isinstance(sent, list):
+        return isinstance(stored, list) and len(sent) == len(stored) and all(map(_is_contained, sent, stored))
+    return bool(sent == stored)
+
+
+# ---- bodies ----
+
+_ABSENT = object()
+
+
+def _read_sent(request: LoggedRequest) -> dict[str, Any]:
+    """Returns the object or the patch of a request, and a JSON patch as a merge patch; {} if the body is unreadable."""
+    try:
+        sent = request.json()
+    except (LookupError, ValueError):
+        return {}
+    if isinstance(sent, list):
+        return _convert_json_patch(sent)
+    return sent if isinstance(sent, dict) else {}
+
+
+def _convert_json_patch(operations: list[Any]) -> dict[str, Any]:
+    """Returns the fields that a JSON patch sets. A path through a list counts only as a write to that list."""
+    patch: dict[str, Any] = {}
+    for operation in operations:
+        if not isinstance(operation, dict) or operation.get("op") == "test":
+            continue
+        names, value = str(operation.get("path")).split("/")[1:], operation.get("value")
+        for position, name in enumerate(names):
+            if name == "-" or name.isdigit():
+                names, value = names[:position], None
+                break
+        parent = patch
+        for name in names[:-1]:
+            if not isinstance(parent.get(name), dict):
+                parent[name] = {}
+            parent = parent[name]
+        if names:
+            parent[names[-1]] = value
+    return patch
+
+
+def _look_up(obj: Any, path: str) -> Any:
+    """Returns the value at a path such as "spec.containers[0].image", or _ABSENT."""
+    for name, index in re.findall(r"([^.\[\]]+)|\[(\d+)\]", path):
+        try:
+            obj = obj[name] if name else obj[int(index)]
+        except (LookupError, TypeError):
+            return _ABSENT
+    return obj

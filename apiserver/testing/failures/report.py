@@ -1,0 +1,140 @@
+"""The report about a fake cluster after a failed test: the likely causes first, and the changes of objects last."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import TYPE_CHECKING
+
+from apiserver.diagnosis.assumptions import describe_assumptions
+from apiserver.diagnosis.conventions import NO_REPORT
+from apiserver.server.fault_injection import LoggedRequest
+from apiserver.testing.failures.evidence import Evidence, collect_evidence
+from apiserver.testing.failures.waits import MAX_LOST_WRITES, SEARCH_ERRORS, SEARCH_TIMEOUT_S, shorten
+from kvcluster.support.failures import Failure
+
+if TYPE_CHECKING:
+    from apiserver.testing.local_backend import LocalBackend
+
+# The maximum numbers of lines for each subject. Together they fill one screen.
+MAX_UNREADY = 5
+MAX_REQUESTS = 8
+MAX_CHANGES = 16
+MAX_CHANGES_AFTER_WAIT = 5  # the message of a wait has the present state of its object
+MAX_VERBOSE_REQUESTS = 200
+MAX_CAUSE_CHARS = 600
+CLIENT_LIBRARIES = ("kubernetes", "kubernetes_asyncio", "kr8s", "lightkube", "pykube", "kopf", "openshift", "pyhelm3")
+NO_CLIENT = (
+    "no client has sent a request to this cluster. The usual reasons:",
+    "- The code calls load_incluster_config(), which needs a pod. Fall back to load_kube_config(), or use kube.run_operator.",
+    "- The client has read another kubeconfig. Create it inside `with kube.env():`, or pass kube.kubeconfig_path.",
+    "- The client was never started: a coroutine was not awaited, or a thread or a process has failed before.",
+)
+
+
+async def describe_failure(cluster: LocalBackend, failure: Failure, *, was_env_used: bool) -> str:
+    """Returns the report. It runs in the cluster's event loop.
+
+    Args:
+        cluster: The cluster of the test.
+        failure: The failed test. What its message already says is not repeated.
+        was_env_used: Whether `kube.env()` was called, so that the test expects a client.
+    """
+    unready = (await cluster.objects.why()).splitlines()
+    evidence = None
+    try:
+        async with asyncio.timeout(SEARCH_TIMEOUT_S):
+            evidence = await collect_evidence(cluster)
+    except SEARCH_ERRORS:
+        pass  # the store is down, which `unready` says
+
+    parts = []
+    if evidence is not None:
+        expects_client = was_env_used or bool(cluster.operators.attached)
+        parts.append(_format_list("Likely causes:", _list_causes(evidence, failure, expects_client)))
+        if evidence.lost_writes:
+            unready = [line.replace(f": {NO_REPORT}", "") for line in unready]  # a controller may have tried
+        unready = [evidence.redact(line) for line in unready]
+    parts.append(describe_unready(unready, failure))
+    parts.append(cluster.reports.describe_seen_states())
+    parts.append(describe_assumptions(cluster.reports.read_assumptions().without_plain_servers()))
+    parts.append(_describe_requests(cluster, failure))
+    parts += [await operator.describe() for operator in cluster.operators.attached]
+    parts.append(await _describe_changes(cluster, failure, unready))
+    return "\n".join(filter(None, parts))
+
+
+def describe_unready(lines: Sequence[str], failure: Failure) -> str:
+    """Formats the output of `kube.why`, without the problems that the exception has already stated."""
+    if not failure.is_verbose:
+        lines = [line for line in lines if not _is_stated(line, failure.message)]
+        if len(lines) > MAX_UNREADY:
+            lines = [*lines[:MAX_UNREADY], f"… and {len(lines) - MAX_UNREADY} more; kube.why() has all"]
+    return _format_list("Not ready:", lines)
+
+
+def _is_stated(line: str, message: str) -> bool:
+    name, _, problem = line.removeprefix("warning: ").removeprefix("unknown: ").partition(": ")
+    return bool(problem) and problem in message and name.partition("/")[2].partition(" ")[0] in message
+
+
+def _format_list(title: str, lines: Sequence[str]) -> str:
+    return "\n".join([title, *(f"  {line}" for line in lines)]) if lines else ""
+
+
+def _list_causes(evidence: Evidence, failure: Failure, expects_client: bool) -> list[str]:
+    requests = evidence.client_requests
+    is_client_error = _comes_from_client_library(failure.error)
+    causes = []
+    if not requests and evidence.is_complete and not evidence.controller_inputs and (expects_client or is_client_error):
+        causes += NO_CLIENT
+    lost = evidence.lost_writes if failure.is_verbose else evidence.lost_writes[-MAX_LOST_WRITES:]
+    causes += [f"before that: {write}" for write in lost]
+    # A failed read is harmless, unless it is what the client has raised.
+    last = requests[-1] if requests else None
+    is_listed = any(write.request is last for write in lost)
+    if is_client_error and last and last.status >= HTTPStatus.BAD_REQUEST and not is_listed:
+        injected = f" (injected: {', '.join(last.faults)})" if last.faults else ""
+        causes.append(f"the last request: {evidence.describe_failure(last)}{injected}")
+    causes += evidence.last_errors
+    causes = [evidence.redact(cause) for cause in causes]
+    return [shorten(cause, MAX_CAUSE_CHARS) for cause in causes if cause not in failure.message]
+
+
+def _comes_from_client_library(error: BaseException) -> bool:
+    modules = [type(error).__module__]
+    modules += [str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return any(module.partition(".")[0] in CLIENT_LIBRARIES for module in modules)
+
+
+def _is_discovery(request: LoggedRequest) -> bool:
+    return not request.resource and request.status in (HTTPStatus.OK, HTTPStatus.NOT_MODIFIED) and not request.faults
+
+
+def _describe_requests(cluster: LocalBackend, failure: Failure) -> str:
+    injector = cluster.planes.current.builtin.fault_injector
+    if injector is None:
+        return ""
+    log = injector.requests
+    table = log.tail(MAX_VERBOSE_REQUESTS) if failure.is_verbose else log.summarize(MAX_REQUESTS, omit=_is_discovery)
+    if "\n" not in table:  # it has no rows
+        return ""
+    omitted = 0 if failure.is_verbose else sum(map(_is_discovery, log.buffer.of_clients))
+    title = f"Last requests, without {omitted} for discovery:" if omitted else "Last requests:"
+    return f"{title}\n{table}"
+
+
+async def _describe_changes(cluster: LocalBackend, failure: Failure, unready: Sequence[str]) -> str:
+    history = await cluster.reports.read_kept_history()
+    if failure.is_verbose:
+        return f"Changes:\n{history}"
+    # An assertion may name its object only in the source, as in `assert pod["spec"]["nodeName"] == "node-1"`.
+    texts = [str(failure.error), failure.source]
+    text = next((text for text in texts if history.is_mentioned_in(text)), "")
+    unready_names = [line.removeprefix("warning: ").removeprefix("unknown: ").partition(": ")[0] for line in unready]
+    is_wait = isinstance(failure.error, TimeoutError)
+    return "Changes:\n" + history.about(
+        "\n".join([text, *unready_names]), MAX_CHANGES_AFTER_WAIT if is_wait else MAX_CHANGES
+    )

@@ -95,7 +95,9 @@ def the_rule_ends_as_soon_as_the_pod_is_pending(kube):
 @with_effect(Pods.hold, **ONE_NODE)
 def the_test_ends_before_the_sandbox_fails(kube):
     kube.pods().hold("FailedCreatePodSandBox")
-    create_without_waiting(kube)
+    # Without `create_without_waiting`: a manual clock would never end its delay.
+    spec = {"containers": [{"name": "main", "image": "nginx"}]}
+    kube.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "task"}, "spec": spec})
 
 
 @with_effect(Pods.slow_start)

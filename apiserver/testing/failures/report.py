@@ -61,7 +61,8 @@ async def describe_failure(cluster: LocalBackend, failure: Failure, *, was_env_u
     parts.append(cluster.reports.describe_seen_states())
     parts.append(describe_assumptions(cluster.reports.read_assumptions().without_plain_servers()))
     parts.append(_describe_requests(cluster, failure))
-    parts += [await operator.describe() for operator in cluster.operators.attached]
+    for operator in cluster.operators.attached:
+        parts += (await operator.describe()).splitlines()
     parts.append(await _describe_changes(cluster, failure, unready))
     return "\n".join(filter(None, parts))
 

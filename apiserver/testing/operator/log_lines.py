@@ -15,9 +15,32 @@ ERROR = re.compile(
 """The levels of Python's logging, zap, logrus, slog and klog; a panic of Go; and the last line of a Python traceback."""
 HARMLESS = re.compile(r"forbidden|\b403\b|has been modified|already exists", re.IGNORECASE)
 """Healthy operators log these too. The request log knows better whether such a request has mattered."""
+LIBRARY_FRAME = re.compile(r'  File "[^"]*/(site-packages|dist-packages|lib/python[\d.]+)/')
+"""The first line of a frame in a Python traceback, if its file is not the user's."""
 
 
-def collapse_repeats(lines: Sequence[str]) -> list[str]:
+def shorten_log(lines: Sequence[str]) -> list[str]:
+    """Returns a log without repeats, and without the frames of libraries, which push the user's own frames out of a report."""
+    return _collapse_repeats(_collapse_library_frames(lines))
+
+
+def _collapse_library_frames(lines: Sequence[str]) -> list[str]:
+    """Keeps the last frame of each run of frames in libraries, without its source. The operator itself may be installed."""
+    kept: list[str] = []
+    frames_in_run = 0
+    for line in lines:
+        if LIBRARY_FRAME.match(line):
+            if frames_in_run:
+                kept.pop()
+            kept.append(f"{line} (after {frames_in_run} more frames of libraries)" if frames_in_run else line)
+            frames_in_run += 1
+        elif not (frames_in_run and line.startswith("    ")):
+            frames_in_run = 0
+            kept.append(line)
+    return kept
+
+
+def _collapse_repeats(lines: Sequence[str]) -> list[str]:
     """Keeps the last of equal records, with their number. A record is a line with the indented lines below it."""
     records: list[list[str]] = []
     for line in lines:

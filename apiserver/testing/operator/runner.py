@@ -25,7 +25,7 @@ from apiserver.testing.operator.idleness import (
     find_frequent_request,
     judge_client,
 )
-from apiserver.testing.operator.log_lines import collapse_repeats, find_last_error
+from apiserver.testing.operator.log_lines import find_last_error, shorten_log
 from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 from apiserver.testing.operator.redaction import LOG_LINES, read_hidden_values, redact
@@ -435,7 +435,7 @@ class OperatorRunner:
             lines += ["", "Denied requests of the operator:"]
             lines += [f"    {rule}" for rule in missing_rules]
         lines += ["", "Last lines of the operator's log:"]
-        for line in collapse_repeats(self._read_log())[-LOG_LINES:] or ["no output"]:
+        for line in shorten_log(self._read_log())[-LOG_LINES:] or ["no output"]:
             lines.append(f"    {line}".rstrip())
         return sanitize(redact("\n".join(lines).strip(), hidden_values))
 

@@ -276,7 +276,7 @@ def test_invalid_calls_are_explained(cluster: Kube, path: str, arguments: Any, s
 def test_every_listed_method_exists_and_checks_its_arguments(cluster: Kube):
     status, methods = send(cluster.test_url, method="GET")
     assert status == 200
-    assert methods["advance"] == ["seconds", "minutes", "hours", "days"]
+    assert methods["advance"] == ["seconds", "minutes", "hours", "days", "stall_timeout_s"]
     for name in methods:
         status, body = send(f"{cluster.test_url}/{name}", {"nonsense": 1})
         assert (status, body["error"].partition(";")[0]) == (400, "there is no argument 'nonsense'"), name

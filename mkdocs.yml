@@ -107,6 +107,7 @@ nav:
           - api/bench.md
           - api/raft.md
       - testing-reference.md
+      - failed-tests.md
       - simulated-pods.md
       - failover.md
       - bench-reference.md

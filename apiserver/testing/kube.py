@@ -551,7 +551,8 @@ class KubeCluster(ABC):
                 predicate that takes the object. Conditions and phases are case-insensitive. After a change of a
                 Deployment, StatefulSet or DaemonSet, use "rolled out", which waits like `kubectl rollout status`:
                 a Deployment is "Available" while its old pods still serve. A condition may also be written as for
-                kubectl: "condition=Ready" or "condition=Ready=False".
+                kubectl: "condition=Ready" or "condition=Ready=False". For a pod, it may also be what the STATUS column
+                of kubectl shows, such as "CrashLoopBackOff". An exception of a predicate is raised at once.
             label_selector: Waits until all objects that match, such as "app=web", are in the state; "" matches all.
                 Only "deleted" is reached if none matches.
             count: The minimum number of objects that must match `label_selector`. Set it if a controller may still be
@@ -564,7 +565,8 @@ class KubeCluster(ABC):
             The object in that state; {} if it was deleted. With `label_selector`, a list of the objects, by name.
 
         Raises:
-            TimeoutError: The state was not reached. The message describes the object and what blocks it.
+            TimeoutError: The state was not reached. The message describes the object and what blocks it, and names
+                writes that were lost. See docs/failed-tests.md.
             TypeError: A predicate has other parameters or is defined with `async def`. Or it returns something that is
                 always true, such as a coroutine.
             ValueError: The reference, `until` or `count` is invalid, `until` is "deleted" and the resource is unknown,

@@ -40,6 +40,9 @@ def explain_word(kind: str, obj: Object, word: str, events: Sequence[Object], *,
         return ""
     lead = f'"{word}" is neither a condition nor the phase of this {kind}'
 
+    usual = USUAL_STATES.get(kind, ())
+    if usual and word.lower() in WORDS_OF_PODS and word.capitalize() not in usual:
+        return f"{lead}; wait for " + " or ".join(f'"{state}"' for state in usual)
     for path, value in _walk(status, ("status",)):
         if isinstance(value, str) and value.lower() == word.lower():
             return f"{lead}, but the value of {_format_path(path)}; {_advise(obj, path, value)}"
@@ -51,9 +54,6 @@ def explain_word(kind: str, obj: Object, word: str, events: Sequence[Object], *,
     known = [condition["type"] for condition in list_conditions(obj)]
     if isinstance(status.get("phase"), str):
         known.append(status["phase"])
-    usual = USUAL_STATES.get(kind, ())
-    if usual and word.lower() in WORDS_OF_PODS and word.capitalize() not in usual:
-        return f"{lead}; wait for " + " or ".join(f'"{state}"' for state in usual)
     if near := get_close_matches(word, [*known, *usual], n=1, cutoff=0.8):
         return "" if near[0].lower() == word.lower() else f'{lead}; did you mean "{near[0]}"?'
     if is_ready:

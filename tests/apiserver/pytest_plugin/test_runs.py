@@ -164,7 +164,7 @@ def test_cause(kube):
     first, second, third = re.split(r"^_+ test_\w+ _+$", report, flags=re.MULTILINE)[1:]
     assert len(first.splitlines()) < 60, first
     assert 'is not as wanted by `kube.wait("pod/web", lambda pod: pod["status"]["phase"] == "Failed"' in first
-    assert first.index("pods/web\n") < first.index("pods/other-") and "kube.history() has all changes" in first
+    assert first.index("Changes:\npods/web") < first.index("pods/other-") and "`pytest -vv` shows all changes" in first
     assert "KeyError: 'color'" in second and "spec.containers: Required value" in third
     assert "loop_thread.py" not in report and "/apiserver/" not in report
 
@@ -244,10 +244,8 @@ def test_unknown_argument(kube):
 """
     report = run_pytest(tmp_path, suite)
     assert "kube: seed=1" in report
-    assert re.search(
-        r"kube: seed=1 -+\nLast requests:\n.*\n.*another-client +v1 +create +pods +default/web +201", report
-    )
-    assert re.search(r"pods/web\n.*created by another-client", report)
+    assert re.search(r"\nLast requests:\n.*\n.*another-client +v1 +create +pods +default/web +201", report)
+    assert "Changes:\n… pods/web; `pytest -vv` shows all changes" in report
     assert "Not ready:\n  pod/web: Pending: 0/1 nodes are available: 1 node(s) didn't match" in report
     assert "runs real images):\n  pod default/job, container c: `./migrate` keeps running\n" in report
     assert "nothing is known: the cluster was stopped" in report

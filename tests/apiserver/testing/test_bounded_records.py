@@ -19,6 +19,7 @@ from apiserver.testing.fixture import _describe
 from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.test_api import serve_test_api
 from kvcluster.errors import IncompleteRecordError, UnusedFaultError
+from kvcluster.support.failures import Failure
 from kvcluster.support.faults import request_log
 from tests.helpers.builders import config_map
 from tests.helpers.repetitions import integration_after
@@ -192,7 +193,7 @@ def test_texts_for_people_show_the_gaps(kube):
     assert f"{SIZE} of them dropped" in repr(kube.requests)
     with pytest.raises(UnusedFaultError, match=gap):
         kube.fail(verb="delete").end()
-    report = _describe(kube, "")
+    report = _describe(kube, Failure(AssertionError()))
     assert gap in report
     assert report.endswith("Changes:\n… a compaction of the store dropped 1 of the earlier changes")
 

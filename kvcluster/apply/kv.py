@@ -59,6 +59,9 @@ def _update_lease_keys(state: State, kvs: Sequence[KeyValue]) -> None:
         if kv.lease:
             lessor.attach(kv.key, kv.lease)
         elif kv.version != 1:  # a key that has just been created was not attached before
+            is_put = kv.version > 1
+            if is_put and state.outcomes is not None and (lease := lessor.find_lease_of(kv.key)) is not None:
+                state.outcomes.add_detached_key(kv.key, lease.id)
             lessor.detach(kv.key)
 
 

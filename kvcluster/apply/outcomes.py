@@ -29,6 +29,7 @@ class OutcomeKind(IntEnum):
 
     COMPACTED_WATCH = auto()
     ENDED_LEASE = auto()
+    DETACHED_KEY = auto()
     MISSING_LEASE = auto()
     REJECTION = auto()
     FAILED_COMPARE = auto()
@@ -65,6 +66,13 @@ class LeaseSummary(NamedTuple):
 class EndedLease(NamedTuple):
     lease: LeaseSummary
     end: LeaseEnd
+
+
+class DetachedKey(NamedTuple):
+    """A key that has lost its lease, because a put named none."""
+
+    key: bytes
+    lease: int
 
 
 class MissingLease(NamedTuple):
@@ -192,6 +200,12 @@ class Outcomes:
     ) -> None:
         rejection = Rejection(method, error.message, key, range_end, revision, lease)
         self._add(OutcomeKind.REJECTION, (method, error.message, key, range_end, lease), rejection)
+
+    def add_detached_key(self, key: bytes, lease: int) -> None:
+        """Records a put without a lease for a key that had one. Every member calls it, and the first counts."""
+        detached = DetachedKey(key, lease)
+        if detached not in self._by_kind.get(OutcomeKind.DETACHED_KEY, ()):
+            self._add(OutcomeKind.DETACHED_KEY, detached, detached)
 
     def add_missing_lease(self, method: str, id: int) -> None:
         self._add(OutcomeKind.MISSING_LEASE, (method, id), MissingLease(method, id))

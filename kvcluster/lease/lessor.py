@@ -164,6 +164,10 @@ class Lessor:
             else:
                 lease.keys.add(key)
 
+    def find_lease_of(self, key: bytes) -> Lease | None:
+        """Returns the lease to which a key is attached; None if there is none."""
+        return self._lease_of.get(key)
+
     def detach(self, key: bytes, id: int = 0) -> None:
         """Detaches a key from lease `id`, or from any lease if `id` is 0.
 

@@ -135,6 +135,8 @@ def _describe_outcome(outcome: facts.Outcome, keys: list[str]) -> str:
             if not lease.key_count:
                 return f"{text}; it had no keys"
             return f"{text}, which deleted {_describe_lease_keys(lease)}"
+        case facts.DetachedKey(key, id):
+            return f"Put {to_string(key)} named no lease, which detached the key from lease {id}"
         case facts.MissingLease(method, id):
             return f"{method} of lease {id}: lease not found (expired, revoked or never granted)"
         case facts.Rejection() as rejection:

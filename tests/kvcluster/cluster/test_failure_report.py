@@ -132,6 +132,20 @@ def test_three_members_record_an_outcome_once():
     ]
 
 
+def test_a_put_that_detaches_a_key_from_its_lease():
+    with Cluster(members=3, time="manual") as store:
+        post(store.url, "lease/grant", ID=7, TTL=10)
+        for key in ("put", "txn", "deleted"):
+            post(store.url, "kv/put", key=encode(key), lease=7)
+        post(store.url, "kv/put", key=encode("put"))
+        post(store.url, "kv/txn", success=[{"request_put": {"key": encode("txn")}}])
+        post(store.url, "kv/deleterange", key=encode("deleted"))
+        assert [line for line in report(store).splitlines() if "detached" in line] == [
+            "  Put txn named no lease, which detached the key from lease 7",
+            "  Put put named no lease, which detached the key from lease 7",
+        ]
+
+
 def test_a_manual_clock_and_a_reset(store: Cluster):
     post(store.url, "lease/grant", ID=7, TTL=10)
     post(store.url, "kv/put", key=encode("lock"), lease=7)

@@ -213,6 +213,9 @@ def pytest_fixture_post_finalizer(request: pytest.FixtureRequest) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     _begin_test(item, getattr(item, "funcargs", {}).get("request"))
+    test_case: Any = getattr(item, "instance", None)
+    if hasattr(test_case, "_has_verbose_reports"):  # a ClusterTestCase, which this module is too early to import
+        test_case._has_verbose_reports = import_module("kvcluster.testing.reports").is_verbose(item.config)
 
 
 @pytest.hookimpl(tryfirst=True)

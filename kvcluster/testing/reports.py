@@ -32,6 +32,11 @@ def add_section(request: pytest.FixtureRequest, arguments: dict[str, Any], descr
     request.node.stash.setdefault(SECTIONS, {})[f"{request.fixturename}: {listed}"] = describe
 
 
+def is_verbose(config: pytest.Config) -> bool:
+    """Returns whether the user has asked for whole reports, with `pytest -vv`."""
+    return bool(config.getoption("verbose", 0) >= VERY_VERBOSE)
+
+
 def _hide_frames(error: BaseException) -> None:
     """Removes the frames of this project, and of libraries that it has called, from the tracebacks of an error and its causes.
 
@@ -77,7 +82,7 @@ def pytest_runtest_makereport(
         del item.stash[SECTIONS]  # pytest keeps all items, which would keep their clusters in memory
     if sections and report.when == "call" and report.failed and call.excinfo is not None:
         source = read_source(getattr(item, "obj", None))
-        failure = Failure(call.excinfo.value, source, is_verbose=item.config.getoption("verbose", 0) >= VERY_VERBOSE)
+        failure = Failure(call.excinfo.value, source, is_verbose(item.config))
         for title, describe in sections.items():
             report.sections.append((title, build_report(describe, failure)))
     return report

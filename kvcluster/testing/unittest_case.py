@@ -38,6 +38,8 @@ class ClusterTestCase(unittest.TestCase):
                 self.etcd = self.enter_cluster(Cluster())
     """
 
+    _has_verbose_reports = False  # the pytest plugin sets it for `pytest -vv`
+
     def __init__(self, methodName: str = "runTest") -> None:
         super().__init__(methodName)
         self.__method_name = methodName
@@ -127,7 +129,7 @@ class ClusterTestCase(unittest.TestCase):
         if not isinstance(error, Exception) or isinstance(error, unittest.SkipTest) or error is self.__reported_error:
             return
         self.__reported_error = error  # the error of a subtest may leave the test too
-        failure = Failure(error, read_source(getattr(self, self.__method_name, None)))
+        failure = Failure(error, read_source(getattr(self, self.__method_name, None)), self._has_verbose_reports)
         for report in [build_report(describe, failure) for describe in self.__reports]:
             error.add_note(f"\n{report}")
 

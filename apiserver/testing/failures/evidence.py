@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
 
 MAX_NAMESPACES = 3
+MAX_RESOURCES = 4
 
 
 @dataclass
@@ -69,15 +70,15 @@ class Evidence:
         wanted = resource.group, resource.plural
         if not self.is_complete or any((name.group, name.plural) == wanted for name in self.controller_inputs):
             return ""
-        watches = [
-            request
-            for request in self.client_requests
-            if request.verb == "watch" and (request.group, request.resource) == wanted
-        ]
+        watches = [request for request in self.client_requests if request.verb == "watch"]
         # A watch that was rejected, perhaps by a fault, shows that a client wants to watch.
-        namespaces = {watch.namespace for watch in watches}
-        if not namespaces:
+        namespaces = {watch.namespace for watch in watches if (watch.group, watch.resource) == wanted}
+        if not watches:
             return f"no client has watched {resource.plural}; is the operator running?"
+        if not namespaces:
+            others = sorted({f"{watch.resource}.{watch.group}".removesuffix(".") for watch in watches})
+            more = f" and {len(others) - MAX_RESOURCES} more" if len(others) > MAX_RESOURCES else ""
+            return f"no client has watched {resource.plural}, but only {', '.join(others[:MAX_RESOURCES])}{more}"
         if namespaces & {"", namespace}:
             return ""
         watched = ", ".join(sorted(namespaces)[:MAX_NAMESPACES])

@@ -17,6 +17,7 @@ from typing import Any
 
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.meta.apply.managed_fields import LAST_APPLIED
 from apiserver.server.fault_injection import LoggedRequest
 
 WRITE_VERBS = ("create", "update", "patch", "delete", "deletecollection")
@@ -27,6 +28,10 @@ UNKNOWN_FIELD = re.compile(r'unknown field "(?P<path>.*)"')
 """The server's warning about a field that it has pruned."""
 BOOKKEEPING_FIELDS = ("resourceVersion", "managedFields", "generation", "creationTimestamp")
 """Fields that differ between two versions of an object although its writer wants the same."""
+LEADER_ANNOTATION = "control-plane.alpha.kubernetes.io/leader"
+"""It marks a ConfigMap or Endpoints that serves as a Lease, as in the leader election of the client `kubernetes`."""
+SECTIONS_BESIDE_STATUS = ("spec", "metadata.labels", "metadata.annotations", "metadata.finalizers")
+"""The parts of an object that a client may send to the subresource `status` by mistake."""
 MAX_PATHS = 5
 
 Key = tuple[str, str, str, str]
@@ -39,6 +44,8 @@ class Loss(Enum):
     REJECTED = auto()
     PRUNED = auto()
     STATUS_IGNORED = auto()
+    SENT_TO_STATUS = auto()
+    WRONG_NAMESPACE = auto()
 
 
 @dataclass
@@ -48,7 +55,7 @@ class LostWrite:
     Attributes:
         request: The last attempt.
         outcome: What has happened, such as "got 409: …". It may quote a Secret, so it must be redacted.
-        paths: The fields that were pruned.
+        paths: The fields that were pruned, or that the subresource `status` has ignored.
     """
 
     request: LoggedRequest
@@ -88,7 +95,12 @@ def find_lost_writes(requests: Iterable[LoggedRequest], catalog: Catalog, test_a
         if _has_succeeded(request):
             stored_by_key[key] = request
             new_losses = _find_dropped_parts(request, catalog)
-        elif request.user_agent == test_agent or _is_harmless_failure(request, stored_by_key.get(key), catalog):
+        elif request.user_agent == test_agent:
+            continue
+        elif namespace := _find_other_namespace(request, stored_by_key, catalog):
+            outcome = f"{describe_rejection(request, catalog)}; the namespace {namespace} has an object of that name"
+            new_losses = [LostWrite(request, Loss.WRONG_NAMESPACE, outcome)]
+        elif _is_harmless_failure(request, stored_by_key.get(key), catalog):
             continue
         else:
             new_losses = [LostWrite(request, Loss.REJECTED, describe_rejection(request, catalog))]
@@ -161,13 +173,41 @@ def _is_harmless_failure(request: LoggedRequest, last_stored: LoggedRequest | No
     if "because it is being terminated" in request.message:  # the namespace
         return True
     if request.status == HTTPStatus.NOT_FOUND:
-        # The object was deleted while its controller was at work.
-        is_object_gone = request.message.startswith(request.resource) and f'"{request.name}"' in request.message
-        return is_object_gone and not _explain_unserved(request, catalog)
+        return _has_missed_object(request, catalog)  # it was deleted while its controller was at work
+    if request.status == HTTPStatus.CONFLICT and _is_election(request):
+        return True
     if request.status == HTTPStatus.CONFLICT and request.verb in ("update", "patch") and last_stored is not None:
         # A controller with a stale cache repeats its own write. It does not retry, because nothing is left to do.
         return _is_stored(request, last_stored)
     return False
+
+
+def _has_missed_object(request: LoggedRequest, catalog: Catalog) -> bool:
+    """Returns whether a request got 404 because its object is absent, and not its namespace or its resource."""
+    if request.status != HTTPStatus.NOT_FOUND or _explain_unserved(request, catalog):
+        return False
+    return request.message.startswith(request.resource) and f'"{request.name}"' in request.message
+
+
+def _is_election(request: LoggedRequest) -> bool:
+    annotations = _look_up(_read_sent(request), "metadata.annotations")
+    return isinstance(annotations, dict) and LEADER_ANNOTATION in annotations
+
+
+def _find_other_namespace(request: LoggedRequest, stored_by_key: dict[Key, LoggedRequest], catalog: Catalog) -> str:
+    """Returns the namespace in which an update would have found its object; "" if there is none.
+
+    If the object was ever written in the namespace of the request, it is merely gone.
+    """
+    if request.verb not in ("update", "patch") or request.faults or _key_of(request) in stored_by_key:
+        return ""
+    if not _has_missed_object(request, catalog):
+        return ""
+    for (group, resource, namespace, name), stored in stored_by_key.items():
+        is_namesake = (group, resource, name) == (request.group, request.resource, request.name)
+        if is_namesake and stored.verb not in DELETE_VERBS:
+            return namespace
+    return ""
 
 
 def _is_retry(write: LostWrite, earlier: LostWrite) -> bool:
@@ -229,6 +269,9 @@ def _find_dropped_parts(request: LoggedRequest, catalog: Catalog) -> list[LostWr
     if _has_ignored_status(request, resource):
         outcome = f"lost its status: only the subresource {request.resource}/status writes the status"
         dropped.append(LostWrite(request, Loss.STATUS_IGNORED, outcome))
+    if sections := _list_ignored_beside_status(request):
+        outcome = f"lost {', '.join(sections)}: the subresource {request.resource}/status writes only the status"
+        dropped.append(LostWrite(request, Loss.SENT_TO_STATUS, outcome, sections))
     return dropped
 
 
@@ -244,13 +287,38 @@ def _list_pruned_paths(request: LoggedRequest) -> list[str]:
 def _has_ignored_status(request: LoggedRequest, resource: Resource) -> bool:
     if request.subresource or all(served.name != "status" for served in resource.subresources):
         return False
-    if request.verb != "patch" and not resource.is_custom:
-        return (
-            False  # copies of built-in objects, such as the output of `kubectl get`, carry a status that nobody means
-        )
+    if not resource.is_custom and _is_whole_object(request):
+        return False  # copies of built-in objects, such as the output of `kubectl get`, carry an old status
     status = _read_sent(request).get("status")
     stored = request.returned
     return bool(stored) and not _is_contained(status, stored.get("status"))
+
+
+def _list_ignored_beside_status(request: LoggedRequest) -> list[str]:
+    """Returns the parts of a patch that the subresource `status` has ignored, such as "spec"."""
+    if request.subresource != "status" or _is_whole_object(request) or not request.returned:
+        return []
+    sent = _read_sent(request)
+    return [
+        section
+        for section in SECTIONS_BESIDE_STATUS
+        if (value := _look_up(sent, section)) is not _ABSENT
+        and not _is_contained(value, _look_up(request.returned, section))
+    ]
+
+
+def _is_whole_object(request: LoggedRequest) -> bool:
+    """Returns whether a request sends a whole object. It then has fields that the client does not mean to change.
+
+    Some clients send the object that they have read as a patch. The patch of `kubectl apply` has a copy in an annotation.
+    """
+    if request.verb != "patch":
+        return True
+    sent = _read_sent(request)
+    annotations = _look_up(sent, "metadata.annotations")
+    if isinstance(annotations, dict) and LAST_APPLIED in annotations:
+        return True
+    return _look_up(sent, "metadata.uid") is not _ABSENT and "spec" in sent
 
 
 # ---- what repairs it ----
@@ -262,11 +330,15 @@ def _is_repaired(write: LostWrite, later: LoggedRequest) -> bool:
     if later.verb in DELETE_VERBS:
         return lost.verb != "create" or _has_succeeded(later)
     if not _has_succeeded(later):  # AlreadyExists
-        return write.loss is Loss.REJECTED and lost.verb == "create"
+        return write.loss is Loss.WRONG_NAMESPACE or (write.loss is Loss.REJECTED and lost.verb == "create")
     if write.loss is Loss.PRUNED:
         return not later.returned or all(_look_up(later.returned, path) is not _ABSENT for path in write.paths)
     if write.loss is Loss.STATUS_IGNORED:
         return later.subresource == "status" and _list_sections(later) >= _list_sections(lost, only="status")
+    if write.loss is Loss.SENT_TO_STATUS:
+        return later.subresource != "status" and _list_sections(later) >= set(write.paths)
+    if write.loss is Loss.WRONG_NAMESPACE:
+        return True  # the client has meant this namespace, as in "patch it, or else create it"
     if lost.verb in DELETE_VERBS:
         return False
     if lost.verb == "create":

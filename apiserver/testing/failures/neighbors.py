@@ -14,7 +14,15 @@ from apiserver.objects.meta.selectors import parse_label_selector
 MAX_EXAMPLES = 3
 MIN_SIMILARITY = 0.75
 """For difflib. It accepts two swapped letters in a name of five, but not "web" for "db"."""
-GENERATED_LABELS = ("pod-template-hash", "controller-revision-hash", "controller-uid", "pod-template-generation")
+GENERATED_LABELS = (
+    "pod-template-hash",
+    "controller-revision-hash",
+    "controller-uid",
+    "pod-template-generation",
+    "topology.kubernetes.io/region",
+    "topology.kubernetes.io/zone",
+)
+"""The ends of the keys of labels that Kubernetes adds. They are shown only if the selector has them."""
 CONFUSED_RESOURCES = (
     [ResourceName("apps", "v1", plural) for plural in ("deployments", "statefulsets", "daemonsets")],
     [ResourceName("batch", "v1", plural) for plural in ("jobs", "cronjobs")],
@@ -51,14 +59,20 @@ def describe_labels(plural: str, selector: str, objects: Sequence[Object]) -> st
     """Lists the labels of the objects that a selector does not match, the most similar first."""
     parsed = parse_label_selector(selector)
     label_sets = {
-        _format_labels(labels) for obj in objects if not parsed.matches(labels := obj["metadata"].get("labels") or {})
+        _format_labels(labels, selector)
+        for obj in objects
+        if not parsed.matches(labels := obj["metadata"].get("labels") or {})
     }
     ranked = sorted(label_sets, key=lambda labels: (-SequenceMatcher(None, selector, labels).ratio(), labels))
     return f"the labels of the other {plural}: {'; '.join(ranked[:MAX_EXAMPLES])}" if ranked else ""
 
 
-def _format_labels(labels: Mapping[str, str]) -> str:
-    pairs = [f"{key}={value}" for key, value in sorted(labels.items()) if not key.endswith(GENERATED_LABELS)]
+def _format_labels(labels: Mapping[str, str], selector: str) -> str:
+    pairs = [
+        f"{key}={value}"
+        for key, value in sorted(labels.items())
+        if key in selector or not key.endswith(GENERATED_LABELS)
+    ]
     return ",".join(pairs) or "none"
 
 

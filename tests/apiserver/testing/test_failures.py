@@ -93,6 +93,7 @@ async def create(client: Client, resource: str, obj: Object) -> None:
         ({"status": {"url": "https://blog"}}, "status", "lost status.url: the server prunes"),
         ({"status": {"phase": "ready"}}, "status", 'got 422: Site.example.com "blog" is invalid'),
         (READY | {"metadata": {"resourceVersion": "1"}}, "status", "got 409: Operation cannot be fulfilled"),
+        ({"spec": {"state": "on"}}, "status", "lost spec: the subresource sites/status writes only the status"),
         (READY, "scale", "got 404: sites have no subresource /scale"),
     ],
 )
@@ -118,6 +119,52 @@ async def test_the_writes_for_the_object_displace_newer_ones(kube, operator):
     await create(operator, "configmaps", config_map("Invalid Name"))
     assert "configmaps" not in await time_out(kube)
     assert "before that: create configmaps" in await time_out(kube, "secret/absent", "exists")
+
+
+async def test_a_write_in_the_wrong_namespace(kube, operator):
+    kube.apply(config_map("settings") | {"metadata": {"name": "settings", "namespace": "kube-public"}})
+    await patch(operator, {"data": {"a": "b"}}, "configmaps", "settings")
+    assert "not found; the namespace kube-public has an object of that name" in await time_out(kube)
+
+    await create(operator, "configmaps", config_map("settings"))  # so the operator has meant to make a copy
+    assert "before that" not in await time_out(kube)
+    await kube.aio.delete("configmap/settings")
+    await patch(operator, {"data": {"a": "b"}}, "configmaps", "settings")
+    assert "before that" not in await time_out(kube)
+
+
+async def test_labels_that_were_sent_to_the_status_and_then_to_the_object(kube, operator):
+    body = {"metadata": {"labels": {"seen": "yes"}}}
+    await patch(operator, body | READY, subresource="status")
+    assert "lost metadata.labels" in await time_out(kube, until="Other")
+    await patch(operator, body)
+    await patch(operator, body | READY, subresource="status")
+    assert "before that" not in await time_out(kube, until="Other")
+
+
+async def test_the_old_parts_of_a_copy_are_not_blamed(kube, operator):
+    kube.apply(deployment("web"))
+    kube.settle()
+    copy = kube.get("deployment/web")
+    del copy["metadata"]["resourceVersion"]
+    kube.scale("deployment/web", 5)
+    kube.settle()
+    await operator.patch("apps/v1/deployments", "web", copy, "default", subresource="status")
+    assert "before that" not in await time_out(kube)
+    kube.settle()
+    await operator.patch("apps/v1/deployments", "web", copy, "default")
+    assert "before that" not in await time_out(kube)
+    await operator.patch("apps/v1/deployments", "web", {"status": {"replicas": 9}}, "default")
+    assert "lost its status" in await time_out(kube)
+
+
+async def test_a_lost_election_on_a_config_map_is_not_blamed(kube, operator):
+    kube.apply(config_map("lock"))
+    annotations = {"control-plane.alpha.kubernetes.io/leader": '{"holderIdentity": "second"}'}
+    with pytest.raises(StatusError, match="has been modified"):
+        body = {"metadata": {"resourceVersion": "1", "annotations": annotations}}
+        await operator.patch("configmaps", "lock", body, "default")
+    assert "before that" not in await time_out(kube)
 
 
 async def test_harmless_requests_are_not_blamed(kube, operator):
@@ -197,6 +244,9 @@ async def test_what_exists_in_place_of_an_absent_object(kube):
     assert "deployments with a similar name: web-server" in await time_out(kube, "deployment/webserver")
     assert "deployments/web-server exists" in await time_out(kube, "statefulset/web-server")
     assert "app=database" in await time_out(kube, "pods", label_selector="app=databse")
+    kube.settle()
+    assert "zone=zone-a" not in await time_out(kube, "pods", label_selector="app=databse")
+    assert "zone=zone-a" in await time_out(kube, "pods", label_selector="topology.kubernetes.io/zone=a")
     assert 'It has "deployment"' in await time_out(kube, "deploymnet/web-server")
 
 
@@ -213,6 +263,8 @@ async def test_the_problem_of_the_object_that_should_have_created_it(kube):
 
 async def test_which_namespaces_clients_watch(kube, operator):
     assert "no client has watched sites; is the operator running?" in await time_out(kube)
+    async with await operator.watch("apps/v1/deployments", None):
+        assert "no client has watched sites, but only deployments.apps" in await time_out(kube)
     async with await operator.watch(SITES, "shop"):
         assert "sites in the namespace default, but only in shop" in await time_out(kube)
         assert "site/blog has no status, and no client" in await time_out(kube, "deployment/server")
@@ -327,6 +379,17 @@ def test_unittest_gets_the_reports_as_notes():
     Tests("test_broken").run(result)
     [(_, text)] = result.failures
     assert "Keys: greeting" in text and "Changes:\nconfigmaps/settings\n" in text
+
+
+class TestReportsUnderPytest(ClusterTestCase):
+    @pytest.fixture(autouse=True)
+    def very_verbose(self, pytestconfig, monkeypatch):
+        monkeypatch.setattr(pytestconfig.option, "verbose", 2)
+        self.restore_verbosity = monkeypatch.undo
+
+    def test_the_option_vv_reaches_the_notes(self):
+        self.restore_verbosity()  # before pytest prints the result
+        self.assertTrue(self._has_verbose_reports)
 
 
 def test_the_log_of_an_operator_has_no_repeats_and_no_frames_of_libraries():

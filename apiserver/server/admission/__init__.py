@@ -1,9 +1,9 @@
 """Admission control: plugins that mutate or deny objects before they are stored.
 
-`PLUGINS` are in kube-apiserver's order. The server adds the plugins that need more than the object: webhooks, policies,
+`PLUGINS` are on by default. The server adds the plugins that need more than the object: webhooks, policies,
 and the plugins of `certificates`, `devices`, `node_credentials`, `owner_references`, `policy_parameters` and `roles`,
 which need its authorizer. It also adds IGNORED_OBJECTS if kvcluster runs the nodes. `select_plugins` then turns
-plugins on and off by name.
+plugins on and off by name, and puts them into kube-apiserver's order.
 
 Upstream: plugin/pkg/admission.
 """

@@ -12,7 +12,7 @@ Upstream: plugin/pkg/admission.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import lru_cache, partial
 
 from apiserver.config import TOLERATION_SECONDS
@@ -314,12 +314,46 @@ def _merge_scheduling(attributes: Attributes, spec: api.PodSpec, scheduling: api
             raise reject(attributes, message)
     if selector:
         spec["nodeSelector"] = selector
-    tolerations = list(spec.get("tolerations") or [])
-    tolerations += [
-        toleration.copy() for toleration in scheduling.get("tolerations") or () if toleration not in tolerations
-    ]
-    if tolerations:
+    if tolerations := _drop_covered([*(spec.get("tolerations") or ()), *(scheduling.get("tolerations") or ())]):
         spec["tolerations"] = tolerations
+
+
+def _drop_covered(tolerations: Sequence[api.Toleration]) -> list[api.Toleration]:
+    """Returns copies of the tolerations that no other one covers. Of equal ones, the first stays.
+
+    Upstream: pkg/util/tolerations (MergeTolerations).
+    """
+    # Only a toleration with the same key or without one can cover another, which keeps a long list cheap.
+    by_key: dict[str, list[api.Toleration]] = {}
+    distinct = list({tuple(sorted(toleration.items())): toleration for toleration in tolerations}.values())
+    for toleration in distinct:
+        by_key.setdefault(toleration.get("key", ""), []).append(toleration)
+    kept = []
+    for toleration in distinct:
+        key = toleration.get("key", "")
+        candidates = by_key[key] + (by_key.get("", []) if key else [])
+        if any(other is not toleration and _covers(other, toleration) for other in candidates):
+            by_key[key].remove(toleration)  # of two that cover each other, one must stay
+        else:
+            kept.append(toleration.copy())
+    return kept
+
+
+def _covers(broad: api.Toleration, narrow: api.Toleration) -> bool:
+    """Returns whether `broad` tolerates every taint that `narrow` tolerates, for at least as long."""
+    matches_any_value = broad.get("operator") == "Exists"
+    if broad.get("key", "") != narrow.get("key", "") and (broad.get("key") or not matches_any_value):
+        return False
+    if broad.get("effect", "") not in ("", narrow.get("effect")):
+        return False
+    broad_s, narrow_s = broad.get("tolerationSeconds"), narrow.get("tolerationSeconds")
+    if broad.get("effect") == "NoExecute" and broad_s is not None and (narrow_s is None or narrow_s > broad_s):
+        return False
+    if matches_any_value:
+        return True
+    # As upstream, an omitted operator means Equal only in the broader toleration.
+    is_equality = broad.get("operator", "") in ("", "Equal") and narrow.get("operator") == "Equal"
+    return is_equality and broad.get("value", "") == narrow.get("value", "")
 
 
 RUNTIME_CLASS = Plugin(

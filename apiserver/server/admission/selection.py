@@ -10,6 +10,49 @@ from collections.abc import Collection, Sequence
 from apiserver.features import has_plugin
 from apiserver.server.admission.chain import Plugin
 
+ORDER = (
+    "AlwaysAdmit",
+    "NamespaceLifecycle",
+    "NamespaceExists",
+    "LimitPodHardAntiAffinityTopology",
+    "LimitRanger",
+    "ServiceAccount",
+    "NodeRestriction",
+    "TaintNodesByCondition",
+    "AlwaysPullImages",
+    "PodSecurity",
+    "Priority",
+    "DefaultTolerationSeconds",
+    "ExtendedResourceToleration",
+    "DefaultStorageClass",
+    "StorageObjectInUseProtection",
+    "OwnerReferencesPermissionEnforcement",
+    "PersistentVolumeClaimResize",
+    "RuntimeClass",
+    "CertificateApproval",
+    "CertificateSigning",
+    "ClusterTrustBundleAttest",
+    "CertificateSubjectRestriction",
+    "DefaultIngressClass",
+    "DenyServiceExternalIPs",
+    "PodTopologyLabels",
+    "NodeDeclaredFeatureValidator",
+    "PodResizeValidator",
+    # These are not plugins in kube-apiserver.
+    "ApiServerAddresses",
+    "IgnoredObjects",
+    "Certificates",
+    "DeviceClaims",
+    "PolicyParameters",
+    "RoleEscalation",
+    # Policies and webhooks see what all other plugins have changed, and the quota is charged last.
+    "MutatingAdmissionPolicy",
+    "MutatingAdmissionWebhook",
+    "ValidatingAdmissionPolicy",
+    "ValidatingAdmissionWebhook",
+    "ResourceQuota",
+)
+"""The order of all plugins, whether they are on by default or not. kube-apiserver logs it at its start with `-v=2`."""
 NOT_IMPLEMENTED = (
     "AlwaysDeny", "EventRateLimit", "ImagePolicyWebhook", "NamespaceAutoProvision", "PodNodeSelector",
     "PodTolerationRestriction",
@@ -28,7 +71,7 @@ def select_plugins(
     disabled: Collection[str],
     version: str,
 ) -> tuple[Plugin, ...]:
-    """Returns the plugins that run in a Kubernetes version, in the order of `plugins`.
+    """Returns the plugins that run in a Kubernetes version, sorted by ORDER.
 
     Raises:
         ValueError: A name is unknown or both enabled and disabled, or an enabled plugin is not implemented.
@@ -44,4 +87,5 @@ def select_plugins(
         if name in NOT_IMPLEMENTED:
             raise ValueError(f'enable-admission-plugins plugin "{name}" is not implemented')
     off = {*off_by_default, *disabled} - {*enabled}
-    return tuple(plugin for plugin in plugins if plugin.name not in off and has_plugin(version, plugin.name))
+    selected = [plugin for plugin in plugins if plugin.name not in off and has_plugin(version, plugin.name)]
+    return tuple(sorted(selected, key=lambda plugin: ORDER.index(plugin.name)))

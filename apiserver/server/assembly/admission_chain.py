@@ -23,7 +23,7 @@ from apiserver.server.auth import Decide
 
 
 def build_plugins(config: ApiServerConfig, decide: Decide, others: Iterable[Plugin]) -> tuple[Plugin, ...]:
-    """Returns the plugins that run, in order. `others` come last. Raises ValueError for an invalid plugin name."""
+    """Returns the plugins that run, in order, with `others` among them. Raises ValueError for an invalid plugin name."""
     tolerations = default_tolerations(config.not_ready_toleration_s, config.unreachable_toleration_s)
     standard = [tolerations if plugin.name == tolerations.name else plugin for plugin in PLUGINS]
     optional = [*OPTIONAL_PLUGINS, owner_references.build_plugin(decide)]

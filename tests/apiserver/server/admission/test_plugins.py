@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.server.admission import DELETE, PLUGINS, UPDATE, service_account
+from apiserver import ApiServerConfig
+from apiserver.server.admission import DELETE, UPDATE, service_account
+from apiserver.server.assembly.admission_chain import build_plugins
+from apiserver.server.auth import ALWAYS_ALLOW
 from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, Object, named, team_pod
 from tests.helpers import builders
 
@@ -12,25 +15,24 @@ pytestmark = pytest.mark.usefixtures("default_version")
 
 
 def test_plugins_run_in_the_order_of_kubernetes():
-    assert [plugin.name for plugin in PLUGINS] == [
+    """kube-apiserver 1.34.3 has logged this order of the mutating plugins, and its policies and webhooks after them."""
+    optional = ("AlwaysPullImages", "ExtendedResourceToleration", "NodeRestriction")
+    plugins = build_plugins(ApiServerConfig(version="1.34", enabled_admission=optional), ALWAYS_ALLOW.decide, ())
+    assert [plugin.name for plugin in plugins if plugin.mutate and plugin.name != "ApiServerAddresses"] == [
         "NamespaceLifecycle",
         "LimitRanger",
         "ServiceAccount",
         "NodeRestriction",
         "TaintNodesByCondition",
-        "PodSecurity",
+        "AlwaysPullImages",
         "Priority",
         "DefaultTolerationSeconds",
+        "ExtendedResourceToleration",
         "DefaultStorageClass",
         "StorageObjectInUseProtection",
-        "PersistentVolumeClaimResize",
         "RuntimeClass",
         "DefaultIngressClass",
         "PodTopologyLabels",
-        "NodeDeclaredFeatureValidator",
-        "PodResizeValidator",
-        "ApiServerAddresses",
-        "ResourceQuota",
     ]
 
 
@@ -312,3 +314,24 @@ async def test_ingresses_get_the_default_class():
     assert (await cluster.admit(plugin, kind, new))["spec"]["ingressClassName"] == "nginx"
     old = {**named("i", "team", annotations={"kubernetes.io/ingress.class": "x"}), "spec": {}}
     assert (await cluster.admit(plugin, kind, old))["spec"] == {}
+
+
+ANY_GPU = {"key": "gpu", "operator": "Exists"}
+ONE_GPU = {"key": "gpu", "operator": "Equal", "value": "a", "effect": "NoSchedule"}
+BRIEF, LONG = (ANY_GPU | {"effect": "NoExecute", "tolerationSeconds": seconds} for seconds in (10, 20))
+
+
+@pytest.mark.parametrize(
+    ("of_pod", "of_class", "merged"),
+    [
+        ([ONE_GPU], [ANY_GPU], [ANY_GPU]),
+        ([ANY_GPU], [ONE_GPU, ANY_GPU], [ANY_GPU]),
+        ([LONG, ONE_GPU], [BRIEF], [LONG, ONE_GPU]),
+        ([ANY_GPU, BRIEF], [{"operator": "Exists"}], [{"operator": "Exists"}]),
+        ([ONE_GPU], [ONE_GPU | {"value": "b"}], [ONE_GPU, ONE_GPU | {"value": "b"}]),
+    ],
+)
+async def test_a_runtime_class_drops_the_tolerations_that_others_cover(of_pod, of_class, merged):
+    cluster = Cluster(runtimeclasses__node__k8s__io=[named("gpu") | {"scheduling": {"tolerations": of_class}}])
+    pod = await cluster.admit(BY_NAME["RuntimeClass"], "v1 pods", team_pod(runtimeClassName="gpu", tolerations=of_pod))
+    assert pod["spec"]["tolerations"] == merged

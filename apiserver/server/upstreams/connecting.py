@@ -23,7 +23,7 @@ from weakref import WeakKeyDictionary
 
 from apiserver.protocols.requesting import MAX_HEAD_BYTES, InvalidResponseError, send_request
 from apiserver.server.upstreams.services import Upstream
-from kvcluster.support.security.trust import build_client_context, load_certificate
+from kvcluster.support.security.trust import build_client_context, load_certificate, split_certificates
 from kvcluster.support.sockets.dialing import dial_protocol
 from kvcluster.support.sockets.local_socket import connect_local
 
@@ -43,7 +43,7 @@ MAX_REJECTION_BYTES = 1024 * 1024
 
 It is usually a short Status; the rest is dropped.
 """
-_EXPIRED, _SELF_SIGNED, _HOSTNAME_MISMATCH = (9, 10), 18, 62  # X509_V_ERR_… of OpenSSL
+_WRONG_SIGNATURE, _EXPIRED, _SELF_SIGNED, _HOSTNAME_MISMATCH = 7, (9, 10), 18, 62  # X509_V_ERR_… of OpenSSL
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 
 
@@ -151,7 +151,11 @@ async def connect(
             try:
                 return await dial(context, factory)
             except ssl.SSLCertVerificationError as error:
-                if error.verify_code != _SELF_SIGNED or context is None or context not in _sources:
+                if context is None or context not in _sources:
+                    raise
+                if error.verify_code == _WRONG_SIGNATURE:
+                    return await _connect_with_each_authority(dial, _sources[context], factory, error)
+                if error.verify_code != _SELF_SIGNED:
                     raise
                 return await _connect_self_issued(dial, _sources[context], factory, error)
     except TimeoutError as error:
@@ -178,6 +182,33 @@ async def _dial(
         connection = await connect_pod(upstream.socket, upstream.pod, port, upstream.purpose)
         return await loop.create_unix_connection(factory, sock=connection, **tls_options)
     return await dial_protocol(factory, host, port, **tls_options)
+
+
+async def _connect_with_each_authority(
+    dial: Callable[..., Awaitable[tuple[asyncio.Transport, Any]]],
+    sources: _TlsSources,
+    factory: Callable[[], P],
+    rejection: ssl.SSLCertVerificationError,
+) -> tuple[asyncio.Transport, P]:
+    """Connects with each CA of the bundle alone, until one has signed the server's certificate. Otherwise raises `rejection`.
+
+    During a rotation, a bundle has two CAs of the same name. Go tries both, but OpenSSL only the first, unless the
+    certificate has an authority key identifier.
+    """
+    authorities = split_certificates(sources.ca_bundle)
+    for authority in authorities if len(authorities) > 1 else ():
+        try:
+            context = build_client_context(authority, server_name=sources.server_name)
+        except ValueError:
+            continue  # as in the bundle, an unreadable certificate is skipped
+        if sources.certificate:
+            load_certificate(context, sources.certificate)
+        try:
+            return await dial(context, factory)
+        except ssl.SSLCertVerificationError as error:
+            if error.verify_code in (*_EXPIRED, _HOSTNAME_MISMATCH):  # this CA has signed it, so its error says more
+                rejection = error
+    raise rejection
 
 
 async def _connect_self_issued(

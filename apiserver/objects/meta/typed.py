@@ -42,13 +42,12 @@ from apiserver.objects.meta.values.times import canonical_micro_time, canonical_
 
 MAX_UNKNOWN = 100
 """The limit on strict errors in upstream's decoder (sigs.k8s.io/json). Further unknown fields are not reported."""
-MAX_ITEMS = 10_000
-"""Maximum number of structs in one list.
+MAX_ITEMS = 20_000
+"""The maximum number of items in one list of a built-in kind. Kubernetes limits only the size of the object.
 
-No kind needs more, and every item slows down each step of a write. A longer list is rejected.
+Every item slows down each step of a write, so a longer list is rejected. The limit allows a RoleBinding with a
+subject for each of 15,000 namespaces.
 """
-MAX_SCALARS = 20_000
-"""The corresponding limit for strings, numbers and other items."""
 
 _Path = tuple[Any, Any] | None
 """A linked path: (parent path, name or key or index), or None for the root. It is only rendered for errors."""
@@ -305,9 +304,8 @@ def _decode_list(value: Any, type_: Type, path: _Path, owner: Type, unknown: lis
         raise _MismatchError(value, type_, path)
     item = type_.item
     assert item is not None
-    if len(value) > MAX_ITEMS and (item.kind is STRUCT or len(value) > MAX_SCALARS):
-        limit = MAX_ITEMS if item.kind is STRUCT else MAX_SCALARS
-        raise DecodeError(f"{render_path(path)} has more than {limit} items")
+    if len(value) > MAX_ITEMS:
+        raise DecodeError(f"{render_path(path)} has more than {MAX_ITEMS} items")
     decode, is_string = _DECODERS[item.kind], item.kind is STRING
     for index, inner in enumerate(value):
         if is_string and type(inner) is str:

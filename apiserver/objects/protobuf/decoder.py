@@ -47,8 +47,8 @@ ValueReader = Callable[[bytes, int, int, int], Any]
 FieldReader = Callable[[bytes, int, int, Object, int], int]
 """A function that reads a field after its tag: (data, offset, end, object to fill, depth) → offset of the next tag."""
 
-MAX_ITEMS, MAX_SCALARS = 10_000, 20_000
-"""Maximum number of messages, and of other values, in one list. The limits are the same as for JSON."""
+MAX_ITEMS = 20_000
+"""The maximum number of items in one list. It is the same as for JSON."""
 
 # The ways in which the loop reads a field. For _OTHER, it calls the field's FieldReader.
 _STRING: Final = 0
@@ -224,10 +224,10 @@ def _list(name: str, read_value: ValueReader) -> FieldReader:
         items = obj.get(name)
         if items is None:
             obj[name] = [value]
-        elif len(items) < MAX_SCALARS:
+        elif len(items) < MAX_ITEMS:
             items.append(value)
         else:
-            raise ProtobufError(f"{name} has more than {MAX_SCALARS} items")
+            raise ProtobufError(f"{name} has more than {MAX_ITEMS} items")
         return stop
 
     return step
@@ -240,8 +240,8 @@ def _numbers(name: str, convert: Callable[[int], Any], *, packed: bool) -> Field
         while at < stop:
             value, at = read_varint(data, at)
             items.append(convert(value))
-        if len(items) > MAX_SCALARS:
-            raise ProtobufError(f"{name} has more than {MAX_SCALARS} items")
+        if len(items) > MAX_ITEMS:
+            raise ProtobufError(f"{name} has more than {MAX_ITEMS} items")
         return stop if packed else at
 
     return step

@@ -265,6 +265,8 @@ class Pipeline:
                     check_accept(target.resource, request)
                 if target.resource.is_custom and self._cold_caches is not None:
                     self._cold_caches.check(request, target.resource)
+                    if target.resource.conversion is not None and self.dropped_caches.dropped_at_s is None:
+                        await self._cold_caches.check_conversion(request, target.resource, self.registry.list)
                 if request.info.verb == "watch" or self.dropped_caches.dropped_at_s is not None:
                     response = await self.dropped_caches.serve(handler, request, target)
                 else:
@@ -283,9 +285,9 @@ class Pipeline:
         return response
 
     def _route(self, request: Request) -> tuple[Handler, RequestTarget, Series] | None:
-        """Returns the handler, target and metrics of a request, or None if the path is not in a served group version.
+        """Returns the handler, target and metrics of a request, or None if the path is not that of a served resource.
 
-        Raises NotFound for a resource that is not served, or MethodNotAllowed.
+        Raises NotFound for such a resource in a built-in group, or MethodNotAllowed.
         """
         info, catalog = request.info, self.registry.catalog
         if catalog is not self._routed:  # custom resources have changed
@@ -297,11 +299,11 @@ class Pipeline:
         # Only valid routes are cached, and without names, so clients cannot make the table grow.
         route = self._routes.get(key)
         if route is None:
-            if not version or not catalog.serves(group, version):
-                return None
-            resource = catalog.find(group, version, plural)
+            resource = catalog.find(group, version, plural) if version else None
             if resource is None:
-                raise no_such_resource()
+                if version and _is_builtin_group(catalog, group):
+                    raise no_such_resource()
+                return None
             route = self._routes[key] = resource, find_handler(resource, request, self._handlers), {}
         resource, handler, known_counts = route
         variant = request_variant(request, resource) if request.query else PLAIN
@@ -330,7 +332,7 @@ class Pipeline:
             or find_document(request, discovered, self._address)
             or await find_openapi_document(request, catalog, self.registry.clock.now_s, self.registry.long_work)
             or find_openid_document(request, self.auth.accounts, self._url)
-            or text_response("404 page not found\n", 404)
+            or _respond_not_found(request, catalog)
         )
 
     async def _serve_health(self, request: Request) -> Response | None:
@@ -351,3 +353,18 @@ def _time_out_write(request: Request, deadline: Deadline, result: asyncio.Future
 
 def _abort_write() -> Response:
     return error_response(service_unavailable("the write was aborted"))
+
+
+def _is_builtin_group(catalog: Catalog, group: str) -> bool:
+    """Returns whether kube-apiserver's router has the group. It responds to unknown paths in it with a Status."""
+    return any(not resource.is_custom for resource in catalog.resources(group))
+
+
+def _respond_not_found(request: Request, catalog: Catalog) -> Response:
+    """Returns the 404 in plain text. Raises NotFound instead for an unknown version of a built-in group."""
+    match request.segments:
+        case ["api", _]:
+            raise no_such_resource()
+        case ["apis", group, _] if group and _is_builtin_group(catalog, group):
+            raise no_such_resource()
+    return text_response("404 page not found\n", 404)

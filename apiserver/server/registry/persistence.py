@@ -15,8 +15,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import partial
 from typing import Protocol
 from weakref import WeakValueDictionary
+
+import orjson
 
 from apiserver.errors import StatusError, conflict
 from apiserver.features import FeatureSet
@@ -31,6 +34,7 @@ from apiserver.objects.meta import (
     with_zero_values,
     without_deadline,
 )
+from apiserver.objects.protobuf import encode_object
 from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, Step, WriteOptions
 from apiserver.server.registry import deletion
 from apiserver.server.registry.leases import Leases
@@ -280,10 +284,12 @@ class Persistence(ServedResources):
         needs_owners: bool,
         related: Sequence[Replacement] = (),
         raw_texts: RawTexts | None = None,
+        is_compact: bool = False,
     ) -> Stored | None:
         """Stores `obj`, which is read-only afterward. Returns None if `old` or an object in `related` has changed.
 
-        If the object is too large for the store, it is written without managedFields, unless `needs_owners` is true.
+        If a built-in object is too large for the store in JSON, it is written in protobuf (`is_compact`), as kube-apiserver
+        always does. If it is still too large, it is written without managedFields, unless `needs_owners` is true.
         `raw_texts` are the texts to store for its raw fields. Raises 500 if it is too large, or 504 after the deadline.
         """
         check_deadline()
@@ -294,31 +300,37 @@ class Persistence(ServedResources):
             cache = self._find_cache(resource)
         try:
             value = encode_value(with_texts(obj, raw_texts) if raw_texts else obj, resource.is_custom)
-            if len(value) > MAX_SENT_BYTES:
+            sent = encode_object(resource.stored.schema_name, orjson.loads(value)) if is_compact else value
+            if len(sent) > MAX_SENT_BYTES:
                 raise RequestTooLargeError(
                     "rpc error: code = ResourceExhausted desc = "
-                    f"trying to send message larger than max ({len(value)} vs. {MAX_SENT_BYTES})"
+                    f"trying to send message larger than max ({len(sent)} vs. {MAX_SENT_BYTES})"
                 )
             if cache is not None:
                 # Before the write, because the store watch may deliver the event before the response arrives.
                 cache.expect(key, value, obj)
             if old is None:
-                stored = await store.create(namespace, name, value, lease=lease, related=related)
+                stored = await store.create(namespace, name, sent, lease=lease, related=related)
             else:
-                stored = await store.replace(old, value, lease=lease, related=related)
+                stored = await store.replace(old, sent, lease=lease, related=related)
         except RequestTooLargeError as error:
+            write_again = partial(
+                self._write, resource, namespace, name, old, obj, related=related, raw_texts=raw_texts
+            )
+            if not is_compact and not resource.is_custom:
+                return await write_again(needs_owners=needs_owners, is_compact=True)
             # As upstream, an object is worth more than its managedFields, unless the write depends on them.
             if needs_owners or not obj["metadata"].pop("managedFields", None):
                 # kube-apiserver has no reason for the store's error. Only a body that is too large gets 413.
                 raise StatusError(500, "", str(error)) from None
-            return await self._write(
-                resource, namespace, name, old, obj, needs_owners=True, related=related, raw_texts=raw_texts
-            )
+            return await write_again(needs_owners=True)
         finally:
             if cache is not None:
                 cache.cancel_expected(key)
         if stored is None:
             return None
+        if is_compact:
+            stored = Stored(key, value, stored.revision)
         if cache is not None:
             stored = cache.add(stored, obj)
         if old is not None and old.spec_message is not None:

@@ -34,6 +34,8 @@ _BUILTIN_START = b'{"kind":'
 """How the value of a built-in object starts. That of a custom resource cannot, because `apiVersion` sorts before `kind`."""
 _LAST_UID = re.compile(rb',"uid":"[^"]*"\}(?:\}|,")')
 """Matches the field `uid` at the end of a JSON object that is no list item, such as the metadata of a custom resource."""
+_MIN_ESCAPED_BYTES = 1536 * 1024 // 6 - 1024
+"""A shorter value fits into etcd's default request size, with its key, even if Go needs six bytes for each of its bytes."""
 _MARGIN = 5
 """The nesting levels reserved below orjson's limit, because lists, tables and webhook reviews wrap a stored object."""
 
@@ -50,9 +52,20 @@ def encode_value(obj: Object, is_custom: bool = False) -> bytes:
     if "resourceVersion" in metadata:
         metadata = {key: value for key, value in metadata.items() if key != "resourceVersion"}
     if is_custom:
-        return orjson.dumps([[[[[{**obj, "metadata": metadata}]]]]], option=orjson.OPT_SORT_KEYS)[_MARGIN:-_MARGIN]
+        value = orjson.dumps([[[[[{**obj, "metadata": metadata}]]]]], option=orjson.OPT_SORT_KEYS)[_MARGIN:-_MARGIN]
+        return value if len(value) < _MIN_ESCAPED_BYTES else _escape_like_go(value)
     ordered = {**_FIRST, **obj, "metadata": metadata}
     return orjson.dumps([[[[[ordered]]]]])[_MARGIN:-_MARGIN]  # slicing copies the bytes, as `shrink_to_fit` does
+
+
+def _escape_like_go(value: bytes) -> bytes:
+    """Escapes what Go's JSON encoder escapes for HTML, so that the store rejects the same objects as too large.
+
+    In JSON, these characters occur only inside strings.
+    """
+    for character in "&<>\u2028\u2029":
+        value = value.replace(character.encode(), b"\\u%04x" % ord(character))
+    return value
 
 
 MAX_REVISION = 2**63 - 1

@@ -45,7 +45,7 @@ async def test_the_error_says_what_to_use():
             cause = await find_cause(cluster, removal.api_version, removal.kinds.split()[0])
             assert cause.startswith(f"it was removed in Kubernetes 1.{removal.minor}; ")
             assert "; use " in cause or removal.kinds == "ClusterCIDR"
-        with pytest.raises(StatusError, match="404 page not found"):
+        with pytest.raises(StatusError, match="the server could not find the requested resource"):
             await cluster.client().list("networking.k8s.io/v1beta1/ingresses")
 
 

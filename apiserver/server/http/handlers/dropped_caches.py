@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 from contextlib import suppress
 from weakref import WeakKeyDictionary
 
@@ -36,9 +35,6 @@ from kvcluster.errors import NoLeaderError
 from kvcluster.support.errors import STORE_ERRORS
 
 log = logging.getLogger(__name__)
-
-RETRY_GROWTH_PER_S, MAX_RETRY_AFTER_S = 0.06, 30
-"""Retry-After grows exponentially with the length of the outage (upstream's calculateRetryAfterForUnreadyCache)."""
 
 _Watch = WatchBodyStream | ConvertedWatch
 
@@ -78,7 +74,7 @@ class DroppedCaches:
         if self.dropped_at_s is not None:
             if has_cache(resource) and needs_cache(request):
                 outage_s = asyncio.get_running_loop().time() - self.dropped_at_s
-                raise cache_not_ready(_retry_after_s(outage_s))
+                raise cache_not_ready(outage_s)
             if request.info.verb == "watch":
                 return self._fail_watch(request, resource, _no_leader())
             if request.method == "GET":  # upstream reads from the store, even with resourceVersion=0
@@ -99,10 +95,3 @@ class DroppedCaches:
 def _no_leader() -> StatusError:
     """Returns the error of a watch that upstream passes on to etcd."""
     return internal_error(str(NoLeaderError()))
-
-
-def _retry_after_s(outage_s: float) -> int:
-    exponent = RETRY_GROWTH_PER_S * outage_s
-    if exponent >= math.log(MAX_RETRY_AFTER_S):
-        return MAX_RETRY_AFTER_S
-    return int(math.exp(exponent))

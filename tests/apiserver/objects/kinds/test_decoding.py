@@ -109,9 +109,9 @@ def test_yaml_errors_are_duplicates_by_line_then_unknown_fields_by_name():
 
 
 def test_long_lists_are_rejected():
-    containers = ",".join(["{}"] * 10_001)
+    containers = ",".join(["{}"] * 20_001)
     body = f'{{"spec":{{"template":{{"spec":{{"containers":[{containers}]}}}}}}}}'.encode()
-    with pytest.raises(StatusError, match=r"spec\.template\.spec\.containers has more than 10000 items") as caught:
+    with pytest.raises(StatusError, match=r"spec\.template\.spec\.containers has more than 20000 items") as caught:
         decode_body(DEPLOYMENTS, body)
     assert caught.value.code == 400
     with pytest.raises(StatusError, match=r"metadata\.finalizers has more than 20000 items"):

@@ -138,9 +138,9 @@ def test_random_bytes_are_decoded_or_rejected(body: bytes):
 
 
 def test_number_of_items_in_a_list_is_limited():
-    assert len(decode_message("core.v1.PodSpec", b"\x12\x00" * 10_000)["containers"]) == 10_000
-    with pytest.raises(ProtobufError, match="containers has more than 10000 items"):
-        decode_message("core.v1.PodSpec", b"\x12\x00" * 10_001)
+    assert len(decode_message("core.v1.PodSpec", b"\x12\x00" * 20_000)["containers"]) == 20_000
+    with pytest.raises(ProtobufError, match="containers has more than 20000 items"):
+        decode_message("core.v1.PodSpec", b"\x12\x00" * 20_001)
     assert len(decode_message("meta.v1.ObjectMeta", b"\x72\x01a" * 20_000)["finalizers"]) == 20_000
     for name, item in (("meta.v1.ObjectMeta", b"\x72\x01a"), ("core.v1.PodSecurityContext", b"\x20\x01")):
         with pytest.raises(ProtobufError, match="has more than 20000 items"):

@@ -64,6 +64,8 @@ class ControlPlane:
         self.kv = kv
         self.logs_from_start = False
         """Whether the request log has begun before the first request."""
+        self.is_restored = False
+        """Whether it has started from a snapshot, so that the cluster is older than its records."""
         self.server = ApiServer(front.server, kv, front.clock, listener=front.listener)
         self.records = Records(self.server.registry, kv, self._connect)
         self.server.control = self.records.with_fallback(lambda request, _: self.control.handle(request))
@@ -98,6 +100,7 @@ class ControlPlane:
         if snapshot is not None:
             await self.records.begin()
         self.logs_from_start = logs_requests
+        self.is_restored = snapshot is not None
         if logs_requests:
             builtin.intercept_requests()
         builtin.start()

@@ -33,6 +33,7 @@ class ReconcileErrors:
     def report(self, key: Hashable, error: Exception) -> None:
         """Handles an exception of `reconcile`."""
         if isinstance(error, StatusError) and error.reason in ("AlreadyExists", "Conflict"):
+            self.forget(key)  # an earlier error is no longer the last one
             log.debug("%s %s: %s", self._name, key, error)
             return
         count = self._count(key, f"{type(error).__name__}: {error}")

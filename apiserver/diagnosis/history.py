@@ -189,6 +189,8 @@ class IncompleteHistory(History):
 def _find_mention(change_object: str, text: str) -> int:
     """Returns the position at which `text` mentions the object's name; -1 if it does not."""
     name = change_object.partition("/")[2].partition(" ")[0]
+    if name not in text:  # a pattern for each of thousands of objects is slow
+        return -1
     match = re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", text)
     return -1 if match is None else match.start()
 

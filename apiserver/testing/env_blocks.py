@@ -46,12 +46,13 @@ class ClientEnvironment:
     Attributes:
         account_kubeconfig_path: The kubeconfig of the ServiceAccount that `env` has selected, while its block runs.
             Otherwise it is None, and clients act as the administrator.
-        was_used: Whether `env` has pointed the clients of this process at the cluster.
+        was_used: Whether `env` has pointed the clients of this process at the cluster, since `forget_earlier_use`.
     """
 
     def __init__(self, backend: Backend) -> None:
         self.account_kubeconfig_path: Path | None = None
         self.was_used = False
+        self._open_blocks = 0
         self._backend = backend
         self._account_dir: PrivateDir | None = None
 
@@ -85,9 +86,18 @@ class ClientEnvironment:
         backend.accounts.write_kubeconfig(file, kubeconfig)
         return Account(file, None if optional else backend.accounts.expect_use(service_account))
 
+    def forget_earlier_use(self) -> None:
+        """Forgets the blocks that have ended, because a reset or a restore begins a new request log."""
+        self.was_used = self._open_blocks > 0
+
+    def _count_end_of_block(self) -> None:
+        self._open_blocks -= 1
+
     def redirect(self, account: Account | None, undo: ExitStack) -> Path:
         """Points the clients of this process at the cluster, and returns their kubeconfig. `undo` gets the reverse changes."""
         self.was_used = True
+        self._open_blocks += 1
+        undo.callback(self._count_end_of_block)
         if account is not None:
             # The blocks can be nested, so the end of this block selects the account of the outer one again.
             undo.callback(self._select, self.account_kubeconfig_path)

@@ -82,6 +82,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
         self._checks = Checks(caller.thread, backend.ledger, partial(_take_warnings, backend), self._describe_failure)
         self._environment = ClientEnvironment(backend)
         backend.lifecycle.steps.append(self._environment.close)
+        backend.planes.on_build.append(lambda _: self._environment.forget_earlier_use())
 
     async def _describe_failure(self, failure: Failure) -> str:
         from apiserver.testing.failures.report import describe_failure  # noqa: PLC0415 - only a failed test needs it

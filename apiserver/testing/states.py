@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import linecache
 from collections.abc import Callable
+from contextlib import suppress
 
 from apiserver.client import Object
 from apiserver.client.conditions import explain_staleness, match_condition, status_of
@@ -95,15 +96,17 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
 
 
 def _ask_predicate(kind: str, obj: Object, predicate: Callable[[Object], object]) -> bool:
+    # The predicate may change the object.
+    subject, fields = f"{kind.lower()}/{obj['metadata']['name']}", list(status_of(obj))
     try:
         result = predicate(obj)
     except Exception as error:
-        fields = ", ".join(status_of(obj))
-        status = f"whose status has only these fields: {fields}" if fields else "which has no status yet"
-        error.add_note(
-            f"The function `until` of a wait has raised this for {kind.lower()}/{obj['metadata']['name']}, {status}. "
-            "It is called for every state of the object, so read a field that appears later with `.get(…)`."
-        )
+        status = f"whose status has only these fields: {', '.join(fields)}" if fields else "which has no status yet"
+        with suppress(AttributeError):  # a frozen dataclass takes no note
+            error.add_note(
+                f"The function `until` of a wait has raised this for {subject}, {status}. "
+                "It is called for every state of the object, so read a field that appears later with `.get(…)`."
+            )
         raise
     return is_true(result)
 

@@ -7,9 +7,11 @@ client polls. It never says that something did not happen, because its records a
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
+from heapq import nlargest
 from itertools import groupby
+from os.path import commonprefix
 from typing import TYPE_CHECKING
 
 from kvcluster.apply import outcomes as facts
@@ -31,7 +33,9 @@ MAX_OUTCOMES, MAX_LEASES = 14, 3
 MAX_VERBOSE_REQUESTS = 100
 """The maximum number of rows of requests with `pytest -vv`, which lifts the other limits."""
 MAX_SEARCHED_KEYS = 2000
-"""The number of keys among which a similar one is sought. difflib compares each of them with the key of each outcome."""
+"""The number of keys among which a similar one is sought."""
+MAX_COMPARED_KEYS, MAX_COMPARED_CHARS = 20, 300
+"""The number and the length of the keys that difflib gets for one outcome. Its time is quadratic in the length."""
 MIN_SIMILARITY = 0.8
 """The least ratio of difflib for a similar key. It admits one wrong letter in five, but not `/a/x` for `/b/y`."""
 TARGETS = ("version", "create_revision", "mod_revision", "value", "lease")
@@ -197,12 +201,24 @@ def _describe_near_keys(asked: KeyRange, keys: list[str]) -> str:
     for key in keys[:MAX_SEARCHED_KEYS]:
         plain = key.strip("/").lower()
         candidates.setdefault(plain[: len(wanted)] if asked.end else plain, key)
-    if wanted and (similar := get_close_matches(wanted, candidates, n=1, cutoff=MIN_SIMILARITY)):
-        return f"; a similar key is {candidates[similar[0]]}"
+    if similar := _find_similar(wanted, candidates):
+        return f"; a similar key is {candidates[similar]}"
     for key in keys:
         if wanted and f"/{wanted}/" in f"/{key.lower()}/":  # the request lacks a namespace, for example
             return f"; a similar key is {key}"
     return ""
+
+
+def _find_similar(wanted: str, keys: Iterable[str]) -> str:
+    """Returns the key that is most like the wanted one; "" if none is similar."""
+    if not 0 < len(wanted) <= MAX_COMPARED_CHARS:
+        return ""
+
+    def count_equal_ends(key: str) -> int:
+        return len(commonprefix([wanted, key])) + len(commonprefix([wanted[::-1], key[::-1]]))
+
+    promising = nlargest(MAX_COMPARED_KEYS, keys, key=count_equal_ends)
+    return next(iter(get_close_matches(wanted, promising, n=1, cutoff=MIN_SIMILARITY)), "")
 
 
 # -- the clock and the requests -----------------------------------------------------------------------------------------

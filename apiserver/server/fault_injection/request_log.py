@@ -224,6 +224,11 @@ class LoggedRequest:
             return decode_content(self.body, self._media_type)
 
     @property
+    def has_body(self) -> bool:
+        """Internal: whether the log still has the request body."""
+        return self._body is not None
+
+    @property
     def kept_bytes(self) -> int:
         """The size in bytes of the request and response bodies that this entry keeps."""
         return len(self._body or b"") + len(self._response_body or b"")
@@ -338,8 +343,19 @@ class RequestLog:
         return bool(self.buffer.of_clients)
 
     def list_without_gap(self, own_agents: Collection[str]) -> list[LoggedRequest] | None:
-        """Returns the requests of clients and of some components, oldest first; None if any of them was dropped."""
-        return self.buffer.list_without_gap(lambda kind: kind.user_agent in own_agents)
+        """Returns the requests of clients and of some components, oldest first; None if any of them was dropped.
+
+        The requests in flight come last, with the status 0. A fault may hold them for long.
+        """
+        finished = self.buffer.list_without_gap(lambda kind: kind.user_agent in own_agents)
+        if finished is None:
+            return None
+        in_flight = [
+            request
+            for request in self._find_in_flight()
+            if request.user_agent in own_agents or not is_builtin_component(request.user_agent)
+        ]
+        return finished + in_flight
 
     def summarize(self, count: int, omit: Callable[[LoggedRequest], bool]) -> str:
         """Formats the latest requests of clients like `tail`, but with one row for each run of equal requests."""

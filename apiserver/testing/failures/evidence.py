@@ -14,12 +14,7 @@ from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.failures.lost_writes import LostWrite, describe_rejection, find_denied_reads, find_lost_writes
 from apiserver.testing.local_backend.commands import TEST_AGENT
-from apiserver.testing.operator.redaction import (
-    choose_hidden_values,
-    list_secret_values,
-    read_hidden_values,
-    redact,
-)
+from apiserver.testing.operator.redaction import list_secret_values, read_hidden_values, redact
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
@@ -35,6 +30,7 @@ class Evidence:
     Attributes:
         requests: The requests of the user's code, oldest first. It is empty if the log has a gap.
         is_complete: Whether `requests` goes back to the start. Otherwise a missing request proves nothing.
+        is_restored: Whether that start is a reset or a restore, which begins a new log.
         controller_inputs: The resources that the user's controllers in the cluster's own process watch.
         last_errors: A sentence for each operator or controller of the user that has reported an error.
         hidden_values: The values of Secrets.
@@ -43,6 +39,7 @@ class Evidence:
     catalog: Catalog
     requests: Sequence[LoggedRequest]
     is_complete: bool
+    is_restored: bool
     controller_inputs: Sequence[ResourceName]
     last_errors: Sequence[str]
     hidden_values: Sequence[str]
@@ -95,24 +92,27 @@ async def collect_evidence(cluster: LocalBackend) -> Evidence:
     builtin = plane.builtin
     requests: list[LoggedRequest] | None = None
     is_complete = False
+    sent_secrets: set[str] = set()
     if builtin.fault_injector is not None:
         log = builtin.fault_injector.requests
         requests = log.list_without_gap([TEST_AGENT, *builtin.list_custom_agents()])
         is_complete = requests is not None and plane.logs_from_start and not log.has_cleared_clients
+        sent_secrets = _list_sent_secrets(log.buffer.list_kept())
 
     last_errors = builtin.describe_custom_errors()
     for operator in cluster.operators.attached:
         if line := operator.find_last_error():
             last_errors.append(f"the last error in the operator's log: {line}")
 
-    hidden_values = {*await read_hidden_values(cluster), *_list_sent_secrets(requests or ())}
+    hidden_values = await read_hidden_values(cluster, sent_secrets)
     return Evidence(
         catalog=plane.server.registry.catalog,
         requests=requests or (),
         is_complete=is_complete,
+        is_restored=plane.is_restored,
         controller_inputs=list(builtin.find_custom_inputs()),
         last_errors=last_errors,
-        hidden_values=choose_hidden_values(hidden_values, set()),
+        hidden_values=hidden_values,
     )
 
 

@@ -8,10 +8,11 @@ proof, which is why messages introduce it with "before that".
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from enum import Enum, auto
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
@@ -19,6 +20,7 @@ from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta.apply.managed_fields import LAST_APPLIED
 from apiserver.server.fault_injection import LoggedRequest
+from apiserver.testing.operator.redaction import REDACTED
 
 WRITE_VERBS = ("create", "update", "patch", "delete", "deletecollection")
 DELETE_VERBS = ("delete", "deletecollection")
@@ -33,6 +35,14 @@ LEADER_ANNOTATION = "control-plane.alpha.kubernetes.io/leader"
 SECTIONS_BESIDE_STATUS = ("spec", "metadata.labels", "metadata.annotations", "metadata.finalizers")
 """The parts of an object that a client may send to the subresource `status` by mistake."""
 MAX_PATHS = 5
+MAX_LOST_PER_OBJECT = 5
+"""The different lost writes that are kept for one object. Each later write is compared with all of them."""
+STORE_FAILURES = ("etcdserver: ", "rpc error: ")
+"""How the message of a 500 begins if the store has failed. A webhook or an invalid apply causes a 500 too."""
+QUOTED_OBJECT = re.compile(r'Invalid value: "(\{|map\[)([^"\\]|\\.)*"?')
+"""How the error of a patch quotes the whole object."""
+HEX_DUMP = re.compile(r" \([0-9a-f]+( \.\.\.)?\)$")
+"""How the error about an unrecognized body quotes its beginning."""
 
 Key = tuple[str, str, str, str]
 """The group, the resource, the namespace and the name of an object."""
@@ -54,19 +64,20 @@ class LostWrite:
 
     Attributes:
         request: The last attempt.
-        outcome: What has happened, such as "got 409: …". It may quote a Secret, so it must be redacted.
+        describe_outcome: Returns what has happened, such as "got 409: …". That may quote a Secret, so it must be redacted.
+            It is a function because it is slow, and a message shows only a few of perhaps thousands of writes.
         paths: The fields that were pruned, or that the subresource `status` has ignored.
     """
 
     request: LoggedRequest
     loss: Loss
-    outcome: str
+    describe_outcome: Callable[[], str]
     paths: Sequence[str] = ()
     attempts: int = 1
 
     def __str__(self) -> str:
         repeats = f" ({self.attempts} times)" if self.attempts > 1 else ""
-        return f"{self.request.summary}{repeats} {self.outcome}"
+        return f"{self.request.summary}{repeats} {self.describe_outcome()}"
 
     @property
     def owner_names(self) -> list[str]:
@@ -86,29 +97,34 @@ def find_lost_writes(requests: Iterable[LoggedRequest], catalog: Catalog, test_a
         test_agent: The user agent of the commands of `kube`. They raise their errors, so the test has seen those.
     """
     lost_by_key: dict[Key, list[LostWrite]] = {}
-    stored_by_key: dict[Key, LoggedRequest] = {}
+    stored_by_name: dict[tuple[str, str, str], dict[str, LoggedRequest]] = {}  # and then by namespace
     for request in filter(_is_lasting_write, requests):
         key = _key_of(request)
+        group, resource, _, name = key
         lost = lost_by_key.setdefault(key, [])
+        stored = stored_by_name.setdefault((group, resource, name), {})
         if _has_succeeded(request) or _has_found_goal_reached(request):
             lost[:] = [write for write in lost if not _is_repaired(write, request)]
+        elif not request.faults and _has_missed_object(request, catalog):
+            lost[:] = filter(_matters_without_object, lost)
         if _has_succeeded(request):
-            stored_by_key[key] = request
+            stored[request.namespace] = request
             new_losses = _find_dropped_parts(request, catalog)
         elif request.user_agent == test_agent:
             continue
-        elif namespace := _find_other_namespace(request, stored_by_key, catalog):
-            outcome = f"{describe_rejection(request, catalog)}; the namespace {namespace} has an object of that name"
+        elif namespace := _find_other_namespace(request, stored, catalog):
+            outcome = partial(_describe_wrong_namespace, request, catalog, namespace)
             new_losses = [LostWrite(request, Loss.WRONG_NAMESPACE, outcome)]
-        elif _is_harmless_failure(request, stored_by_key.get(key), catalog):
+        elif _is_harmless_failure(request, stored.get(request.namespace), catalog):
             continue
         else:
-            new_losses = [LostWrite(request, Loss.REJECTED, describe_rejection(request, catalog))]
+            new_losses = [LostWrite(request, Loss.REJECTED, partial(describe_rejection, request, catalog))]
         for write in new_losses:
             for earlier in [earlier for earlier in lost if _is_retry(write, earlier)]:
                 write.attempts += earlier.attempts
                 lost.remove(earlier)
             lost.append(write)
+        del lost[:-MAX_LOST_PER_OBJECT]
     return sorted((write for lost in lost_by_key.values() for write in lost), key=lambda write: write.request.number)
 
 
@@ -131,6 +147,8 @@ def find_denied_reads(requests: Iterable[LoggedRequest], group: str, plural: str
 def describe_rejection(request: LoggedRequest, catalog: Catalog) -> str:
     """Returns the status and the server's message. For a 404, it says what is missing, which that message does not."""
     reason = request.message
+    if (request.group, request.resource) == ("", "secrets"):  # even values that are too short for `redact`
+        reason = QUOTED_OBJECT.sub(f"Invalid value: {REDACTED}", HEX_DUMP.sub("", reason))
     if request.status == HTTPStatus.NOT_FOUND:
         reason = _explain_unserved(request, catalog) or reason
     return f"got {request.status}: {' '.join(reason.split())}".removesuffix(": ")
@@ -172,21 +190,25 @@ def _is_harmless_failure(request: LoggedRequest, last_stored: LoggedRequest | No
         return True
     if "because it is being terminated" in request.message:  # the namespace
         return True
+    if request.status == HTTPStatus.GATEWAY_TIMEOUT or request.message.startswith(STORE_FAILURES):
+        return True  # the test has broken the store, and the write may have taken effect
     if request.status == HTTPStatus.NOT_FOUND:
         return _has_missed_object(request, catalog)  # it was deleted while its controller was at work
     if request.status == HTTPStatus.CONFLICT and _is_election(request):
         return True
     if request.status == HTTPStatus.CONFLICT and request.verb in ("update", "patch") and last_stored is not None:
         # A controller with a stale cache repeats its own write. It does not retry, because nothing is left to do.
-        return _is_stored(request, last_stored)
+        return not (request.has_body and last_stored.returned) or _is_stored(request, last_stored)
     return False
 
 
 def _has_missed_object(request: LoggedRequest, catalog: Catalog) -> bool:
     """Returns whether a request got 404 because its object is absent, and not its namespace or its resource."""
-    if request.status != HTTPStatus.NOT_FOUND or _explain_unserved(request, catalog):
+    if request.status != HTTPStatus.NOT_FOUND:
         return False
-    return request.message.startswith(request.resource) and f'"{request.name}"' in request.message
+    message = request.message
+    names_object = message.startswith(request.resource) and f'"{request.name}"' in message
+    return names_object and not _explain_unserved(request, catalog)  # last, because it is slow
 
 
 def _is_election(request: LoggedRequest) -> bool:
@@ -194,24 +216,26 @@ def _is_election(request: LoggedRequest) -> bool:
     return isinstance(annotations, dict) and LEADER_ANNOTATION in annotations
 
 
-def _find_other_namespace(request: LoggedRequest, stored_by_key: dict[Key, LoggedRequest], catalog: Catalog) -> str:
+def _find_other_namespace(request: LoggedRequest, stored: dict[str, LoggedRequest], catalog: Catalog) -> str:
     """Returns the namespace in which an update would have found its object; "" if there is none.
 
-    If the object was ever written in the namespace of the request, it is merely gone.
+    `stored` has the last successful write to that name in each namespace. If the object was ever written in the namespace
+    of the request, it is merely gone.
     """
-    if request.verb not in ("update", "patch") or request.faults or _key_of(request) in stored_by_key:
+    if request.verb not in ("update", "patch") or request.faults or request.namespace in stored:
         return ""
     if not _has_missed_object(request, catalog):
         return ""
-    for (group, resource, namespace, name), stored in stored_by_key.items():
-        is_namesake = (group, resource, name) == (request.group, request.resource, request.name)
-        if is_namesake and stored.verb not in DELETE_VERBS:
-            return namespace
-    return ""
+    return next((namespace for namespace, write in stored.items() if write.verb not in DELETE_VERBS), "")
 
 
 def _is_retry(write: LostWrite, earlier: LostWrite) -> bool:
-    return (write.loss, write.paths, write.request.summary) == (earlier.loss, earlier.paths, earlier.request.summary)
+    """Compares two lost writes with the same key. Their names may differ, if the server has generated them."""
+    first, second = (
+        (lost.loss, lost.paths, lost.request.verb, lost.request.subresource, lost.request.client)
+        for lost in (write, earlier)
+    )
+    return first == second
 
 
 # ---- what was lost ----
@@ -259,20 +283,27 @@ def _format_resource(plural: str, group: str, version: str) -> str:
 def _find_dropped_parts(request: LoggedRequest, catalog: Catalog) -> list[LostWrite]:
     """Returns what the server has dropped from a write that it has accepted."""
     resource = _find_resource(request, catalog)
-    if resource is None or request.verb in DELETE_VERBS:
+    if resource is None or request.verb in DELETE_VERBS or not request.has_body:
         return []
     dropped = []
     if paths := _list_pruned_paths(request):
-        schema = "the schema of the CRD" if resource.is_custom else f"the kind {resource.kind}"
-        outcome = f"lost {', '.join(paths[:MAX_PATHS])}: the server prunes fields that {schema} does not have"
-        dropped.append(LostWrite(request, Loss.PRUNED, outcome, paths))
+        dropped.append(LostWrite(request, Loss.PRUNED, partial(_describe_pruning, resource, paths), paths))
     if _has_ignored_status(request, resource):
         outcome = f"lost its status: only the subresource {request.resource}/status writes the status"
-        dropped.append(LostWrite(request, Loss.STATUS_IGNORED, outcome))
+        dropped.append(LostWrite(request, Loss.STATUS_IGNORED, partial(str, outcome)))
     if sections := _list_ignored_beside_status(request):
         outcome = f"lost {', '.join(sections)}: the subresource {request.resource}/status writes only the status"
-        dropped.append(LostWrite(request, Loss.SENT_TO_STATUS, outcome, sections))
+        dropped.append(LostWrite(request, Loss.SENT_TO_STATUS, partial(str, outcome), sections))
     return dropped
+
+
+def _describe_wrong_namespace(request: LoggedRequest, catalog: Catalog, namespace: str) -> str:
+    return f"{describe_rejection(request, catalog)}; the namespace {namespace} has an object of that name"
+
+
+def _describe_pruning(resource: Resource, paths: Sequence[str]) -> str:
+    schema = "the schema of the CRD" if resource.is_custom else f"the kind {resource.kind}"
+    return f"lost {', '.join(paths[:MAX_PATHS])}: the server prunes fields that {schema} does not have"
 
 
 def _list_pruned_paths(request: LoggedRequest) -> list[str]:
@@ -290,8 +321,10 @@ def _has_ignored_status(request: LoggedRequest, resource: Resource) -> bool:
     if not resource.is_custom and _is_whole_object(request):
         return False  # copies of built-in objects, such as the output of `kubectl get`, carry an old status
     status = _read_sent(request).get("status")
-    stored = request.returned
-    return bool(stored) and not _is_contained(status, stored.get("status"))
+    if not status:
+        return False
+    stored = request.returned  # a client may ask for the metadata only
+    return stored.get("kind") == resource.kind and not _is_contained(status, stored.get("status"))
 
 
 def _list_ignored_beside_status(request: LoggedRequest) -> list[str]:
@@ -332,7 +365,8 @@ def _is_repaired(write: LostWrite, later: LoggedRequest) -> bool:
     if not _has_succeeded(later):  # AlreadyExists
         return write.loss is Loss.WRONG_NAMESPACE or (write.loss is Loss.REJECTED and lost.verb == "create")
     if write.loss is Loss.PRUNED:
-        return not later.returned or all(_look_up(later.returned, path) is not _ABSENT for path in write.paths)
+        stored = later.returned
+        return not stored or all(_look_up(stored, path) is not _ABSENT for path in write.paths)
     if write.loss is Loss.STATUS_IGNORED:
         return later.subresource == "status" and _list_sections(later) >= _list_sections(lost, only="status")
     if write.loss is Loss.SENT_TO_STATUS:
@@ -343,10 +377,17 @@ def _is_repaired(write: LostWrite, later: LoggedRequest) -> bool:
         return False
     if lost.verb == "create":
         return lost.subresource in ("", later.subresource)
+    if not lost.has_body:
+        return True  # it may be
     if lost.subresource != later.subresource:
         return _is_stored(lost, later)
     # Nobody knows what an update was meant to change, so any later write may be its retry.
     return "update" in (lost.verb, later.verb) or _list_sections(later) >= _list_sections(lost)
+
+
+def _matters_without_object(write: LostWrite) -> bool:
+    """Returns whether a lost write still counts after a later request has found that its object is absent."""
+    return write.loss is Loss.WRONG_NAMESPACE or (write.loss is Loss.REJECTED and write.request.verb == "create")
 
 
 def _list_sections(request: LoggedRequest, only: str = "") -> set[str]:

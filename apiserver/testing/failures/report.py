@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from apiserver.diagnosis.assumptions import describe_assumptions
 from apiserver.diagnosis.conventions import NO_REPORT
+from apiserver.diagnosis.health import GRACE_S, check_health
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.failures.evidence import Evidence, collect_evidence
-from apiserver.testing.failures.waits import MAX_LOST_WRITES, SEARCH_ERRORS, SEARCH_TIMEOUT_S, shorten
+from apiserver.testing.failures.waits import MAX_LOST_WRITES, SEARCH_TIMEOUT_S, shorten
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.failures import Failure
 
 if TYPE_CHECKING:
@@ -25,9 +28,10 @@ MAX_CHANGES = 16
 MAX_CHANGES_AFTER_WAIT = 5  # the message of a wait has the present state of its object
 MAX_VERBOSE_REQUESTS = 200
 MAX_CAUSE_CHARS = 600
+MAX_DIAGNOSIS_S = GRACE_S + SEARCH_TIMEOUT_S
+"""The time for `kube.why`, which first waits out an election."""
 CLIENT_LIBRARIES = ("kubernetes", "kubernetes_asyncio", "kr8s", "lightkube", "pykube", "kopf", "openshift", "pyhelm3")
-NO_CLIENT = (
-    "no client has sent a request to this cluster. The usual reasons:",
+NO_CLIENT_REASONS = (
     "- The code calls load_incluster_config(), which needs a pod. Fall back to load_kube_config(), or use kube.run_operator.",
     "- The client has read another kubeconfig. Create it inside `with kube.env():`, or pass kube.kubeconfig_path.",
     "- The client was never started: a coroutine was not awaited, or a thread or a process has failed before.",
@@ -42,29 +46,45 @@ async def describe_failure(cluster: LocalBackend, failure: Failure, *, was_env_u
         failure: The failed test. What its message already says is not repeated.
         was_env_used: Whether `kube.env()` was called, so that the test expects a client.
     """
-    unready = (await cluster.objects.why()).splitlines()
+    parts: list[str] = []
+    unready: list[str] = []
     evidence = None
-    try:
-        async with asyncio.timeout(SEARCH_TIMEOUT_S):
-            evidence = await collect_evidence(cluster)
-    except SEARCH_ERRORS:
-        pass  # the store is down, which `unready` says
-
-    parts = []
+    async with _reading("What is not ready", parts, MAX_DIAGNOSIS_S):
+        unready = (await cluster.objects.why()).splitlines()
+    if parts:  # it has failed; a leader that has just been cut off looks healthy at first, and answers no read
+        health = await check_health(cluster.objects.client)
+        unready = (health.outage or health.suspicion).splitlines()
+    async with _reading("The likely causes, the log of an operator and the changes", parts):
+        evidence = await collect_evidence(cluster)
     if evidence is not None:
-        expects_client = was_env_used or bool(cluster.operators.attached)
-        parts.append(_format_list("Likely causes:", _list_causes(evidence, failure, expects_client)))
-        if evidence.lost_writes:
-            unready = [line.replace(f": {NO_REPORT}", "") for line in unready]  # a controller may have tried
-        unready = [evidence.redact(line) for line in unready]
+        unready = evidence.redact("\n".join(unready)).splitlines()
+        async with _reading("The likely causes", parts):
+            expects_client = was_env_used or bool(cluster.operators.attached)
+            parts.insert(0, _format_list("Likely causes:", _list_causes(evidence, failure, expects_client)))
+            if evidence.lost_writes:
+                unready = [line.replace(f": {NO_REPORT}", "") for line in unready]  # a controller may have tried
     parts.append(describe_unready(unready, failure))
     parts.append(cluster.reports.describe_seen_states())
     parts.append(describe_assumptions(cluster.reports.read_assumptions().without_plain_servers()))
     parts.append(_describe_requests(cluster, failure))
-    for operator in cluster.operators.attached:
-        parts += (await operator.describe()).splitlines()
-    parts.append(await _describe_changes(cluster, failure, unready))
+    if evidence is not None:  # otherwise the store is down, and the values of Secrets are unknown
+        for operator in cluster.operators.attached:
+            async with _reading("The log of an operator", parts):
+                parts += evidence.redact(await operator.describe()).splitlines()
+        async with _reading("The changes", parts):
+            parts.append(evidence.redact(await _describe_changes(cluster, failure, unready)))
     return "\n".join(filter(None, parts))
+
+
+@asynccontextmanager
+async def _reading(subject: str, parts: list[str], timeout_s: float = SEARCH_TIMEOUT_S) -> AsyncIterator[None]:
+    """Bounds a block that builds one part of the report. If it fails, a line says so, and the other parts remain."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            yield
+    except Exception as error:  # the text of an unexpected error may quote a Secret
+        cause = str(error) if isinstance(error, STORE_ERRORS) else ""
+        parts.append(f"{subject} cannot be read: {cause or type(error).__name__}")
 
 
 def describe_unready(lines: Sequence[str], failure: Failure) -> str:
@@ -88,10 +108,11 @@ def _format_list(title: str, lines: Sequence[str]) -> str:
 def _list_causes(evidence: Evidence, failure: Failure, expects_client: bool) -> list[str]:
     requests = evidence.client_requests
     is_client_error = _comes_from_client_library(failure.error)
-    causes = []
+    causes: list[str] = []
     if not requests and evidence.is_complete and not evidence.controller_inputs and (expects_client or is_client_error):
-        causes += NO_CLIENT
-    lost = evidence.lost_writes if failure.is_verbose else evidence.lost_writes[-MAX_LOST_WRITES:]
+        since = " since its last reset or restore" if evidence.is_restored else ""
+        causes += [f"no client has sent a request to this cluster{since}. The usual reasons:", *NO_CLIENT_REASONS]
+    lost = evidence.lost_writes[-(MAX_VERBOSE_REQUESTS if failure.is_verbose else MAX_LOST_WRITES) :]
     causes += [f"before that: {write}" for write in lost]
     # A failed read is harmless, unless it is what the client has raised.
     last = requests[-1] if requests else None
@@ -135,6 +156,7 @@ async def _describe_changes(cluster: LocalBackend, failure: Failure, unready: Se
     texts = [str(failure.error), failure.source]
     text = next((text for text in texts if history.is_mentioned_in(text)), "")
     unready_names = [line.removeprefix("warning: ").removeprefix("unknown: ").partition(": ")[0] for line in unready]
+    del unready_names[MAX_CHANGES:]  # no more would fit, and each object is sought in this text
     is_wait = isinstance(failure.error, TimeoutError)
     return "Changes:\n" + history.about(
         "\n".join([text, *unready_names]), MAX_CHANGES_AFTER_WAIT if is_wait else MAX_CHANGES

@@ -29,7 +29,7 @@ MAX_LINES, MAX_CHARS = 15, 2000
 MAX_LOST_WRITES = 3
 MAX_PROBLEMS = 2
 SEARCH_TIMEOUT_S = 10.0
-"""The time for each of the two searches. A fake cluster needs a tenth of a second; the wait has failed anyway."""
+"""The time for the search. A fake cluster needs a tenth of a second; the wait has failed anyway."""
 EVENTS = ResourceName("", "v1", "events")
 SEARCH_ERRORS = (StatusError, ServerUnreachableError, TimeoutError, *STORE_ERRORS)
 
@@ -75,12 +75,14 @@ async def explain_timeout(
     """
     clues = _Clues(client, timeout)
     if not timeout.is_explained:
-        with suppress(*SEARCH_ERRORS):
+        try:
             async with asyncio.timeout(SEARCH_TIMEOUT_S):
                 clues.evidence = await collect_evidence() if collect_evidence else None
-        with suppress(*SEARCH_ERRORS):  # the user of a real cluster may not be allowed to look around
-            async with asyncio.timeout(SEARCH_TIMEOUT_S):
                 await clues.search()
+        except SEARCH_ERRORS:
+            pass  # the user of a real cluster may not be allowed to look around
+        except Exception as error:  # it must not replace the TimeoutError; its text may quote a Secret
+            clues.lines.append(f"  the search for more causes has failed with {type(error).__name__}")
 
     reason = timeout.reason
     if clues.has_lost_writes:
@@ -88,6 +90,8 @@ async def explain_timeout(
     lines = [reason, *clues.lines, *tail.splitlines()[1:]]
     if clues.evidence is not None:
         lines = [clues.evidence.redact(line) for line in lines]
+    # A condition may have a whole traceback as its message, which would push out the lines below it.
+    lines = [" ".join(line.splitlines()) for line in lines]
     lines[0] = f"{timeout.headline}: {lines[0]}{hint}"
     return fit_message("\n".join(map(sanitize, lines)))
 

@@ -62,4 +62,4 @@ def _collapse_repeats(lines: Sequence[str]) -> list[str]:
 def find_last_error(lines: Sequence[str]) -> str:
     """Returns the last line that reports an error; "" if there is none, or if healthy operators report it too."""
     last = next((line for line in reversed(lines) if ERROR.search(line)), "")
-    return "" if HARMLESS.search(last) else last.strip()
+    return "" if HARMLESS.search(VARYING.sub("", last)) else last.strip()

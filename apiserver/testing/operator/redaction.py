@@ -22,6 +22,7 @@ LONG_SECRET_CHARS = 8
 LOG_LINES = 30
 """The lines of the operator's output that a report shows. Go's loggers print a stack trace below each error."""
 REDACTED = "<secret>"
+ELLIPSIS = "…"
 
 
 def decode_secret(value: str) -> str:
@@ -33,13 +34,14 @@ def decode_secret(value: str) -> str:
 
 
 def list_secret_values(secret: Object) -> list[str]:
-    """Returns the forms in which the values of a Secret may appear in a text: in base64, decoded, and line by line."""
-    values = []
+    """Returns the forms in which the values of a Secret may appear in a text: in base64, decoded, quoted, and line by line."""
+    values: list[str] = []
     for encoded in (secret.get("data") or {}).values():
         decoded = decode_secret(encoded).strip()
         if len(decoded) < MIN_SECRET_CHARS:
             continue
-        values += [encoded, decoded]
+        escaped = [json.dumps(decoded), json.dumps(decoded, ensure_ascii=False), repr(decoded)]
+        values += dict.fromkeys([encoded, decoded, " ".join(decoded.split()), *(text[1:-1] for text in escaped)])
         values += [line for line in decoded.splitlines() if len(line) >= LONG_SECRET_CHARS]
     return values
 
@@ -52,8 +54,8 @@ def choose_hidden_values(values: Set[str], object_names: Set[str]) -> list[str]:
     return sorted(values - object_names, key=len, reverse=True)
 
 
-async def read_hidden_values(cluster: LocalBackend) -> list[str]:
-    """Returns the values to pass to `redact` for the Secrets that the cluster has now.
+async def read_hidden_values(cluster: LocalBackend, more_values: Set[str] = frozenset()) -> list[str]:
+    """Returns the values to pass to `redact` for the Secrets that the cluster has now, and for `more_values`.
 
     It reads the store, because an injected fault might reject a request to the API server.
     """
@@ -63,7 +65,7 @@ async def read_hidden_values(cluster: LocalBackend) -> list[str]:
     finally:
         await store.close()
     catalog = cluster.planes.current.server.registry.catalog
-    values: set[str] = set()
+    values = set(more_values)
     object_names: set[str] = set()
     for record in everything.kvs:
         with suppress(ValueError, LookupError, TypeError):  # the store also has keys that are not objects
@@ -83,4 +85,25 @@ def redact(text: str, hidden_values: Sequence[str]) -> str:
         if len(value) < LONG_SECRET_CHARS:
             pattern = rf"(?<!\w){pattern}(?!\w)"
         text = re.sub(pattern, REDACTED, text)
-    return text
+    return _redact_cut_values(text, hidden_values) if ELLIPSIS in text else text
+
+
+def _redact_cut_values(text: str, hidden_values: Sequence[str]) -> str:
+    """Replaces the beginning of a value before an ellipsis. A history and the request log cut long texts like this."""
+    candidates = [value for value in hidden_values if value[:MIN_SECRET_CHARS] in text]
+    *cut_pieces, last_piece = text.split(ELLIPSIS)
+    pieces = []
+    for piece in cut_pieces:
+        kept = piece.rstrip(" ")
+        starts = [start for value in candidates if (start := _find_cut_value(kept, value)) >= 0]
+        pieces.append(kept[: min(starts)] + REDACTED if starts else piece)
+    return ELLIPSIS.join([*pieces, last_piece])
+
+
+def _find_cut_value(text: str, value: str) -> int:
+    """Returns the position from which the rest of a text is the beginning of a value; -1 if there is none."""
+    beginning = value[:MIN_SECRET_CHARS]
+    start = text.find(beginning, max(len(text) - len(value), 0))
+    while start >= 0 and not value.startswith(text[start:]):
+        start = text.find(beginning, start + 1)
+    return start

@@ -216,6 +216,10 @@ class RequestBuffer(Generic[Entry]):
             return None
         return in_order([*self.of_clients, *(entry for entry in self._own if covers_own_kind(entry.kind))])
 
+    def list_kept(self) -> list[Entry]:
+        """Returns all entries that the log still has, in no order, even if it has a gap."""
+        return [*self.of_clients, *self._own]
+
     def find(self, query: Query[Entry]) -> list[Entry]:
         """Returns the matching entries, oldest first. Raises IncompleteRecordError."""
         matching = query.select((*self.of_clients, *self._own))

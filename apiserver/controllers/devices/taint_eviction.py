@@ -113,11 +113,15 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
 
     async def reconcile(self, key: str | RuleKey) -> None:
         if isinstance(key, str):
-            await self._reconcile_pod(key)
+            pod = self._pods.store.find(key)
+            if pod is not None and not is_deleting(
+                pod
+            ):  # unlike the taint of a node, that of a device spares such a pod
+                await self._reconcile_pod(key)
         elif (rule := self._rules.find(key.name)) is not None:
             await self._update_rule_status(rule)
 
-    def _remaining_s(self, pod: api.Pod, waited_s: float) -> float | None:
+    def _remaining_s(self, pod: api.Pod, planned_s: float | None) -> float | None:
         evictions = list(self._eviction_times(pod, self._evicting_rules()))
         self._requeue_rules(evictions)
         return min(evict_s for evict_s, _ in evictions) - self._clock.now_s() if evictions else None

@@ -28,7 +28,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from math import inf
 
-from apiserver.client import find_condition, is_deleting, is_ready
+from apiserver.client import find_condition, is_ready
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from apiserver.controllers.initial_objects import NODE_CONTROLLER, describe_registration
 from apiserver.controllers.node.zones import Zones, zone_of
@@ -185,7 +185,7 @@ class NodeLifecycleController(Controller):
 
     async def reconcile(self, key: str) -> None:
         node = self._nodes.get(key)
-        if node is None or is_deleting(node):
+        if node is None:
             return
         await self._add_default_metadata(node)
         ready, now_s = _readiness(node), self._clock.monotonic_s()

@@ -1,8 +1,8 @@
 """The pod garbage collector (PodGC): deletes the pods of deleted nodes, and terminating pods without a node.
 
-Pods are first set to Failed, so that their Job counts them; pods that had a node also get the condition DisruptionTarget.
+Pods are first set to Failed, so that their Job counts them; the pods of a deleted node also get the condition DisruptionTarget.
 A node may register again, so it counts as deleted only after it has been missing for QUARANTINE_S and the server confirms it.
-Pods being deleted on a node with the taint out-of-service are removed immediately. The oldest finished pods
+Terminating pods are removed immediately if their node is not ready and has the taint out-of-service. The oldest finished pods
 beyond THRESHOLD are deleted, too.
 
 Upstream: pkg/controller/podgc.
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from apiserver.client import is_deleting, is_finished, key_of
+from apiserver.client import is_deleting, is_finished, is_ready, key_of
 from apiserver.controllers.controller import (
     Controller,
     ControllerContext,
@@ -92,21 +92,19 @@ class PodGarbageCollector(Controller[Task]):
         node_name = node_name_of(pod)
         if not node_name:
             if is_deleting(pod):
-                if not is_finished(pod):
-                    await patch_status(self._client, api.PODS, pod, {"phase": "Failed"})
-                await self._delete(pod)
+                await self._fail_and_delete(pod)
             return
         node = self._nodes.get(node_name)
         if node is not None:
             if is_deleting(pod) and _is_out_of_service(node):
-                await self._fail_and_delete(pod, "PodGC: node is out of service")
+                await self._fail_and_delete(pod)
             return
         now_s = self._clock.monotonic_s()
         missing_s = now_s - self._missing_since_s.setdefault(node_name, now_s)
         if missing_s < QUARANTINE_S:
             self.queue.add_after(key, QUARANTINE_S - missing_s)
         elif await find_object(self._client, api.NODES, node_name) is None:
-            await self._fail_and_delete(pod, "PodGC: node no longer exists")
+            await self._delete_orphan(pod)
 
     async def _collect_terminated(self) -> None:
         if self._polls.skip(Task.COUNT_FINISHED):
@@ -118,9 +116,14 @@ class PodGarbageCollector(Controller[Task]):
                 await self._delete(pod)
         self._polls.mark_idle(Task.COUNT_FINISHED, CHECK_S)
 
-    async def _fail_and_delete(self, pod: api.Pod, message: str) -> None:
+    async def _fail_and_delete(self, pod: api.Pod) -> None:
         if not is_finished(pod):
-            now_s = self._clock.now_s()
+            await patch_status(self._client, api.PODS, pod, {"phase": "Failed"})
+        await self._delete(pod)
+
+    async def _delete_orphan(self, pod: api.Pod) -> None:
+        if not is_finished(pod):
+            message, now_s = "PodGC: node no longer exists", self._clock.now_s()
             await mark_disrupted(self._client, pod, "DeletionByPodGC", message, now_s, phase="Failed")
         await self._delete(pod)
 
@@ -129,4 +132,6 @@ class PodGarbageCollector(Controller[Task]):
 
 
 def _is_out_of_service(node: api.Node) -> bool:
-    return any(taint.get("key") == OUT_OF_SERVICE for taint in (node.get("spec") or {}).get("taints") or ())
+    """Returns whether the node has the taint and is not ready. The kubelet of a ready node still stops its own pods."""
+    taints = (node.get("spec") or {}).get("taints") or ()
+    return any(taint.get("key") == OUT_OF_SERVICE for taint in taints) and not is_ready(node)

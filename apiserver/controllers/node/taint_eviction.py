@@ -4,8 +4,9 @@
                   └─► tolerates it for tolerationSeconds ─► deleted then, unless the taint is removed first
                   └─► tolerates it without a limit ─► stays
 
-The timer starts when this controller observes the taint; other changes of the node or the pod do not restart it.
-A pod gets the condition DisruptionTarget before it is deleted.
+The time of the eviction is set when this controller observes the first taint. A further taint that the pod tolerates does not
+move that time, and neither does a change of tolerationSeconds. A pod gets the condition DisruptionTarget before it is deleted,
+also if it is already terminating.
 
 Upstream: pkg/controller/tainteviction.
 """
@@ -14,7 +15,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 
-from apiserver.client import find_condition, is_deleting, key_of
+from apiserver.client import find_condition, key_of
 from apiserver.controllers.controller import (
     Controller,
     ControllerContext,
@@ -51,20 +52,23 @@ class PodEviction(Controller[OtherKey]):
         super().__init__(context)
         self._pods = context.informers.informer(api.PODS)
         self._recorder = context.recorder(self.component)
-        # The time at which each pending eviction began, by key. A pod of the same name does not inherit it, because an
+        # The monotonic time of each pending eviction, by key. A pod of the same name does not inherit it, because an
         # informer reports every replacement as a deletion and an addition.
-        self._since_s: dict[str, float] = {}
+        self._due_s: dict[str, float] = {}
         self._pods.add_handler(on_delete=self._pod_deleted)
 
     def _pod_deleted(self, pod: api.Pod) -> None:
         """Records the cancellation if another client deletes the pod before its eviction."""
         disruption = find_condition(pod, "DisruptionTarget") or {}
-        if self._since_s.pop(key_of(pod), None) is not None and disruption.get("reason") != self.disruption[0]:
+        if self._due_s.pop(key_of(pod), None) is not None and disruption.get("reason") != self.disruption[0]:
             self._record_event(pod, CANCELLING)
 
     @abstractmethod
-    def _remaining_s(self, pod: api.Pod, waited_s: float) -> float | None:
-        """Returns the seconds until the pod's eviction, or None for never. `waited_s` seconds have already passed."""
+    def _remaining_s(self, pod: api.Pod, planned_s: float | None) -> float | None:
+        """Returns the seconds until the pod's eviction, or None for never.
+
+        `planned_s` is the seconds until the eviction that is already pending, or None if there is none.
+        """
 
     def _describe(self, action: str, pod: api.Pod) -> str:
         """Returns the Event message for an action on the pod."""
@@ -72,22 +76,22 @@ class PodEviction(Controller[OtherKey]):
 
     async def _reconcile_pod(self, key: str) -> None:
         pod = self._pods.store.find(key)
-        if pod is None or is_deleting(pod):
+        if pod is None:
             return
         now_s = self._clock.monotonic_s()
-        since_s = self._since_s.get(key, now_s)
-        remaining_s = self._remaining_s(pod, now_s - since_s)
+        planned_s = self._due_s[key] - now_s if key in self._due_s else None
+        remaining_s = self._remaining_s(pod, planned_s)
         if remaining_s is None:
-            if self._since_s.pop(key, None) is not None:
+            if self._due_s.pop(key, None) is not None:
                 self._record_event(pod, CANCELLING)
             return
-        self._since_s[key] = since_s
+        self._due_s[key] = now_s + remaining_s
         if remaining_s > 0:
             self.queue.add_after(key, remaining_s)
             return
         self._record_event(pod, "Marking for deletion")
         await self._evict(pod)
-        self._since_s.pop(key, None)
+        self._due_s.pop(key, None)
 
     def _record_event(self, pod: api.Pod, action: str) -> None:
         self._recorder.event(pod, "Normal", self.event_reason, self._describe(action, pod))
@@ -133,10 +137,15 @@ class TaintEvictionController(PodEviction):
     async def reconcile(self, key: str) -> None:
         await self._reconcile_pod(key)
 
-    def _remaining_s(self, pod: api.Pod, waited_s: float) -> float | None:
+    def _remaining_s(self, pod: api.Pod, planned_s: float | None) -> float | None:
         node = self._nodes.get(node_name_of(pod))
-        stay_s = None if node is None else _min_toleration_s(pod, no_execute_taints(node))
-        return None if stay_s is None else stay_s - waited_s
+        taints = [] if node is None else no_execute_taints(node)
+        if any(_find_toleration(pod, taint) is None for taint in taints):
+            return 0.0
+        stay_s = _min_toleration_s(pod, taints)
+        if stay_s is None:
+            return None
+        return stay_s if planned_s is None else planned_s
 
     def _describe(self, action: str, pod: api.Pod) -> str:
         return f"{action}{' of' if action == CANCELLING else ''} Pod {key_of(pod)}"
@@ -147,15 +156,17 @@ def no_execute_taints(node: api.Node) -> list[api.Taint]:
     return [taint for taint in taints if taint.get("effect") == NO_EXECUTE]
 
 
-def _min_toleration_s(pod: api.Pod, taints: list[api.Taint]) -> float | None:
-    """Returns the seconds that the pod may stay: 0 if it does not tolerate a taint, None if there is no limit.
-
-    If several tolerations match a taint, the first applies.
-    """
+def _find_toleration(pod: api.Pod, taint: api.Taint) -> api.Toleration | None:
+    """Returns the toleration that applies to a taint, which is the first that matches; None if there is none."""
     tolerations = (pod.get("spec") or {}).get("tolerations") or []
+    return next((toleration for toleration in tolerations if toleration_matches(toleration, taint)), None)
+
+
+def _min_toleration_s(pod: api.Pod, taints: list[api.Taint]) -> float | None:
+    """Returns the seconds that the pod may stay: 0 if it does not tolerate a taint, None if there is no limit."""
     times: list[float] = []
     for taint in taints:
-        first = next((toleration for toleration in tolerations if toleration_matches(toleration, taint)), None)
+        first = _find_toleration(pod, taint)
         if first is None:
             return 0.0
         if first.get("tolerationSeconds") is not None:

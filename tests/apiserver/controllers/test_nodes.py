@@ -342,6 +342,42 @@ async def test_no_pod_is_evicted_if_the_taint_is_removed_in_time(world):
     assert list(await world.undeleted_pods()) == ["minute"]
 
 
+@pytest.mark.parametrize(("second_s", "evicted_after_s"), [(0, 60), (10, 60), (600, 60), (None, 30)])
+async def test_only_a_taint_that_is_not_tolerated_moves_an_eviction(world, second_s: int | None, evicted_after_s: int):
+    await world.run("taint-eviction-controller")
+    await world.add_node("node-0")
+    first, second = {"key": "first", "effect": "NoExecute"}, {"key": "second", "effect": "NoExecute"}
+    tolerations = [{**first, "tolerationSeconds": 60}]
+    if second_s is not None:
+        tolerations.append({**second, "tolerationSeconds": second_s})
+    await world.add_pod("p", nodeName="node-0", tolerations=tolerations)
+    await set_taints(world, first)
+    world.clock.advance(30.0)
+    await set_taints(world, first, second)
+    if evicted_after_s == 60:
+        await set_taints(world, second)
+        world.clock.advance(29.0)
+        await world.settle()
+        assert list(await world.undeleted_pods()) == ["p"]
+        world.clock.advance(2.0)
+        await world.settle()
+    assert not await world.undeleted_pods()
+
+
+async def test_out_of_service_removes_terminating_pods_once_the_node_is_not_ready(world):
+    await world.run("pod-garbage-collector-controller")
+    await world.client.create("nodes", {"metadata": {"name": "node-0"}, "status": {"conditions": [NODE_READY]}})
+    await world.add_pod("p", nodeName="node-0", metadata={"finalizers": ["example.com/hold"]})
+    await world.client.delete("pods", "p", "default")
+    await set_taints(world, {"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"})
+    assert (await world.one("pods", "p"))["status"]["phase"] == "Running"
+    await world.client.patch_status("nodes", "node-0", {"status": {"conditions": [{**NODE_READY, "status": "False"}]}})
+    await world.settle()
+    pod = await world.one("pods", "p")
+    assert (pod["status"]["phase"], pod["metadata"]["deletionGracePeriodSeconds"]) == ("Failed", 0)
+    assert [condition["type"] for condition in pod["status"]["conditions"]] == ["Ready"]
+
+
 # ---- deleted nodes
 
 

@@ -22,7 +22,7 @@ from typing import cast
 from zoneinfo import ZoneInfo
 
 from apiserver.client import Object, controller_of, is_deleting, key_of, reference_to
-from apiserver.controllers.controller import Controller, ControllerContext, if_changed
+from apiserver.controllers.controller import Controller, ControllerContext, find_object, if_changed
 from apiserver.controllers.job.cron_timing import NeverFiresError, find_missed, next_time_s
 from apiserver.controllers.job.status import find_true_condition, is_finished
 from apiserver.controllers.workload.ownership import controller_reference, owner_of
@@ -84,7 +84,7 @@ class CronJobController(Controller):
         before = copy.deepcopy(cron_job.get("status") or {})
         uid = cron_job["metadata"]["uid"]
         jobs = [job for job in self._jobs.owned_by(uid) if (controller_of(job) or {}).get("uid") == uid]
-        self._update_active(cron_job, jobs)
+        await self._update_active(cron_job, jobs)
         jobs = await self._prune_finished_jobs(cron_job, jobs)
         next_s = None
         if not is_deleting(cron_job) and not cron_job["spec"].get("suspend"):
@@ -94,7 +94,7 @@ class CronJobController(Controller):
         if next_s is not None:
             self._enqueue_at(key, next_s)
 
-    def _update_active(self, cron_job: api.CronJob, jobs: list[api.Job]) -> None:
+    async def _update_active(self, cron_job: api.CronJob, jobs: list[api.Job]) -> None:
         """Updates status.active: removes Jobs that are finished or gone, and records events for them."""
         status = cron_job.setdefault("status", {})
         known = {job["metadata"]["uid"]: job for job in jobs}
@@ -102,6 +102,10 @@ class CronJobController(Controller):
         for reference in status.get("active") or ():
             job = known.pop(reference.get("uid", ""), None)
             if job is None:
+                # The informer may be late, or the Job has lost its owner. As upstream, it stays active until it is gone.
+                if await self._find_job(cron_job, reference) is not None:
+                    kept.append(reference)
+                    continue
                 message = f"Active job went missing: {reference.get('name', '')}"
                 self._recorder.event(cron_job, "Normal", "MissingJob", message)
             elif is_finished(job):
@@ -127,6 +131,12 @@ class CronJobController(Controller):
         status["lastSuccessfulTime"] = latest
         if not latest:
             del status["lastSuccessfulTime"]
+
+    async def _find_job(self, cron_job: api.CronJob, reference: api.ObjectReference) -> api.Job | None:
+        """Reads the Job that an entry of status.active names from the server, whoever owns it."""
+        if not reference.get("name"):
+            return None
+        return await find_object(self._client, api.JOBS, reference["name"], cron_job["metadata"]["namespace"])
 
     async def _prune_finished_jobs(self, cron_job: api.CronJob, jobs: list[api.Job]) -> list[api.Job]:
         """Deletes finished Jobs beyond the history limits. Returns the remaining Jobs."""
@@ -215,16 +225,19 @@ class CronJobController(Controller):
         else:
             self._recorder.event(cron_job, "Normal", "SuccessfulCreate", f"Created job {name}")
         status = cron_job["status"]
-        others = [reference for reference in status.get("active") or () if reference["uid"] != job["metadata"]["uid"]]
+        others = [
+            reference for reference in status.get("active") or () if reference.get("uid") != job["metadata"]["uid"]
+        ]
         status["active"] = others if is_finished(job) else [*others, reference_to(job)]
         status["lastScheduleTime"] = format_time(due_s)
         return True
 
     async def _delete_active_jobs(self, cron_job: api.CronJob, jobs: list[api.Job]) -> None:
         status = cron_job["status"]
-        running = {reference["uid"] for reference in status.get("active") or ()}
-        for job in jobs:
-            if job["metadata"]["uid"] in running:
+        owned = {job["metadata"]["uid"]: job for job in jobs}
+        for reference in status.get("active") or ():
+            job = owned.get(reference.get("uid", "")) or await self._find_job(cron_job, reference)
+            if job is not None:
                 await self._delete(cron_job, job)
         status.pop("active", None)
 

@@ -233,3 +233,17 @@ async def test_a_job_that_has_completed_at_gos_zero_time_does_not_stop_its_cron_
     await advance(crons, 300.0)
 
     assert len(await crons.names(JOBS)) == 2
+
+
+@pytest.mark.parametrize("policy", ["Forbid", "Replace"])
+async def test_a_running_job_that_has_lost_its_owner_stays_active(crons, policy: str):
+    await crons.client.create(CRON_JOBS, cron_job(concurrencyPolicy=policy))
+    await crons.settle()
+    await advance(crons, 101.0)
+    (first,) = await crons.names(JOBS)
+    await crons.client.patch(JOBS, first, {"metadata": {"ownerReferences": None}}, "default")
+    await advance(crons, 300.0)
+    (name,) = await crons.names(JOBS)
+    assert (name == first) is (policy == "Forbid")
+    assert [reference["name"] for reference in (await status(crons))["active"]] == [name]
+    assert "MissingJob" not in dict(await crons.events())

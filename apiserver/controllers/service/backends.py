@@ -5,6 +5,7 @@ Upstream: endpointslice/utils.go (podToEndpoint, getEndpointPorts) and pkg/contr
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple, TypedDict
 
 from apiserver.client import Informer, find_condition, is_deleting, is_finished, is_ready, key_of
@@ -71,17 +72,16 @@ def backend_selector(service: api.Service) -> LabelSelector:
     return label_selector_of({"matchLabels": service["spec"]["selector"]})
 
 
-def address_family(service: api.Service) -> str:
-    """Returns the Service's primary IP family, "IPv4" or "IPv6"."""
-    families = service["spec"].get("ipFamilies") or ["IPv4"]
-    return families[0]
+def address_families(service: api.Service) -> Sequence[str]:
+    """Returns the Service's IP families, "IPv4" or "IPv6" or both. The primary family is first."""
+    return service["spec"].get("ipFamilies") or ["IPv4"]
 
 
-def find_backends(service: api.Service, pods: Informer[api.Pod]) -> list[Backend]:
-    """Returns the Service's unfinished pods that have an address of its IP family, sorted by name."""
+def find_backends(service: api.Service, pods: Informer[api.Pod], family: str) -> list[Backend]:
+    """Returns the Service's unfinished pods that have an address of this IP family, sorted by name."""
     spec = service["spec"]
     publish_all = bool(spec.get("publishNotReadyAddresses"))
-    is_v6 = address_family(service) == "IPv6"
+    is_v6 = family == "IPv6"
     backends = []
     for pod in find_selected(pods, service["metadata"]["namespace"], backend_selector(service)):
         status = pod.get("status") or {}

@@ -3,21 +3,21 @@
 Pods are grouped by the port numbers that they serve (a named target port may differ between pods). slice_plan.py
 distributes each group among its slices, so that an endpoint stays in its slice. Slices are deleted with their
 Service, through owner references. Topology hints, from the Service's spec.trafficDistribution or from zone_hints.py,
-indicate which clients an endpoint should serve. Dual stack is not implemented.
+indicate which clients an endpoint should serve. A dual-stack Service has slices of each IP family.
 
 Upstream: pkg/controller/endpointslice and k8s.io/endpointslice/trafficdist.
 """
 
 from __future__ import annotations
 
-from apiserver.client import Informer, WorkQueue, is_deleting
+from apiserver.client import Informer, WorkQueue
 from apiserver.client.selection import SelectorIndex, index_labels
 from apiserver.controllers.controller import Controller, ControllerContext, OtherKey
 from apiserver.controllers.service.backends import (
     Backend,
     BackendPort,
     TriggerTimes,
-    address_family,
+    address_families,
     backend_selector,
     find_backends,
     has_selector,
@@ -59,20 +59,29 @@ class EndpointSliceController(Controller):
 
     async def reconcile(self, key: str) -> None:
         service = self._services.store.find(key)
-        if service is None or is_deleting(service) or not has_selector(service):
+        if service is None or not has_selector(service):
             self._zone_hints.forget(key)
             self._slices.forget(key)
             return
         existing = await self._slices.read(service)
-        backends = find_backends(service, self._pods)
-        changed = self._trigger_times.take(service, backends)
         publishes_all = bool(service["spec"].get("publishNotReadyAddresses"))
-        served = [backend for backend in backends if publishes_all or self._has_node(backend)]
-        groups = self._build_groups(service, served)
-        self._zone_hints.add(service, groups, existing)
-        await self._slices.write(service, existing, groups, changed)
-        if len(served) < len(backends):
-            raise self._report_missing_nodes(service, [backend for backend in backends if not self._has_node(backend)])
+        backends: list[Backend] = []
+        orphaned: dict[str, Backend] = {}  # by pod name, because a pod may be a backend in both families
+        groups: list[api.EndpointSlice] = []
+        for family in address_families(service):
+            served = []
+            for backend in find_backends(service, self._pods, family):
+                backends.append(backend)
+                if publishes_all or self._has_node(backend):
+                    served.append(backend)
+                else:
+                    orphaned[backend.pod["metadata"]["name"]] = backend
+            family_groups = self._build_groups(service, family, served)
+            self._zone_hints.add(service, family_groups, existing)
+            groups += family_groups
+        await self._slices.write(service, existing, groups, self._trigger_times.take(service, backends))
+        if orphaned:
+            raise self._report_missing_nodes(service, list(orphaned.values()))
 
     def _has_node(self, backend: Backend) -> bool:
         """Returns whether the pod's node exists. Otherwise the pod gets no traffic, and is deleted later."""
@@ -90,17 +99,17 @@ class EndpointSliceController(Controller):
         self._recorder.event(service, "Warning", "FailedToUpdateEndpointSlices", message)
         return StatusError(404, "NotFound", reason)
 
-    def _build_groups(self, service: api.Service, backends: list[Backend]) -> list[api.EndpointSlice]:
+    def _build_groups(self, service: api.Service, family: str, backends: list[Backend]) -> list[api.EndpointSlice]:
         """Builds one slice of unlimited size for each set of ports. Without endpoints, it builds an empty placeholder."""
         groups: dict[tuple[BackendPort, ...], list[Backend]] = {}
         for backend in backends:
             groups.setdefault(backend.ports, []).append(backend)
         if not groups:
-            return [self._build_group(service, (), [])]
-        return [self._build_group(service, ports, members) for ports, members in groups.items()]
+            return [self._build_group(service, family, (), [])]
+        return [self._build_group(service, family, ports, members) for ports, members in groups.items()]
 
     def _build_group(
-        self, service: api.Service, ports: tuple[BackendPort, ...], backends: list[Backend]
+        self, service: api.Service, family: str, ports: tuple[BackendPort, ...], backends: list[Backend]
     ) -> api.EndpointSlice:
         metadata = service["metadata"]
         labels = {**(metadata.get("labels") or {}), SERVICE_NAME: metadata["name"], MANAGED_BY: MANAGER}
@@ -110,7 +119,7 @@ class EndpointSliceController(Controller):
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",
             "metadata": {"labels": labels, "ownerReferences": [controller_reference(service)]},
-            "addressType": address_family(service),
+            "addressType": family,
             "endpoints": [self._endpoint(service, backend) for backend in backends],
             "ports": [build_port(port) for port in ports],
         }

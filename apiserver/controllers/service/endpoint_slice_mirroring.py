@@ -1,7 +1,8 @@
 """The EndpointSlice mirroring controller: mirrors custom Endpoints to EndpointSlices, which proxies read.
 
 Users write Endpoints for Services without a selector, such as a database outside the cluster. There is one slice for each address
-family and each set of ports.
+family and each set of ports. As in Kubernetes, subsets with the same addresses are joined first. If that gives two ports the
+same name, the server rejects the slice.
 
 Upstream: pkg/controller/endpointslicemirroring.
 """
@@ -10,19 +11,16 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from apiserver.client import is_deleting
 from apiserver.controllers.controller import Controller, ControllerContext
-from apiserver.controllers.service.backends import has_selector
 from apiserver.controllers.service.managed_slices import MANAGED_BY, ManagedSlices
 from apiserver.controllers.service.slice_plan import group_key
 from apiserver.controllers.workload.ownership import controller_reference
+from apiserver.errors import StatusError
 from apiserver.objects import api
+from apiserver.objects.placement.mirroring import find_exemption, find_repeated_port_name, join_subsets
 from apiserver.objects.placement.services import SERVICE_NAME
 
 MANAGER = "endpointslicemirroring-controller.k8s.io"
-SKIP = "endpointslice.kubernetes.io/skip-mirror"
-LEADER = "control-plane.alpha.kubernetes.io/leader"
-"""The annotation of Endpoints that serve as a legacy leader election lock. These are not mirrored."""
 NOT_COPIED = ("endpoints.kubernetes.io/last-change-trigger-time", "kubectl.kubernetes.io/last-applied-configuration")
 MAX_ADDRESSES = 1000
 """The maximum number of mirrored addresses per subset. An Event reports any excess.
@@ -32,10 +30,7 @@ Upstream: --mirroring-max-endpoints-per-subset.
 
 
 class EndpointSliceMirroringController(Controller):
-    """Mirrors Endpoints. Queue keys are Services, whose Endpoints have the same names.
-
-    Slices are deleted with their Endpoints, through owner references.
-    """
+    """Mirrors Endpoints. Queue keys are Services, whose Endpoints have the same names."""
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
@@ -48,19 +43,26 @@ class EndpointSliceMirroringController(Controller):
 
     async def reconcile(self, key: str) -> None:
         endpoints = self._endpoints.store.find(key)
-        if endpoints is None or is_deleting(endpoints):
-            self._slices.forget(key)
+        service = self._services.store.find(key)
+        # Only the selector counts. An ExternalName with a selector may still have the Endpoints of its earlier type.
+        if endpoints is None or service is None or service["spec"].get("selector") or find_exemption(endpoints):
+            await self._slices.delete_all(key)
             return
         existing = await self._slices.read(endpoints)
-        service = self._services.store.find(key)
-        is_wanted = service is not None and not has_selector(service) and _is_mirrored(endpoints)
-        groups = self._build_groups(endpoints) if is_wanted else []
-        await self._slices.write(endpoints, existing, groups, trigger_time={})
+        groups = self._build_groups(endpoints)
+        # Kubernetes writes in a random order and retries, so an invalid slice does not keep valid ones from being created.
+        groups.sort(key=_is_invalid)
+        try:
+            await self._slices.write(endpoints, existing, groups, trigger_time={})
+        except StatusError as error:
+            # No retry can make such a slice valid. A change of the Endpoints enqueues the key again.
+            if error.reason != "Invalid" or not any(map(_is_invalid, groups)):
+                raise
 
     def _build_groups(self, endpoints: api.Endpoints) -> list[api.EndpointSlice]:
         groups: dict[Hashable, api.EndpointSlice] = {}
         skipped = 0
-        for subset in endpoints.get("subsets") or ():
+        for subset in join_subsets(endpoints.get("subsets") or ()):
             ports: list[api.DiscoveryV1EndpointPort] = [
                 {**port, "name": port.get("name") or ""} for port in subset.get("ports") or ()
             ]
@@ -82,9 +84,8 @@ class EndpointSliceMirroringController(Controller):
         return [{"metadata": _metadata(endpoints), **group} for group in groups.values()]
 
 
-def _is_mirrored(endpoints: api.Endpoints) -> bool:
-    metadata = endpoints["metadata"]
-    return (metadata.get("labels") or {}).get(SKIP) != "true" and LEADER not in (metadata.get("annotations") or {})
+def _is_invalid(group: api.EndpointSlice) -> bool:
+    return find_repeated_port_name(group) is not None
 
 
 def _metadata(endpoints: api.Endpoints) -> api.ObjectMeta:

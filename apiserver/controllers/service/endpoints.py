@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.client import is_deleting, key_of, split_key
+from apiserver.client import key_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.service.backends import (
     Backend,
     BackendPort,
     TriggerTimes,
+    address_families,
     annotate,
     find_backends,
     has_selector,
@@ -86,9 +87,10 @@ class EndpointsController(Controller[OrphanedEndpoints]):
             if current is not None and _is_managed(current):
                 await delete_object(self._client, api.ENDPOINTS, current)
             return
-        if is_deleting(service) or not has_selector(service):
+        if not has_selector(service):
             return
-        backends = find_backends(service, self._pods)
+        primary_family = address_families(service)[0]  # only EndpointSlices have both families
+        backends = find_backends(service, self._pods, primary_family)
         built, changed = _build(service, backends), self._trigger_times.take(service, backends)
         with ignoring_namespace_termination():
             if current is None:

@@ -88,7 +88,8 @@ class ManagedSlices:
     ) -> None:
         """Creates, updates and deletes slices, so that they have the endpoints in `groups` (see `plan_slices`).
 
-        `existing` is the result of `read`. `trigger_time` is the annotation from `TriggerTimes`.
+        `existing` is the result of `read`. `trigger_time` is the annotation from `TriggerTimes`. An owner that is being
+        deleted gets no new slices.
         """
         owned, foreign = [], []
         for current in existing:
@@ -100,7 +101,11 @@ class ManagedSlices:
             else:
                 foreign.append(current)  # for example of an earlier Service with this name
         plan = plan_slices(owned, groups, self._capacity)
-        plan.delete.extend(foreign)
+        if is_deleting(owner):
+            # The garbage collector may be deleting the slices, or removing their owner references so that they stay.
+            plan.create.clear()
+        else:
+            plan.delete.extend(foreign)
         if plan.create or plan.update or plan.delete:
             with ignoring_namespace_termination():
                 await self._apply(owner, plan, _versions(existing), trigger_time)
@@ -125,6 +130,13 @@ class ManagedSlices:
             await delete_object(self._client, api.ENDPOINT_SLICES, surplus)
             del versions[surplus["metadata"]["name"]]
         self._expected[key] = versions
+
+    async def delete_all(self, key: str) -> None:
+        """Deletes the slices of a Service, whoever owns them. A slice that the informer shows later enqueues the key again."""
+        self.forget(key)
+        for surplus in self._informer.store.by_index(self._manager, key):
+            if not is_deleting(surplus):
+                await delete_object(self._client, api.ENDPOINT_SLICES, surplus)
 
     def forget(self, key: str) -> None:
         """Drops the state of a Service whose slices are no longer maintained."""

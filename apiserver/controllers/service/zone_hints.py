@@ -48,22 +48,24 @@ class ZoneHints:
         self._nodes = nodes
         self._queue = queue
         self._recorder = recorder
-        self._has_hints: dict[str, bool] = {}  # by the key of each Service with the annotation
+        self._hinted_families: dict[str, set[str]] = {}  # by the key of each Service with the annotation
         self._shares: dict[str, float] | None = None
         nodes.add_handler(on_add=self._node_changed, on_update=self._node_updated, on_delete=self._node_changed)
 
     def add(self, service: api.Service, slices: list[api.EndpointSlice], existing: list[api.EndpointSlice]) -> None:
-        """Adds hints in place to `slices`, which have all endpoints of the Service. `existing` has the earlier hints."""
+        """Adds hints in place to `slices`, which have the endpoints of one IP family. `existing` has the earlier hints."""
         key, family = key_of(service), slices[0]["addressType"]
         if not wants_zone_hints(service):
-            if self._has_hints.pop(key, False):
+            if self._hinted_families.pop(key, None):
                 message = f"Topology Aware Hints has been disabled, addressType: {family}"
                 self._recorder.event(service, "Warning", "TopologyAwareHintsDisabled", message)
             return
         if self._shares is None:
             self._shares = cpu_shares(self._nodes.list())
         ready = [endpoint for built in slices for endpoint in built["endpoints"] if endpoint["conditions"]["ready"]]
-        had_hints, self._has_hints[key] = self._has_hints.get(key, False), False
+        hinted = self._hinted_families.setdefault(key, set())
+        had_hints = family in hinted
+        hinted.discard(family)
         try:
             chosen = choose_zones([endpoint.get("zone", "") for endpoint in ready], self._shares)
         except NoHintsError as error:
@@ -72,22 +74,22 @@ class ZoneHints:
             return
         for endpoint, zone in zip(ready, keep_hints(ready, chosen, existing), strict=True):
             endpoint["hints"] = {"forZones": [{"name": zone}]}
-        self._has_hints[key] = True
+        hinted.add(family)
         if not had_hints:
             message = f"Topology Aware Hints has been enabled, addressType: {family}"
             self._recorder.event(service, "Normal", "TopologyAwareHintsEnabled", message)
 
     def forget(self, key: str) -> None:
         """Drops the state of a deleted Service."""
-        self._has_hints.pop(key, None)
+        self._hinted_families.pop(key, None)
 
     def _node_updated(self, old: api.Node, node: api.Node) -> None:
-        if not self._has_hints or _capacity(old) != _capacity(node):
+        if not self._hinted_families or _capacity(old) != _capacity(node):
             self._node_changed(node)
 
     def _node_changed(self, node: api.Node) -> None:
         self._shares = None
-        for key in self._has_hints:
+        for key in self._hinted_families:
             self._queue.add_after(key, NODES_DELAY_S, is_brief=True)
 
 

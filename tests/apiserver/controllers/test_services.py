@@ -338,3 +338,35 @@ async def test_rejected_objects_are_created_later(api, client, run, eventually):
     await client.create("services", {"metadata": {"name": "web", "namespace": "shop"}, "spec": spec})
     await eventually(lambda: not api.failures)
     await eventually(lambda: all(api.all(resource, "shop") for resource in resources), turns=500)
+
+
+async def add_endpoints(world, *subsets: dict) -> None:
+    await world.client.create(
+        "endpoints", {"metadata": {"name": "web", "namespace": "default"}, "subsets": list(subsets)}
+    )
+    await world.settle()
+
+
+async def test_subsets_with_the_same_addresses_are_mirrored_to_one_slice(world):
+    await world.run("endpointslice-mirroring-controller")
+    await add_service(world, selector=None)
+    address, ports = {"ip": "10.2.0.1"}, [{"name": "a", "port": 8080}, {"name": "b", "port": 8081}]
+    await add_endpoints(
+        world,
+        {"addresses": [address], "ports": ports},
+        {"notReadyAddresses": [address], "ports": ports[:1]},
+        {"notReadyAddresses": [address], "ports": ports[1:]},
+    )
+    (found,) = await slices(world)
+    assert [port["name"] for port in found["ports"]] == ["a", "b"]
+    assert found["endpoints"] == [{"addresses": ["10.2.0.1"], "conditions": {"ready": False}}]
+
+
+async def test_an_external_name_with_a_selector_is_not_mirrored(world):
+    await world.run("endpointslice-mirroring-controller")
+    await add_service(world, type="ExternalName", externalName="example.com")
+    await add_endpoints(world, {"addresses": [{"ip": "10.2.0.1"}]})
+    assert not await slices(world)
+    await world.client.patch("services", "web", {"spec": {"selector": None}}, "default")
+    await world.settle()
+    assert len(await slices(world)) == 1

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import cast
 
-from apiserver.client import Client, is_deleting
+from apiserver.client import Client
 from apiserver.errors import ignoring
 from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
@@ -57,7 +57,7 @@ def describe_registration(node: api.Node) -> tuple[str, str, str]:
 
 async def aggregate_role(client: Client, role: api.ClusterRole, roles: list[api.ClusterRole]) -> api.ClusterRole | None:
     """Writes the rules of a ClusterRole with an aggregationRule. Returns the new role, or None if nothing was written."""
-    if not role.get("aggregationRule") or is_deleting(role):
+    if not role.get("aggregationRule"):
         return None
     rules = aggregate_rules(role, roles)
     if rules == (role.get("rules") or []):

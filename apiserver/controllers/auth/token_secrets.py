@@ -13,7 +13,7 @@ import copy
 from base64 import b64encode
 from typing import cast
 
-from apiserver.client import Object, is_deleting, key_of, split_key
+from apiserver.client import Object, key_of, split_key
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, find_object
 from apiserver.errors import ignoring
 from apiserver.objects import api
@@ -51,7 +51,7 @@ class TokenSecretController(ObjectController[api.Secret]):
 
     async def reconcile_object(self, key: str, secret: api.Secret) -> None:
         namespace, name = split_key(key)
-        if self._sign is None or is_deleting(secret):
+        if self._sign is None:
             return
         account_name = _account_of(secret).partition("/")[2]
         account = self._accounts.get(account_name, namespace)
@@ -62,13 +62,13 @@ class TokenSecretController(ObjectController[api.Secret]):
             await delete_object(self._client, api.SECRETS, secret)
             return
         data = secret.get("data") or {}
-        wanted = {"namespace": b64encode(namespace.encode()).decode()}
+        wanted = {"namespace": data.get("namespace") or b64encode(namespace.encode()).decode()}
         if self._root_ca:
             wanted["ca.crt"] = b64encode(self._root_ca.encode()).decode()
         # The signer may be a callback of a user, which takes a plain dict.
         wanted["token"] = data.get("token") or b64encode(self._sign(cast("Object", account), name).encode()).decode()
-        if known_uid and all(data.get(field) == value for field, value in wanted.items()):
-            return
+        if all(data.get(field) == value for field, value in wanted.items()):
+            return  # as upstream, the UID annotation is only written together with missing data
         changed = copy.deepcopy(secret)
         changed["metadata"].setdefault("annotations", {})[ACCOUNT_UID] = account["metadata"]["uid"]
         changed["data"] = {**data, **wanted}

@@ -52,13 +52,13 @@ class _NamespaceDefaultController(Controller, Generic[ObjectT]):
             # The server confirms that the namespace is gone, because its informer may lag behind that of the object.
             if current is not None and await find_object(self._client, api.NAMESPACES, key) is None:
                 await delete_object(self._client, self._resource, current)
-        elif not is_deleting(namespace):
+        elif current is not None or not is_deleting(namespace):
             with ignoring("AlreadyExists", "NotFound"), ignoring_namespace_termination():
                 await self._ensure(key, current)
 
     @abstractmethod
     async def _ensure(self, namespace: str, current: ObjectT | None) -> None:
-        """Creates or restores the object in an active namespace. `current` is the cached object, if there is one."""
+        """Creates or restores the object. `current` is the cached object, if there is one."""
 
 
 class RootCaController(_NamespaceDefaultController[api.ConfigMap]):
@@ -74,13 +74,21 @@ class RootCaController(_NamespaceDefaultController[api.ConfigMap]):
         self._data = {"ca.crt": context.root_ca}
 
     async def _ensure(self, namespace: str, current: api.ConfigMap | None) -> None:
+        wanted = build_root_ca(namespace, self._data["ca.crt"])
         if current is None:
-            await self._client.create(api.CONFIG_MAPS, build_root_ca(namespace, self._data["ca.crt"]))
+            await self._client.create(api.CONFIG_MAPS, wanted)
             return
         published = current.get("data") or {}
         would_erase_ca = published.get("ca.crt") and not self._data["ca.crt"]
-        if published != self._data and not would_erase_ca:
-            await self._client.update(api.CONFIG_MAPS, {**copy.deepcopy(current), "data": dict(self._data)})
+        annotations = current["metadata"].get("annotations") or {}
+        description = wanted["metadata"]["annotations"]
+        is_described = all(annotations.get(name) for name in description)  # any text will do
+        if would_erase_ca or (published == self._data and is_described):
+            return
+        restored = copy.deepcopy(current)
+        restored["metadata"]["annotations"] = annotations | description
+        restored["data"] = dict(self._data)
+        await self._client.update(api.CONFIG_MAPS, restored)
 
 
 class ServiceAccountController(_NamespaceDefaultController[api.ServiceAccount]):

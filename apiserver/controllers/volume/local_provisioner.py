@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 from pathlib import Path
 
-from apiserver.client import is_deleting, key_of
+from apiserver.client import key_of
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object, patch_status
 from apiserver.controllers.initial_objects import KIND_PROVISIONER, build_default_class
 from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS, VolumeKey
@@ -121,7 +121,7 @@ class LocalVolumeController(Controller[VolumeKey | Task]):
 
     async def _provision(self, key: str) -> None:
         claim = self._claims.store.find(key)
-        if claim is None or is_deleting(claim):
+        if claim is None:
             return
         if claim["spec"].get("volumeName"):
             await self._expand(claim)

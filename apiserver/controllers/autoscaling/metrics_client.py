@@ -45,7 +45,7 @@ class MetricsClient:
     ) -> dict[str, Sample]:
         """Returns the "cpu" or "memory" usage by pod name, optionally of one container.
 
-        Pods without a value are omitted.
+        Pods without a value are omitted, such as those that lack the container during a rollout that adds it.
         """
         try:
             path = build_metric_path("Resource", namespace)
@@ -53,8 +53,6 @@ class MetricsClient:
             for pod in await self._items("resource", self._client.raw(path, query={"labelSelector": selector})):
                 name = pod["metadata"]["name"]
                 usages = [measured["usage"] for measured in pod["containers"] if container in ("", measured["name"])]
-                if container and not usages:
-                    raise MetricError(f"container {container} not present in metrics for pod {namespace}/{name}")
                 if usages and all(resource in usage for usage in usages):
                     used = sum(milli_value(usage[resource]) for usage in usages)
                     samples[name] = Sample(used, parse_time(pod["timestamp"]), parse_duration(pod["window"]) or 0.0)

@@ -92,6 +92,7 @@ CHANGES: dict[str, int] = {
     "MigrationsInV1": 37,  # the controller reads them as v1
     "MigrationReportsProgress": 37,  # its conditions count the objects that are left; kubernetes/kubernetes#138875
     "OnDeleteUpdateCompletes": 37,  # currentRevision follows updateRevision; kubernetes/kubernetes#136833
+    "GeneratedClaimsDoNotBlock": 35,  # their owner reference has no blockOwnerDeletion; kubernetes/kubernetes#134956
     "NeedlessAttachmentsDeleted": 36,  # if the driver no longer requires them; kubernetes/kubernetes#129664
     "AutoscalerStartsAtOnce": 37,  # a new HPA does not wait for its period; kubernetes/kubernetes#138294
     "AutoscalerConditionGenerations": 37,  # its conditions have observedGeneration; kubernetes/kubernetes#138653

@@ -19,6 +19,7 @@ from apiserver.controllers.controller import Controller, ControllerContext, dele
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import StatusError, ignoring
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.placement.resource_claims import (
     CLAIM_PROTECTION,
@@ -266,7 +267,8 @@ def _templates_of(pod: api.Pod) -> Iterable[str]:
 def _build_claim(pod: api.Pod, name: str, template: api.ResourceClaimTemplateSpec) -> api.ResourceClaim:
     """Builds the claim for the pod's entry `name` in spec.resourceClaims, from the spec of a ResourceClaimTemplate."""
     template_metadata, owner = template.get("metadata") or {}, controller_reference(pod)
-    del owner["blockOwnerDeletion"]
+    if is_enabled("GeneratedClaimsDoNotBlock"):
+        del owner["blockOwnerDeletion"]
     metadata: api.ObjectMeta = {
         "generateName": _prefix(pod["metadata"]["name"], name),
         "namespace": pod["metadata"]["namespace"],

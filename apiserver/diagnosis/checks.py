@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 
 from apiserver.diagnosis.dangling import check_references
 from apiserver.diagnosis.ineffective import (
+    check_claim_volumes,
     check_daemon_nodes,
     check_endpoints,
     check_evictions,
@@ -32,6 +33,7 @@ CHECKS: tuple[Check, ...] = (
     check_evictions,
     check_pdb_overlap,
     check_daemon_nodes,
+    check_claim_volumes,
 )
 """Every warning is reported. A problem is reported only if the object's status shows no other."""
 CHECKED_KINDS = (*REFERENCE_FIELDS, "NetworkPolicy", "PodDisruptionBudget", "Service")

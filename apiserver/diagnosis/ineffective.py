@@ -1,11 +1,11 @@
-"""Warns about Services, NetworkPolicies, PDBs and DaemonSets that count as ready, but are unlikely to work."""
+"""Warns about Services, NetworkPolicies, PDBs and workloads that count as ready, but are unlikely to work."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
 
-from apiserver.client import find_condition
+from apiserver.client import find_condition, is_deleting
 from apiserver.client.conditions import explain_staleness
 from apiserver.diagnosis.dependents import NO_POD, template_of
 from apiserver.diagnosis.kinds import (
@@ -18,14 +18,18 @@ from apiserver.diagnosis.kinds import (
     PDB,
     POD,
     SERVICE,
+    STATEFUL_SET,
     KubeObject,
     PodOrTemplate,
     is_kind,
 )
 from apiserver.diagnosis.known_objects import KnownObjects, is_custom
+from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
+from apiserver.objects.placement.claim_templates import find_missing_volumes
+from apiserver.objects.placement.mirroring import find_exemption, find_repeated_port_name, join_subsets
 from apiserver.objects.placement.services import SERVICE_NAME
 
 ENDPOINT_KINDS = ("Endpoints", "EndpointSlice")
@@ -43,7 +47,7 @@ def needs_manual_endpoints(kind: str, obj: KubeObject) -> bool:
 
 
 def check_endpoints(known: KnownObjects, kind: str, service: KubeObject) -> Iterator[Obstacle]:
-    """Warns about a Service without a selector that has neither Endpoints nor an EndpointSlice."""
+    """Warns about a Service without a selector that has no EndpointSlice, and no Endpoints that can be mirrored to one."""
     if not needs_manual_endpoints(kind, service) or not all(endpoint_kind in known for endpoint_kind in ENDPOINT_KINDS):
         return
     namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
@@ -52,9 +56,60 @@ def check_endpoints(known: KnownObjects, kind: str, service: KubeObject) -> Iter
         metadata["namespace"] == namespace and (metadata.get("labels") or {}).get(SERVICE_NAME) == name
         for metadata in slices
     )
-    if not has_slice and known.find(ENDPOINTS, namespace, name) is None:
-        explanation = "it has neither a selector nor an EndpointSlice"
-        yield Obstacle("it has no endpoints", explanation, service, Severity.WARNING, state=State.NO_ENDPOINTS)
+    endpoints = known.find(ENDPOINTS, namespace, name)
+    if endpoints is None:
+        if not has_slice:
+            explanation = "it has neither a selector nor an EndpointSlice"
+            yield Obstacle("it has no endpoints", explanation, service, Severity.WARNING, state=State.NO_ENDPOINTS)
+    elif exemption := find_exemption(endpoints):
+        if not has_slice and endpoints.get("subsets"):
+            explanation = f"endpoints/{name} has {exemption}, so it is not mirrored to an EndpointSlice"
+            yield Obstacle("it has no endpoints", explanation, service, Severity.WARNING, state=State.NO_ENDPOINTS)
+    elif explanation := _explain_repeated_port(endpoints):
+        summary = "its EndpointSlices are incomplete or outdated" if has_slice else "it has no endpoints"
+        yield Obstacle(summary, explanation, service, Severity.WARNING)
+
+
+def _explain_repeated_port(endpoints: api.Endpoints) -> str:
+    """Explains why the server rejects a slice that is mirrored from the Endpoints; "" if no port name is repeated."""
+    for subset in join_subsets(endpoints.get("subsets") or ()):
+        port_name = find_repeated_port_name(subset)
+        if port_name is not None:
+            ports = f'two ports named "{port_name}"' if port_name else "two unnamed ports"
+            return (
+                f"endpoints/{endpoints['metadata']['name']} has {ports} for the same addresses, so it cannot be mirrored to "
+                "an EndpointSlice; give each port its own address, or create one EndpointSlice for each port"
+            )
+    return ""
+
+
+def explain_missing_volumes(known: KnownObjects, kind: str, stateful_set: KubeObject) -> str:
+    """Explains that pods without the volume of a claim template block a StatefulSet; "" if they do not."""
+    if not is_kind(stateful_set, kind, STATEFUL_SET) or is_deleting(stateful_set):
+        return ""
+    missing_by_pod: dict[str, list[str]] = {}
+    for child_kind, pod in known.children(stateful_set):
+        if (
+            is_kind(pod, child_kind, POD)
+            and not is_deleting(pod)
+            and (missing := find_missing_volumes(stateful_set, pod))
+        ):
+            missing_by_pod[pod["metadata"]["name"]] = missing
+    if not missing_by_pod:
+        return ""
+    first = min(missing_by_pod, key=lambda name: (len(name), name))  # the lowest ordinal
+    advice = "that pod" if len(missing_by_pod) == 1 else f"the {len(missing_by_pod)} old pods, starting with that pod"
+    return (
+        f'pod/{first} lacks the volume of the claim template "{missing_by_pod[first][0]}", and no volume can be added to a '
+        f"pod (FailedUpdate); to let the StatefulSet roll out and scale, delete {advice}"
+    )
+
+
+def check_claim_volumes(known: KnownObjects, kind: str, stateful_set: KubeObject) -> Iterator[Obstacle]:
+    """Warns about a blocked StatefulSet that counts as ready, as one with the strategy OnDelete does."""
+    explanation = explain_missing_volumes(known, kind, stateful_set)
+    if explanation and not describe_unready_state(kind, stateful_set):
+        yield Obstacle("it is blocked", explanation, stateful_set, Severity.WARNING, "FailedUpdate")
 
 
 def check_policy_selector(known: KnownObjects, kind: str, policy: KubeObject) -> Iterator[Obstacle]:

@@ -23,6 +23,7 @@ from apiserver.diagnosis.conventions import explain_by_convention
 from apiserver.diagnosis.dangling import is_redundant
 from apiserver.diagnosis.deletions import DELETING, TERMINATING, explain_deletion, is_blocked
 from apiserver.diagnosis.dependents import EXPLAIN
+from apiserver.diagnosis.ineffective import explain_missing_volumes
 from apiserver.diagnosis.kinds import (
     DEPLOYMENT,
     NODE,
@@ -172,6 +173,8 @@ class ReadinessExplainer:
         causes = [cause for child in children if (cause := self.explain(*child)) and cause.explanation]
         if causes:
             return causes[-1].inherited(summary)._replace(pods=tuple(pod for cause in causes for pod in cause.pods))
+        if explanation := explain_missing_volumes(self._known, kind, obj):
+            return Obstacle(summary, explanation, obj, reason="FailedUpdate")
         if explanation := self._known.last_event(obj):
             return Obstacle(summary, explanation, obj, reason=next(reversed(self._known.warnings(obj))))
         if is_kind(obj, kind, DEPLOYMENT) and obj["spec"].get("paused"):

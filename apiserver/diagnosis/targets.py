@@ -48,7 +48,7 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
         scope = namespace if builtin_kinds()[kind].namespaced else None
         async with slots:
             with suppress(StatusError):
-                has_spec = kind == "PersistentVolume"
+                has_spec = kind in ("PersistentVolume", "Endpoints")
                 by_kind[kind], _ = await client.list_all(_resource_of(kind), scope, metadata_only=not has_spec)
 
     async def read_keys(kind: str, target: Object) -> None:

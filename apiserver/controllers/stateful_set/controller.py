@@ -29,6 +29,7 @@ from apiserver.controllers.deployment.rollout import resolve_int_or_percent
 from apiserver.controllers.stateful_set.pods import (
     build_claims,
     build_pod,
+    build_volumes,
     claim_names,
     claim_owners,
     deletes_claims,
@@ -52,6 +53,7 @@ from apiserver.controllers.workload.pods import batch_period_s, is_available
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.objects import api
+from apiserver.objects.placement.claim_templates import find_missing_volumes
 
 
 class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
@@ -154,10 +156,31 @@ class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):
         self.record_event(owner, "Delete", pod, None)
 
     async def update(self, owner: api.StatefulSet, pod: api.Pod) -> None:
-        """Restores the labels that identify the pod, and the owners of its PVCs."""
+        """Restores the labels that identify the pod, and the owners of its PVCs.
+
+        Raises StatusError if the pod lacks the volume of a claim template.
+        """
+        if find_missing_volumes(owner, pod):
+            await self._add_volumes(owner, pod)
         is_changed = await self._update_identity(pod)
         if await self.update_claims(owner, pod) or is_changed:
             self.record_event(owner, "Update", pod, None)
+
+    async def _add_volumes(self, owner: api.StatefulSet, pod: api.Pod) -> None:
+        """Creates the PVCs of an adopted pod, and tries to add their volumes to the pod.
+
+        The server rejects that, because the volumes of a pod are immutable. So every reconcile ends at this pod, until a user
+        deletes it. Kubernetes is stuck in the same way: kubernetes/kubernetes#141876.
+        """
+        metadata = pod["metadata"]
+        volumes = build_volumes(owner, ordinal_of(pod), pod["spec"])
+        patch = {"metadata": {"uid": metadata["uid"]}, "spec": {"volumes": volumes}}
+        try:
+            await self.create_claims(owner, pod)
+            await self._client.patch(api.PODS, metadata["name"], patch, metadata["namespace"])
+        except StatusError as error:
+            self.record_event(owner, "Update", pod, error)
+            raise
 
     async def _update_identity(self, pod: api.Pod) -> bool:
         """Restores the pod's identity labels. Returns whether any was missing."""

@@ -65,14 +65,19 @@ def build_pod(owner: api.StatefulSet, template: api.PodTemplateSpec, ordinal: in
     spec["hostname"] = name
     if owner["spec"].get("serviceName"):
         spec["subdomain"] = owner["spec"]["serviceName"]
-    claims = claim_names(owner, ordinal)
-    if claims:
-        other_volumes = [volume for volume in spec.get("volumes") or () if volume.get("name") not in claims]
-        claim_volumes: list[api.Volume] = [
-            {"name": volume, "persistentVolumeClaim": {"claimName": claim}} for volume, claim in claims.items()
-        ]
-        spec["volumes"] = claim_volumes + other_volumes
+    if owner["spec"].get("volumeClaimTemplates"):
+        spec["volumes"] = build_volumes(owner, ordinal, spec)
     return pod
+
+
+def build_volumes(owner: api.StatefulSet, ordinal: int, spec: api.PodSpec) -> list[api.Volume]:
+    """Builds the volumes of the ordinal's PVCs, followed by the volumes of the spec that have other names."""
+    claims = claim_names(owner, ordinal)
+    other_volumes = [volume for volume in spec.get("volumes") or () if volume.get("name") not in claims]
+    claim_volumes: list[api.Volume] = [
+        {"name": volume, "persistentVolumeClaim": {"claimName": claim}} for volume, claim in claims.items()
+    ]
+    return claim_volumes + other_volumes
 
 
 def identity_labels(name: str, ordinal: int) -> dict[str, str]:

@@ -8,9 +8,11 @@ node_features     node declared features that pods require
 port_conflicts    host ports and their conflicts
 references        the fields that name another object, such as the Secrets of a pod
 volumes           matching of PersistentVolumes and PVCs
+claim_templates   the volumes that a StatefulSet's claim templates give its pods
 resource_claims   the ResourceClaims of a pod
 devices           CEL selectors and taints of devices
 services          headless Services, endpoint readiness and the addresses of ServiceCIDRs
+mirroring         what is mirrored from custom Endpoints to EndpointSlices
 sysctls           the sysctls that are safe
 quotas            the ResourceQuota usage of an object
 

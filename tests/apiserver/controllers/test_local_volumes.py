@@ -101,6 +101,18 @@ async def test_a_volume_is_expanded_with_its_claim(volumes):
     assert ("VolumeResizeSuccessful", "Resize volume succeeded") in await volumes.events()
 
 
+async def test_a_terminating_claim_is_provisioned(volumes):
+    claim = pvc_for_node("data")
+    claim["metadata"]["finalizers"] = ["example.com/hold"]
+    await volumes.client.create("persistentvolumeclaims", claim)
+    await volumes.settle()
+    await volumes.client.delete("persistentvolumeclaims", "data", "default")
+    selected = {"metadata": {"annotations": {SELECTED_NODE: "n"}}}
+    await volumes.client.patch("persistentvolumeclaims", "data", selected, "default")
+    await volumes.settle()
+    assert len(await volumes.all("persistentvolumes", None)) == 1
+
+
 async def test_a_claim_with_an_attributes_class_is_not_provisioned(volumes):
     await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", "n", volumeAttributesClassName="gold"))
     await volumes.settle()

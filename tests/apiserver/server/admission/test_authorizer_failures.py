@@ -18,6 +18,7 @@ from apiserver.server.admission import (
     Attributes,
     Chain,
     Plugin,
+    Step,
     WriteOptions,
     certificates,
     devices,
@@ -26,6 +27,10 @@ from apiserver.server.admission import (
     policy_parameters,
     roles,
 )
+from apiserver.server.admission.chain import PluginStep
+from apiserver.server.admission.mutating_policies import MutatingPolicies
+from apiserver.server.admission.validating_policies import ValidatingPolicies
+from apiserver.server.admission.webhooks import Webhooks
 from apiserver.server.auth import AuthorizationRequest, Decide, Decision, ResolvedRules, User
 from tests.apiserver.objects.kinds.cases import catalog
 from tests.apiserver.server.admission.conftest import Cluster, Object, named
@@ -152,6 +157,71 @@ async def admit(case: Case, decision: Decision) -> tuple[bool, list[Authorizatio
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 async def test_a_failure_of_the_authorizer_admits_nothing(case):
+    with using_features(find_features("1.36", {})):
+        is_admitted, _ = await admit(case, Decision(allowed=True))
+        assert is_admitted
+        is_admitted, asked = await admit(case, Decision(allowed=False, error="the webhook is down"))
+    assert asked and not is_admitted
+
+
+# ---- the variable `authorizer` in CEL ----
+
+CHECK = "authorizer.requestResource.check('use')"
+RULE = {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["secrets"], "operations": ["CREATE"], "scope": "*"}
+
+
+def build_validating_policy(expression: str, decide: Decide) -> Step:
+    """Returns a step that rejects the request unless the expression is true."""
+    policies = ValidatingPolicies(lambda resource: (resource,), decide)
+    spec = {"matchConstraints": {"resourceRules": [RULE]}, "validations": [{"expression": expression}]}
+    policies.configure([named("policy") | {"spec": spec | {"failurePolicy": "Fail"}}])
+    policies.configure_bindings([named("policy") | {"spec": {"policyName": "policy", "validationActions": ["Deny"]}}])
+    return policies.validate
+
+
+def build_mutating_policy(expression: str, decide: Decide) -> Step:
+    """Returns a step whose mutation fails, and whose matchCondition exempts the request if the expression is true."""
+    policies = MutatingPolicies(lambda resource: (resource,), decide)
+    mutation = {"patchType": "JSONPatch", "jsonPatch": {"expression": "[JSONPatch{op: 'remove', path: '/absent'}]"}}
+    spec = {
+        "matchConstraints": {"resourceRules": [RULE]},
+        "matchConditions": [{"name": "not-exempt", "expression": f"!({expression})"}],
+        "mutations": [mutation],
+        "failurePolicy": "Fail",
+    }
+    policies.configure([named("policy") | {"spec": spec}])
+    policies.configure_bindings([named("policy") | {"spec": {"policyName": "policy"}}])
+    return policies.mutate
+
+
+def build_webhook(expression: str, decide: Decide) -> Step:
+    """Returns a step whose webhook is down, and whose matchCondition exempts the request if the expression is true."""
+
+    async def call(*arguments: object, **options: object) -> None:
+        raise StatusError(500, "InternalError", "connection refused")
+
+    webhook = {
+        "name": "a.example.com",
+        "clientConfig": {"url": "https://a.example.com"},
+        "rules": [RULE],
+        "matchConditions": [{"name": "not-exempt", "expression": f"!({expression})"}],
+        "admissionReviewVersions": ["v1"],
+        "sideEffects": "None",
+        "failurePolicy": "Fail",
+        "timeoutSeconds": 10,
+    }
+    webhooks = Webhooks(call, lambda resource: (resource,), decide)
+    webhooks.configure([named("webhooks") | {"webhooks": [webhook]}])
+    return webhooks.validate
+
+
+@pytest.mark.parametrize("expression", [f"{CHECK}.allowed()", f"!{CHECK}.errored()", f"{CHECK}.error() == ''"])
+@pytest.mark.parametrize("build", [build_validating_policy, build_mutating_policy, build_webhook])
+async def test_an_expression_sees_the_failure_of_the_authorizer(build, expression):
+    def build_plugin(decide: Decide) -> Plugin:
+        return Plugin("Expression", validate=(PluginStep(build(expression, decide), (CREATE,), ("secrets",)),))
+
+    case = Case(build_plugin, "secrets", {"apiVersion": "v1", "kind": "Secret"})
     with using_features(find_features("1.36", {})):
         is_admitted, _ = await admit(case, Decision(allowed=True))
         assert is_admitted

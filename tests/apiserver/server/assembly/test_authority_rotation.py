@@ -10,18 +10,18 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from apiserver.server.upstreams.connecting import connect, tls_context
 from apiserver.server.upstreams.services import Upstream
 
-Pair = tuple[x509.Certificate, ec.EllipticCurvePrivateKey]
+Pair = tuple[x509.Certificate, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey]
 
 
-def make_pair(name: str, authority: Pair | None = None) -> Pair:
+def make_pair(name: str, authority: Pair | None = None, *, is_rsa: bool = False) -> Pair:
     """Returns a certificate without key identifiers, and its key. Without an authority, it is a CA."""
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = rsa.generate_private_key(65537, 2048) if is_rsa else ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name.from_rfc4514_string(f"CN={name}")
     builder = (
         x509.CertificateBuilder()
@@ -38,16 +38,17 @@ def make_pair(name: str, authority: Pair | None = None) -> Pair:
 
 
 @pytest.mark.parametrize(
-    ("signer", "name", "error"),
+    ("signer", "name", "is_rsa", "error"),
     [
-        ("old", "localhost", ""),
-        ("new", "localhost", ""),
-        ("new", "other", "certificate is not valid for localhost"),
-        ("stranger", "localhost", "certificate signed by unknown authority"),
+        ("old", "localhost", False, ""),
+        ("new", "localhost", False, ""),
+        ("new", "localhost", True, ""),
+        ("new", "other", False, "certificate is not valid for localhost"),
+        ("stranger", "localhost", False, "certificate signed by unknown authority"),
     ],
 )
-async def test_a_bundle_with_two_authorities_of_one_name(tmp_path, signer, name, error):
-    authorities = {which: make_pair("ca") for which in ("old", "new", "stranger")}
+async def test_a_bundle_with_two_authorities_of_one_name(tmp_path, signer, name, is_rsa, error):
+    authorities = {which: make_pair("ca", is_rsa=is_rsa) for which in ("old", "new", "stranger")}
     bundle = b"".join(authorities[which][0].public_bytes(Encoding.PEM) for which in ("old", "new"))
     certificate, key = make_pair(name, authorities[signer])
     file = tmp_path / "pair.pem"

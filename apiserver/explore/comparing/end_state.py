@@ -158,7 +158,7 @@ class StateRecorder:
         initial = await self._store.range(b"\0", b"\0")
         for kv in initial.kvs:
             decoded = _initial_objects.get(kv.value)
-            if decoded is None and (decoded := _decode(kv.value)):
+            if decoded is None and (decoded := _decode(self._registry.to_json(kv.value))):
                 _initial_objects[kv.value] = decoded
             if decoded is not None:
                 self._by_key[kv.key] = decoded
@@ -224,7 +224,7 @@ class StateRecorder:
     def _record(self, event: Event) -> None:
         if event.is_delete:
             decoded = self._by_key.pop(event.kv.key, None)
-        elif decoded := _decode(event.kv.value):
+        elif decoded := _decode(self._registry.to_json(event.kv.value)):
             self._by_key[event.kv.key] = decoded
         if decoded is None:
             return
@@ -270,10 +270,10 @@ def _find_own_values(cluster: LocalBackend) -> dict[str, str]:
     return {value: name for value, name in values.items() if value}
 
 
-def _decode(value: bytes) -> _Decoded | None:
-    """Decodes a stored value. Returns None if it is not an object."""
+def _decode(value: bytes | None) -> _Decoded | None:
+    """Decodes the JSON of a stored value. Returns None if it is not an object."""
     with suppress(ValueError, LookupError, TypeError):
-        obj = orjson.loads(value)
+        obj = orjson.loads(value or b"{}")
         metadata, group = obj["metadata"], obj["apiVersion"].rpartition("/")[0]
         return _Decoded(ObjectName(obj["kind"], metadata.get("namespace", ""), metadata["name"], group), obj)
     return None

@@ -184,6 +184,8 @@ class Copies:
         key = self._store.key(self.namespace, name)
         stored = (await self._store.kv.get(key, revision=int(obj["metadata"]["resourceVersion"]))).kv
         assert stored is not None
+        if not stored.value.startswith(b"{"):  # the server has stored it in protobuf
+            raise PlanError("the sample is too large for the store in JSON, in which its copies are written")
         self._template = orjson.loads(stored.value)
         self.size_bytes = len(stored.value)
         if self.size_bytes * self.count > MAX_COPIES_BYTES:

@@ -317,7 +317,8 @@ class Persistence(ServedResources):
             write_again = partial(
                 self._write, resource, namespace, name, old, obj, related=related, raw_texts=raw_texts
             )
-            if not is_compact and not resource.is_custom:
+            # Our protobuf has the values of raw fields, but not their texts.
+            if not is_compact and not resource.is_custom and not raw_texts:
                 return await write_again(needs_owners=needs_owners, is_compact=True)
             # As upstream, an object is worth more than its managedFields, unless the write depends on them.
             if needs_owners or not obj["metadata"].pop("managedFields", None):

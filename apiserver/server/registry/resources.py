@@ -85,7 +85,7 @@ class ServedResources:
         self._versions: dict[Resource, Sequence[Resource]] = {}
         self._events: dict[Resource, RecentEvents] = {}
         stored = catalog.stored
-        to_json, record = self._to_json, self.writers.record  # one bound method for all stores
+        to_json, record = self.to_json, self.writers.record  # one bound method for all stores
         for prefix, resource in stored.items():
             if prefix not in self._stores:
                 self._stores[prefix] = ObjectStore(self._kv, prefix, to_json, record)
@@ -101,8 +101,9 @@ class ServedResources:
         self._by_name = {resource.full_name: resource for resource in stored.values()}
         return [self._caches.pop(prefix) for prefix in removed if prefix in self._caches]
 
-    def _to_json(self, value: bytes) -> bytes | None:
-        with using_features(self.features):  # any task may cause a relist
+    def to_json(self, value: bytes) -> bytes | None:
+        """Returns a value of the store in JSON, or None if it is unreadable. A large built-in object is in protobuf."""
+        with using_features(self.features):  # any task may call it
             return convert_stored(self.catalog, value)
 
     async def start(self) -> None:

@@ -220,13 +220,18 @@ def _find_other_namespace(request: LoggedRequest, stored: dict[str, LoggedReques
     """Returns the namespace in which an update would have found its object; "" if there is none.
 
     `stored` has the last successful write to that name in each namespace. If the object was ever written in the namespace
-    of the request, it is merely gone.
+    of the request, it is merely gone. The same goes for a client that has updated the namesake too: it works in several
+    namespaces, and the log lacks the writes of the cluster's own controllers.
     """
     if request.verb not in ("update", "patch") or request.faults or request.namespace in stored:
         return ""
     if not _has_missed_object(request, catalog):
         return ""
-    return next((namespace for namespace, write in stored.items() if write.verb not in DELETE_VERBS), "")
+    for namespace, write in stored.items():
+        is_own_update = write.user_agent == request.user_agent and write.status != HTTPStatus.CREATED
+        if write.verb not in DELETE_VERBS and not is_own_update:
+            return namespace
+    return ""
 
 
 def _is_retry(write: LostWrite, earlier: LostWrite) -> bool:

@@ -10,7 +10,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from apiserver.client import Object
-from apiserver.server.registry import convert_stored
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
@@ -64,12 +63,12 @@ async def read_hidden_values(cluster: LocalBackend, more_values: Set[str] = froz
         everything = await store.range(b"\0", b"\0")
     finally:
         await store.close()
-    catalog = cluster.planes.current.server.registry.catalog
+    registry = cluster.planes.current.server.registry
     values = set(more_values)
     object_names: set[str] = set()
     for record in everything.kvs:
         with suppress(ValueError, LookupError, TypeError):  # the store also has keys that are not objects
-            obj = json.loads(convert_stored(catalog, record.value) or b"{}")
+            obj = json.loads(registry.to_json(record.value) or b"{}")
             object_names.add(obj["metadata"]["name"])
             if (obj["apiVersion"], obj["kind"]) == ("v1", "Secret"):
                 values.update(list_secret_values(obj))

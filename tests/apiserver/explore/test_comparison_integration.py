@@ -359,3 +359,9 @@ def test_a_lost_restart_is_a_difference(play: Play, reader: Object):
 def test_a_pod_that_starts_too_early_may_still_follow_a_volume(play: Play, reader: Object, lines: list[str]):
     expected = ExpectedState([play(config_map(a="2"), reader)])
     assert differences(expected, play(config_map(a="1"), reader, config_map(a="2"))) == lines
+
+
+def test_an_object_that_is_stored_in_protobuf_is_recorded(play: Play):
+    data = {"a": '"' * 800_000}  # too large for the store in JSON
+    state = play(manifest("v1", "ConfigMap", "large"), manifest("v1", "ConfigMap", "large", data=data))
+    assert [obj.get("data") == data for name, obj in state.objects.items() if name.name == "large"] == [True]

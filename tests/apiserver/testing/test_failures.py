@@ -133,6 +133,25 @@ async def test_a_write_in_the_wrong_namespace(kube, operator):
     assert "before that" not in await time_out(kube)
 
 
+async def test_a_client_that_updates_namesakes_in_several_namespaces_is_not_blamed(kube, operator):
+    """The log has no create of an object that the cluster has made, such as the pod web-0, and no delete either."""
+    body = {"metadata": {"labels": {"seen": "yes"}}}
+    await operator.patch("serviceaccounts", "default", body, "default")
+    kube.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "gone"}})
+    kube.delete("namespace/gone")
+    with pytest.raises(StatusError, match='serviceaccounts "default" not found'):
+        await operator.patch("serviceaccounts", "default", body, "gone")
+    assert "before that" not in await time_out(kube)
+
+
+async def test_an_object_in_protobuf_hides_no_cause(kube, operator):
+    kube.create(config_map("large") | {"data": {"a": '"' * 800_000}})  # too large for the store in JSON
+    await patch(operator, READY)
+    assert "lost its status" in await time_out(kube)
+    report = _describe(kube, Failure(AssertionError("large")))
+    assert "lost its status" in report and "configmaps/large" in report and "cannot be read" not in report
+
+
 async def test_labels_that_were_sent_to_the_status_and_then_to_the_object(kube, operator):
     body = {"metadata": {"labels": {"seen": "yes"}}}
     await patch(operator, body | READY, subresource="status")

@@ -64,6 +64,14 @@ def test_a_builtin_object_counts_in_protobuf(kube):
     kube.delete("secret/a")
 
 
+def test_raw_data_is_rejected_rather_than_changed_to_fit(kube):
+    """Our protobuf would not keep the text of the data, on which its immutability depends."""
+    metadata = {"name": "a", "annotations": {"a": '"' * 250_000}}
+    revision = {"apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": metadata, "revision": 1}
+    with pytest.raises(StatusError, match="etcdserver: request is too large"):
+        kube.create(revision | {"data": {"a": "x" * 1_200_000}})
+
+
 @pytest.mark.parametrize(
     ("path", "content_type"),
     [

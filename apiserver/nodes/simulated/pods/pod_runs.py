@@ -12,6 +12,7 @@ from apiserver.nodes.pods.container_fields import (
 )
 from apiserver.nodes.reports.assumptions import Outcome
 from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
+from apiserver.nodes.runtime import full_name
 from apiserver.nodes.simulated.containers.behaviors import Behavior
 from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.node.nodes import SimulatedNode
@@ -208,6 +209,8 @@ class PodRuns:
                     return False
                 if will_stop or container_status["ready"] != behavior.is_ready:
                     return False
+                if _runs_outdated_image(pod, container_status):
+                    return False
                 running.append(behavior)
             elif "terminated" not in container_status["state"] or not container_status["ready"]:
                 return False
@@ -228,6 +231,17 @@ def _hides_containers(pod: api.Pod, old: api.Pod) -> bool:
     return pod["metadata"].get("generation") != old["metadata"].get("generation") and _list_images(pod) != _list_images(
         old
     )
+
+
+def _runs_outdated_image(pod: api.Pod, status: api.ContainerStatus) -> bool:
+    """Returns whether a container must be restarted for a new image. Its pod has `observedGeneration` while it still stops.
+
+    The status has the full name of the image, so another spelling of that name does not count.
+    """
+    for container in (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ())):
+        if container["name"] == status["name"]:
+            return full_name(status.get("image", "")) != full_name(container.get("image", ""))
+    return False
 
 
 def _list_images(pod: api.Pod) -> list[str]:

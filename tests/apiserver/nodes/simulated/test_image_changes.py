@@ -142,3 +142,14 @@ def test_a_container_that_never_restarts_is_not_terminated_while_its_new_image_i
     kube.advance(15)
     status = read_status(kube, "p")
     assert (status["image"], status["restartCount"], status["ready"]) == (WEB, 1, True)
+
+
+@pytest.mark.kube(nodes=1, time="manual", delays="realistic")
+def test_a_restore_keeps_a_change_of_the_image(kube: LocalCluster):
+    kube.apply([sleeper("changed"), sleeper("unchanged")])
+    kube.advance(5)
+    set_image(kube, "changed", "web:1")
+    kube.restore(kube.snapshot())
+    kube.advance(10)
+    statuses = [read_status(kube, name) for name in ("changed", "unchanged")]
+    assert [(status["image"], status["restartCount"]) for status in statuses] == [(WEB, 1), (BUSYBOX, 0)]

@@ -13,6 +13,7 @@ from typing import Literal
 
 from apiserver.client import AnyObject, Client, Object, ServerUnreachableError, TimerClock, is_ready, resource_name
 from apiserver.errors import StatusError, ignoring
+from apiserver.nodes.reports.extended_resources import AllocatableChanges
 from apiserver.nodes.reports.pod_conditions import preserve_transition_times
 from apiserver.objects import api
 from apiserver.objects.meta import format_micro_time
@@ -103,6 +104,18 @@ class NodeRegistration:
         node = await self._client.patch_status(api.NODES, self._name, {"status": patch})
         self.reported_s = self._clock.monotonic_s()
         return node
+
+    async def update_allocatable(self, node: api.Node, changes: AllocatableChanges) -> api.Node | None:
+        """Writes allocatable resources, and returns the Node.
+
+        Writes nothing and returns None if the Node has changed since `node`, because a client may have set them meanwhile.
+        """
+        metadata = {"resourceVersion": node["metadata"]["resourceVersion"]}
+        with ignoring("Conflict"):
+            return await self._client.patch_status(
+                api.NODES, self._name, {"metadata": metadata, "status": {"allocatable": dict(changes)}}
+            )
+        return None
 
     async def _write_lease(self, lease: api.Lease | None, node: api.Node) -> api.Lease:
         now = format_micro_time(self._clock.now_s())

@@ -3,6 +3,7 @@
 pod_conditions   pod conditions, and whether they are up to date
 container_events the messages of the events at a container's start
 node_conditions  node conditions
+extended_resources  the allocatable resources that follow from a change of a Node's capacity
 device_claims    checks that a pod may use its ResourceClaims
 log_query        the options and errors of log requests
 admit            kubelet admission of pods and resizes

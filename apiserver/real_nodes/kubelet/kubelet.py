@@ -40,6 +40,7 @@ from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.resizing import allocated_spec
+from apiserver.objects.placement.resources import is_extended_resource
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket, socket_annotations
 from apiserver.real_nodes.devices import DeviceManager
 from apiserver.real_nodes.kubelet.configs import find_unsupported
@@ -238,7 +239,9 @@ class Kubelet:
             self._context.recorder.event(pod, "Warning", "NodeIsNotAMachine", message)
 
     def _allocatable(self) -> dict[str, str]:
-        return {**self._context.allocatable, **self._context.devices.capacity()[1]}
+        stored = (self._node.get("status") or {}).get("allocatable") or {}
+        extended = {name: quantity for name, quantity in stored.items() if is_extended_resource(name)}
+        return {**extended, **self._context.allocatable, **self._context.devices.capacity()[1]}
 
     def list_active_pods(self) -> list[api.Pod]:
         """Returns the pods of the node that have not terminated."""

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from apiserver.client import Client, EventRecorder, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.registration import RENEW_INTERVAL_S, NodeRegistration
+from apiserver.nodes.reports.extended_resources import AllocatableChanges, find_allocatable_changes
 from apiserver.nodes.reports.node_conditions import build_node_conditions, kubelet_version
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects import api
@@ -79,6 +80,8 @@ class NodeAgent:
         self._problems: list[str] = []
         self._version = ""
         self._accepted: api.NodeStatus = {}  # the status in the response to the last write
+        self._seen: api.NodeStatus = {}  # the status that the last heartbeat has read
+        self._allocatable_changes: AllocatableChanges = {}
 
     async def register(self) -> None:
         """Creates or updates the Node. Raises as NodeRegistration.register does."""
@@ -112,12 +115,26 @@ class NodeAgent:
         if node is None:
             return  # a deleted Node is not registered again until the kubelet restarts
         await self._registration.renew(node)
+        await self._follow_capacity(node)
         devices = self._devices()
         has_changed = problems != self._problems or devices != self._reported_devices
         if self._registration.is_report_due or has_changed or node.get("status") != self._accepted:
             self._problems, self._accepted = problems, {}  # if the write fails, the next heartbeat retries it
             node = await self._registration.report(node, await self._build_status())
             self._reported_devices, self._accepted = devices, node["status"]
+
+    async def _follow_capacity(self, node: api.Node) -> None:
+        """Makes the extended resources allocatable that a client has added. `_build_status` reports the node's own."""
+        status = node.get("status") or {}
+        changes = find_allocatable_changes(self._seen, status, self._allocatable_changes)
+        own = {*self._capacity, *self._devices()[0]}
+        self._seen = status
+        self._allocatable_changes = {name: quantity for name, quantity in changes.items() if name not in own}
+        if not self._allocatable_changes:
+            return
+        written = await self._registration.update_allocatable(node, self._allocatable_changes)
+        if written is not None:  # The next heartbeat must not take this write for that of a client.
+            self._seen, self._allocatable_changes = written["status"], {}
 
     async def _build_status(self) -> api.NodeStatus:
         with suppress(RuntimeFailure):  # an unresponsive runtime is reported among the problems

@@ -11,7 +11,7 @@ then stays in the rhythm of its group.
 A node whose Node object is deleted is no longer simulated: its lease is not renewed, and its pods are left to the pod
 garbage collector. The simulation resumes if a Node of that name is created, or if the node is restarted. A node restores
 its conditions and addresses if another client changes them. It keeps changes to its capacity, so that tests can simulate
-different hardware. A failed node (node_handle.py) sends nothing.
+different hardware, and makes the extended resources among them allocatable. A failed node (node_handle.py) sends nothing.
 
 Upstream: pkg/kubelet/kubelet_node_status.go.
 """
@@ -47,6 +47,7 @@ from apiserver.nodes.registration import (
     REPORT_INTERVAL_S,
     NodeRegistration,
 )
+from apiserver.nodes.reports.extended_resources import AllocatableChanges, find_allocatable_changes
 from apiserver.nodes.reports.node_conditions import build_node_conditions, has_conditions
 from apiserver.nodes.simulated.devices.device_driver import DeviceDriver, dry_run_devices
 from apiserver.nodes.simulated.devices.device_status import DeviceStatus
@@ -217,6 +218,9 @@ class SimulatedNodes:
         self._renew = renew
         self.features = features
         self._overwritten: set[str] = set()  # The nodes that must restore their status.
+        self._allocatable_changes: dict[
+            str, AllocatableChanges
+        ] = {}  # Only nodes with unwritten changes have an entry.
         self._rebooting: dict[str, asyncio.Event] = {}  # The nodes that have yet to report their new boot ID.
         self._driver = DeviceDriver(client, informers, self._pool_changed)
         self.failure = FirstFailure()
@@ -236,8 +240,8 @@ class SimulatedNodes:
             clock, base_delay_s=INITIAL_BACKOFF_S, max_delay_s=MAX_BACKOFF_S
         )
         self._informer.add_handler(
-            on_add=self._node_changed,
-            on_update=lambda old, node: self._node_changed(node),
+            on_add=lambda node: self._node_changed({}, node),
+            on_update=lambda old, node: self._node_changed(old.get("status") or {}, node),
             on_delete=self._node_deleted,
         )
 
@@ -407,6 +411,8 @@ class SimulatedNodes:
                 lambda: self._build(node), preserve_existing=True
             )  # a user has created this Node
         elif stored is not None:
+            if node.name in self._allocatable_changes:
+                await node.registration.update_allocatable(stored, self._allocatable_changes[node.name])
             is_report_due = self._is_report_due(node)
             # A report is a heartbeat too. So while only the reports are observed, they need no renewals.
             if not (is_report_due and self._can_omit(self._describe_renewal(node))):
@@ -498,7 +504,7 @@ class SimulatedNodes:
 
     # -- changes of nodes, and groups -------------------------------------------------------------------------------------
 
-    def _node_changed(self, stored: api.Node) -> None:
+    def _node_changed(self, old_status: api.NodeStatus, stored: api.Node) -> None:
         node = self._nodes.get(stored["metadata"]["name"])
         if node is None:
             return
@@ -515,7 +521,10 @@ class SimulatedNodes:
             self._overwritten.discard(node.name)
         else:
             self._overwritten.add(node.name)
-        if is_new or node.name in self._overwritten:
+        changes = find_allocatable_changes(old_status, status, self._allocatable_changes.pop(node.name, {}))
+        if changes:
+            self._allocatable_changes[node.name] = changes
+        if is_new or changes or node.name in self._overwritten:
             self.queue.add(node.name)
 
     def _node_deleted(self, stored: api.Node) -> None:
@@ -533,6 +542,7 @@ class SimulatedNodes:
         So a test can replace all its nodes at once, and an autoscaler can use new names forever.
         """
         self._overwritten.discard(name)
+        self._allocatable_changes.pop(name, None)
         self._rebooting.pop(name, None)
         self._largest_size = max(self._largest_size, len(self._nodes) - len(self._deleted))
         self._deleted[name] = None

@@ -125,8 +125,8 @@ class ComponentState(NamedTuple):
     def add_changes(self, before: ComponentState, after: ComponentState) -> ComponentState:
         """Returns the state for a store that has also got the changes from `before` to `after`."""
         node_specs = None
-        if self.node_specs is not None:
-            node_specs = _add_node_changes(self.node_specs, before.node_specs or (), after.node_specs or ())
+        if self.node_specs is not None or after.node_specs is not None:
+            node_specs = _add_node_changes(self.node_specs or (), before.node_specs or (), after.node_specs or ())
         assumptions = self.assumptions.merge(after.assumptions.since(before.assumptions))
         log_lines = dict(self.log_lines)
         for run, saved in after.log_lines.items():
@@ -278,7 +278,8 @@ class BuiltinComponents:
         builders: dict[str, Callable[[], Component]] = {}
         if settings.scheduler is not None and SCHEDULER not in state.dormant:
             builders[SCHEDULER] = self._build_scheduler
-        if settings.nodes and NODES not in state.dormant:
+        has_added_nodes = bool(state.node_specs) and settings.runtime == "simulated"
+        if (settings.nodes or has_added_nodes) and NODES not in state.dormant:
             builders[NODES] = self._build_fleet if settings.runtime == "simulated" else self._build_real_nodes
         awake = {name: build for name, build in self._choose_controllers().items() if name not in state.dormant}
         if self._is_restored:
@@ -318,6 +319,11 @@ class BuiltinComponents:
         if self.supervisor.dormancy is not None:
             self.supervisor.dormancy.wake(NODES)
         return self.fleet or self.real_nodes
+
+    def ensure_fleet(self) -> None:
+        """Starts an empty fleet if the cluster simulates its nodes, but has started without any."""
+        if self.settings.runtime == "simulated" and self.find_nodes() is None and self.supervisor.dormancy is not None:
+            self.supervisor.dormancy.start(NODES)
 
     def _wake(self, name: str) -> Listed:
         if name == SCHEDULER:

@@ -84,7 +84,11 @@ class Dormancy:
         """Starts a component if it is dormant."""
         if name in self._names:
             self._names.remove(name)
-            self._context.copy().run(self._begin, name)
+            self.start(name)
+
+    def start(self, name: str) -> None:
+        """Starts a component that is neither running nor dormant, such as the nodes of a cluster that had none."""
+        self._context.copy().run(self._begin, name)
 
     def _begin(self, name: str) -> None:
         self._waking.start(self._start(name)(), f"waking {name}")

@@ -189,24 +189,31 @@ class LocalCluster(KubeCluster):
 
     @checked
     def add_node(
-        self, name: str, *, labels: Mapping[str, str] | None = None, capacity: Mapping[str, str] | None = None
+        self,
+        name: str,
+        *,
+        labels: Mapping[str, str] | None = None,
+        capacity: Mapping[str, str] | None = None,
+        taints: Sequence[Mapping[str, str]] | None = None,
     ) -> Node:
-        """Registers another node while the cluster runs.
+        """Registers another simulated node while the cluster runs. The cluster may have started with `nodes=0`.
 
         Args:
             name: The name of the node.
             labels: Additional labels of the node.
             capacity: Resources that differ from those of the other nodes, such as `{"cpu": "2"}`.
+            taints: The taints that the Node has from its first version, so that no pod is scheduled to it before they apply.
+                Each is written as in `spec.taints`, such as `{"key": "gpu", "value": "a100", "effect": "NoSchedule"}`.
 
         Returns:
             A handle for the new node.
 
         Raises:
             ValueError: A node with this name already exists.
-            StatusError: The API server rejects the Node, for example for an invalid label.
-            RuntimeError: The cluster has stopped.
+            StatusError: The API server rejects the Node, for example for an invalid label or taint.
+            RuntimeError: The cluster has stopped, or its runtime is not "simulated".
         """
-        node = self._caller.call(self.aio.add_node, name, labels=labels, capacity=capacity)
+        node = self._caller.call(self.aio.add_node, name, labels=labels, capacity=capacity, taints=taints)
         return Node(self._caller, node)
 
     # -- faults of requests and watches ---------------------------------------------------------------------------------

@@ -240,10 +240,16 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def add_node(
-        self, name: str, *, labels: Mapping[str, str] | None = None, capacity: Mapping[str, str] | None = None
+        self,
+        name: str,
+        *,
+        labels: Mapping[str, str] | None = None,
+        capacity: Mapping[str, str] | None = None,
+        taints: Sequence[Mapping[str, str]] | None = None,
     ) -> AsyncNode:
         """Registers another node while the cluster runs. See `LocalCluster.add_node`."""
-        node = await self._backend.fleet.add_node(name, labels=labels, capacity=capacity)
+        self._backend.planes.current.builtin.ensure_fleet()
+        node = await self._backend.fleet.add_node(name, labels=labels, capacity=capacity, taints=taints)
         return AsyncNode(self._caller, name, lambda: node)
 
     # -- faults of requests and watches ---------------------------------------------------------------------------------

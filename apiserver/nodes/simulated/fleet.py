@@ -16,6 +16,7 @@ import logging
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
+from typing import cast
 
 from apiserver.client import (
     Client,
@@ -284,13 +285,20 @@ class Fleet:
             return PodSelection(self.rules, selector, namespace=namespace, name=name, container=container)
 
     async def add_node(
-        self, name: str, *, labels: Mapping[str, str] | None = None, capacity: Mapping[str, str] | None = None
+        self,
+        name: str,
+        *,
+        labels: Mapping[str, str] | None = None,
+        capacity: Mapping[str, str] | None = None,
+        taints: Sequence[Mapping[str, str]] | None = None,
     ) -> NodeHandle:
         """Registers another node while the fleet runs. `LocalCluster.add_node` documents the arguments and errors."""
         await self.registered.wait()
         self._check_running()
         with using_features(self._features):
-            await self._nodes.add(name, labels or {}, capacity or {})
+            await self._nodes.add(
+                name, labels or {}, capacity or {}, [cast("api.Taint", dict(taint)) for taint in taints or ()]
+            )
         return self.node(name)
 
     async def restart_node(self, name: str) -> None:

@@ -553,7 +553,9 @@ class LocalBackend:
         plane = self.planes.latest
         nodes = None if plane is None else plane.nodes
         if not isinstance(nodes, Fleet):
-            raise RuntimeError('the cluster has no simulated nodes; it needs nodes=1 or more, and runtime="simulated"')
+            raise RuntimeError(
+                'the cluster has no simulated nodes; it needs nodes=1 or more or add_node, and runtime="simulated"'
+            )
         return nodes
 
     @property

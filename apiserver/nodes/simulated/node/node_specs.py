@@ -35,12 +35,15 @@ class NodeSpec:
     pressure: tuple[str, ...] = ()
     reboots: int = 0
     lost_sandboxes: frozenset[str] = frozenset()
+    taints: tuple[api.Taint, ...] = ()
 
 
 def build_registered_node(spec: NodeSpec, capacity: Mapping[str, str], socket: str, now_s: float) -> api.Node:
     """Builds the Node with its status. `capacity` is that of all nodes, and `socket` the path of the kubelet API."""
     built = build_node(spec.name, spec.index, {**spec.devices.labels, **spec.labels}, pod_network(spec.index))
     built["metadata"]["annotations"] |= socket_annotations(socket)
+    if spec.taints:
+        built["spec"]["taints"] = [taint.copy() for taint in spec.taints]
     capacity = {**capacity, **spec.devices.capacity, **spec.capacity}
     status = build_status(spec.name, spec.index, capacity, node_address(spec.index), now_s, spec.reboots)
     return {**built, "status": status}

@@ -109,6 +109,7 @@ class SimulatedNode:
         registration: Writes the Node and its Lease.
         labels: Labels of this node, in addition to those of all nodes.
         capacity: Resources of this node, in addition to those of all nodes.
+        taints: The taints with which it registers. As on a kubelet, a client can remove them from the Node.
         devices: The devices that its drivers publish.
         published: The UID of the Node object for which the devices are published.
         address: The IP address of the node.
@@ -126,7 +127,7 @@ class SimulatedNode:
 
     __slots__ = (
         "address", "capacity", "detection_timer", "devices", "failed", "group", "index", "labels", "lost_sandboxes", "name",
-        "pods", "present", "pressure", "published", "reboots", "registration", "uid", "unwritten_s",
+        "pods", "present", "pressure", "published", "reboots", "registration", "taints", "uid", "unwritten_s",
     )  # fmt: skip
 
     def __init__(self, spec: NodeSpec, registration: NodeRegistration, variant: int) -> None:
@@ -134,6 +135,7 @@ class SimulatedNode:
         self.index = spec.index
         self.devices = spec.devices
         self.labels, self.capacity = spec.labels, spec.capacity
+        self.taints = spec.taints
         self.registration = registration
         self.published = ""
         self.address = node_address(self.index)
@@ -154,7 +156,8 @@ class SimulatedNode:
     def describe(self) -> NodeSpec:
         """Returns the spec of the node as it is now. The spec shares the node's devices."""
         return NodeSpec(
-            self.name, self.index, self.labels, self.capacity, self.devices, self.pressure, self.reboots, self.lost_sandboxes
+            self.name, self.index, self.labels, self.capacity, self.devices, self.pressure, self.reboots, self.lost_sandboxes,
+            self.taints,
         )  # fmt: skip
 
 
@@ -315,13 +318,16 @@ class SimulatedNodes:
             if node.detection_timer is not None:
                 node.detection_timer.cancel()
 
-    async def add(self, name: str, labels: Mapping[str, str], capacity: Mapping[str, str]) -> None:
+    async def add(
+        self, name: str, labels: Mapping[str, str], capacity: Mapping[str, str], taints: Iterable[api.Taint]
+    ) -> None:
         """Registers another node. Raises ValueError if the name is taken or the fleet is full."""
         if self.find_present(name) is not None:
             raise ValueError(f"node {name!r} already exists")
         known = self._nodes.get(name)
         index = known.index if known is not None else 1 + max((node.index for node in self._nodes.values()), default=-1)
-        node = self._add(self._build_spec(name, index, labels, capacity))
+        spec = self._build_spec(name, index, labels, capacity)
+        node = self._add(replace(spec, taints=tuple(taint.copy() for taint in taints)))
         try:
             await self._register(node)
         except StatusError:
@@ -333,7 +339,7 @@ class SimulatedNodes:
             raise
 
     async def register_if_deleted(self, name: str) -> None:
-        """Registers a node again, with its labels, capacity and devices, if its Node object was deleted."""
+        """Registers a node again, with its labels, taints, capacity and devices, if its Node object was deleted."""
         known = self._nodes.get(name)
         if known is not None and not known.present:
             await self._register(self._add(replace(known.describe(), pressure=())))

@@ -11,6 +11,7 @@ from enum import Enum, auto
 from apiserver.nodes.pods.container_tracker import ContainerTracker
 from apiserver.nodes.simulated.containers.behaviors import Behavior
 from apiserver.nodes.simulated.containers.command_outcomes import COMMAND
+from apiserver.objects import api
 from apiserver.objects.placement.restarts import should_restart
 
 
@@ -53,6 +54,26 @@ class Stage(Enum):
 
     NOT_STARTED = auto()
     NOT_READY = auto()
+
+
+def find_stage_delay_s(container: api.Container, stage: Stage) -> float:
+    """Returns the time after a container's start before which its probe cannot end a stage.
+
+    As on a kubelet, the initial delay of the readiness probe counts from the start too, and not from the startup probe.
+    """
+    probe = container.get("startupProbe") if stage is Stage.NOT_STARTED else container.get("readinessProbe")
+    if not probe:
+        return 0.0
+    further_successes = (probe.get("successThreshold") or 1) - 1
+    return (probe.get("initialDelaySeconds") or 0) + further_successes * (probe.get("periodSeconds") or 10)
+
+
+def resume_stages(container: api.Container, status: api.ContainerStatus) -> list[Stage]:
+    """Returns the stages of a restored running container that may still have to wait for a delay in its spec."""
+    if status["ready"]:
+        return []
+    stages = [Stage.NOT_READY] if status.get("started") else [Stage.NOT_STARTED, Stage.NOT_READY]
+    return [stage for stage in stages if find_stage_delay_s(container, stage) > 0]
 
 
 def plan_stages(tracker: ContainerTracker, behavior: Behavior, *, shows_every_state: bool) -> list[Stage]:

@@ -127,7 +127,7 @@ class PodRun:
         """Resumes from the status that an earlier run has written."""
         statuses = {status["name"]: status for field in STATUS_FIELDS for status in pod["status"].get(field) or ()}
         self._setup.restore(statuses)
-        self._runtime.restore(pod, statuses)
+        self._runtime.restore(pod, statuses, self._timers.now_s)
         if is_lost:
             self._skips_gate = True
             self._runtime.lose_sandbox(self._timers.now_s)
@@ -273,7 +273,7 @@ class PodRun:
     def _advance(self, now_s: float) -> bool:
         """Runs the next step. Returns whether there was one."""
         machine = self.state_machine
-        exits, probed = self._runtime.find_exits(now_s), self._runtime.find_probed()
+        exits, probed = self._runtime.find_exits(now_s), self._runtime.find_probed(now_s)
         is_paused = self._pace.is_paused or (self._pod.shows_every_state and self._status.is_writing)
         # A container that could not be started has never run, so its exit does not wait.
         start_errors = [container for container in exits if self._runtime.has_start_error(container)]

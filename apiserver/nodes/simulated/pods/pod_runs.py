@@ -209,7 +209,7 @@ class PodRuns:
                     return False
                 if will_stop or container_status["ready"] != behavior.is_ready:
                     return False
-                if _runs_outdated_image(pod, container_status):
+                if container_status.get("started") is False or _runs_outdated_image(pod, container_status):
                     return False
                 running.append(behavior)
             elif "terminated" not in container_status["state"] or not container_status["ready"]:

@@ -17,7 +17,14 @@ from apiserver.nodes.simulated.containers.behaviors import Behavior, explain_unk
 from apiserver.nodes.simulated.containers.command_outcomes import COMMAND, NO_INPUTS, START_ERROR, predict_message
 from apiserver.nodes.simulated.containers.usage import STARVED, is_too_little_memory
 from apiserver.nodes.simulated.faults.rule_effects import Effect
-from apiserver.nodes.simulated.pods.pacing import Pace, Stage, exits_before_ready, plan_stages
+from apiserver.nodes.simulated.pods.pacing import (
+    Pace,
+    Stage,
+    exits_before_ready,
+    find_stage_delay_s,
+    plan_stages,
+    resume_stages,
+)
 from apiserver.nodes.simulated.pods.pod_hooks import PodHooks
 from apiserver.nodes.simulated.pods.probe_failures import (
     describe_missing_program,
@@ -93,7 +100,7 @@ class PodRuntime:
         self._starved: tuple[str, ...] = ()  # the IDs of the containers whose memory limit is too low for a start
         self._exited_by: dict[str, Hashable] = {}  # the rule that has caused the last exit of each container, or None
 
-    def restore(self, pod: api.Pod, statuses: Mapping[str, api.ContainerStatus]) -> None:
+    def restore(self, pod: api.Pod, statuses: Mapping[str, api.ContainerStatus], now_s: float) -> None:
         """Restores the containers from the status that an earlier run has written."""
         metadata, status = pod["metadata"], pod["status"]
         uid, address = metadata["uid"], status.get("podIP") or ""
@@ -108,6 +115,9 @@ class PodRuntime:
                 self._containers[container.id] = container
                 if container.state == "running" and not statuses[tracker.name]["ready"]:
                     self._unready.add(tracker.name)
+                    stages = resume_stages(tracker.spec, statuses[tracker.name])
+                    if stages := [stage for stage in stages if self._stage_end_s(container, stage) > now_s]:
+                        self._stages[container.id] = stages
 
     def report(self, now_s: float) -> None:
         """Reports the containers and their probe results to the state machine."""
@@ -122,7 +132,9 @@ class PodRuntime:
                     continue
                 is_ready, predictions = self._pod.behaviors[name].is_ready, self._pod.behaviors[name].predictions
                 if is_ready and find_exec_failure(tracker.spec, predictions, "liveness"):
-                    tracker.resume_liveness_probe(now_s)  # It may have succeeded until a Service or a file has changed.
+                    # It may have succeeded until a Service or a file has changed.
+                    first_s = self._first_probe_s(tracker.current, tracker.spec["livenessProbe"])
+                    tracker.resume_liveness_probe(max(now_s, first_s))
                 if is_ready and any(
                     find_certain_failure(tracker.spec, predictions, probe.kind) for probe in tracker.probes
                 ):
@@ -132,6 +144,10 @@ class PodRuntime:
                     self._pod.context.on_effect(Effect.IS_UNREADY, self._pod.behaviors[name])
                 if not is_ready and name not in self._unready:
                     failure = find_exec_failure(tracker.spec, predictions, "readiness")
+                    if failure is not None and now_s < self._first_probe_s(
+                        tracker.current, tracker.spec["readinessProbe"]
+                    ):
+                        continue  # The probe has not run yet. The end of the stage reports it.
                     message = UNHEALTHY if failure is None else f"Readiness probe failed: {failure.message}"
                     self._pod.record_event("Warning", "Unhealthy", message, name)
                 (self._unready.discard if is_ready else self._unready.add)(name)
@@ -144,7 +160,7 @@ class PodRuntime:
             self._pod.machine.trackers[name].retry_start()
 
     def list_due(self, now_s: float) -> Iterator[Due]:
-        """Yields the times of exits and evictions, and those for `record_abandoned`."""
+        """Yields the times of exits, delayed probes and evictions, and those for `record_abandoned`."""
         machine = self._pod.machine
         for container in self._containers.values():
             if container.state == "running":
@@ -157,6 +173,10 @@ class PodRuntime:
                     yield Due(at_s, duration_s, is_routine=will_restart or duration_s >= LONG_S)
                 else:
                     yield Due(at_s, min(duration_s, stop.duration_s))
+        for container in self._list_staged():
+            at_s = self._stage_end_s(container, self._stages[container.id][0])
+            if at_s > now_s and not self._exits_during_delay(container):
+                yield Due(at_s, at_s - container.started_s)
         for at_s, behavior in self.list_evictions():
             assert behavior.eviction is not None
             yield Due(at_s, behavior.eviction.after_s)
@@ -184,6 +204,7 @@ class PodRuntime:
                 self._pod.context.inputs.stop(self._pod.machine.pod, container.name)
             self._containers[id] = lost
         self._unready.clear()
+        self._stages.clear()
         self._pod.machine.repeat_initialization()
         # As on a kubelet, a status with the dead containers comes first, so clients see that the pod is not ready.
         self._pace.enter_state(now_s, self._pod.context.delays.pod_start_s, pauses=True)
@@ -222,12 +243,37 @@ class PodRuntime:
             if not self.has_start_error(self._containers[id]):
                 self._pod.record_event("Normal", "Started", started, action.name)
 
-    def find_probed(self) -> list[Container]:
+    def find_probed(self, now_s: float) -> list[Container]:
         """Returns the containers that can move on to their next stage."""
+        staged = self._list_staged()
+        return [
+            container for container in staged if self._stage_end_s(container, self._stages[container.id][0]) <= now_s
+        ]
+
+    def _list_staged(self) -> list[Container]:
+        """Returns the containers that wait for a probe."""
         if not self._stages or self._pod.machine.is_terminating:
             return []
         containers = [self._containers[id] for id, stages in self._stages.items() if stages]
         return [container for container in containers if not self._pod.machine.trackers[container.name].post_start]
+
+    def _stage_end_s(self, container: Container, stage: Stage) -> float:
+        """Returns the earliest end of a stage. The delays in the spec apply only to a pod that shows every state."""
+        if not self._pod.shows_every_state:
+            return -inf
+        delay_s = find_stage_delay_s(self._pod.machine.trackers[container.name].spec, stage)
+        return container.started_s + delay_s if delay_s else -inf
+
+    def _first_probe_s(self, container: Container, probe: api.Probe) -> float:
+        """Returns the time before which a probe does not run."""
+        if not self._pod.shows_every_state:
+            return -inf
+        return container.started_s + (probe.get("initialDelaySeconds") or 0)
+
+    def _exits_during_delay(self, container: Container) -> bool:
+        """Returns whether a container exits by itself before a probe can end its present stage."""
+        exit_s = container.started_s + self._behavior_of(container).end.after_s
+        return exit_s < self._stage_end_s(container, self._stages[container.id][0])
 
     def pass_probes(self, containers: list[Container], now_s: float) -> None:
         """Moves containers on to their next stage."""
@@ -250,7 +296,9 @@ class PodRuntime:
             return True
         if tracker.post_start:
             return any(action.id == container.id for action in self._hooks.list_finite())
-        return bool(self._stages.get(container.id)) and not self._exits_before_ready(container.name)
+        if not self._stages.get(container.id):
+            return False
+        return not self._exits_before_ready(container.name) and not self._exits_during_delay(container)
 
     def _exits_before_ready(self, name: str) -> bool:
         tracker = self._pod.machine.trackers[name]

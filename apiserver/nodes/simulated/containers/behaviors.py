@@ -61,7 +61,8 @@ class Behavior(NamedTuple):
 
     Attributes:
         end: How the container exits on its own.
-        on_term: How it exits after SIGTERM. It is killed if this takes longer than the grace period.
+        on_term: How it exits after SIGTERM. It is killed if this takes longer than the grace period. None unless a rule or
+            an annotation states it; then its script's trap or TERMINATED applies.
         start_s: How long it keeps its whole pod from getting a sandbox. With inf, the pod waits until the rules change.
         pull_s: How long the first pull of its image takes. It may be inf, too.
         pull_failure: Why its image cannot be pulled.
@@ -76,7 +77,7 @@ class Behavior(NamedTuple):
     """
 
     end: Exit
-    on_term: Exit = TERMINATED
+    on_term: Exit | None = None
     start_s: float = 0.0
     pull_s: float = 0.0
     pull_failure: ActionFailure | None = None
@@ -338,7 +339,8 @@ def _apply_annotations(pod: api.Pod, behavior: Behavior, *, is_server: bool) -> 
         end = end._replace(exit_code=exit_code_of(pod))
         if end.after_s == inf and not is_server:  # The exit code states that a script which was too long does exit.
             end = end._replace(after_s=behavior.abandoned_s)
-    on_term = Exit(term_s or 0.0, exit_code_of(pod, TERMINATED.exit_code, TERMINATION_CODE))
+    if term_s is not None or is_exit_code(annotation_of(pod, TERMINATION_CODE)):
+        on_term = Exit(term_s or 0.0, exit_code_of(pod, TERMINATED.exit_code, TERMINATION_CODE))
     if end is not behavior.end:
         behavior = behavior._replace(assumptions=(), assumed=None)
     return behavior._replace(end=end, on_term=on_term, start_s=seconds_of(pod, START_AFTER) or 0.0)

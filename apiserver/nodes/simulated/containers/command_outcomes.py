@@ -45,6 +45,7 @@ from apiserver.nodes.simulated.shell import (
     Input,
     Output,
     Result,
+    Sigterm,
     is_standard,
     only_latest,
     run_command,
@@ -117,6 +118,7 @@ class Prediction(NamedTuple):
         hosts: The host names that it looks up.
         writes_message: Whether it writes to the container's terminationMessagePath.
         output: The beginning of what it writes, if it fails. A failed probe reports that.
+        traps_term: Whether it sets a trap for SIGTERM, so that `predict_trap` is worth a call.
     """
 
     end: Exit
@@ -128,6 +130,7 @@ class Prediction(NamedTuple):
     hosts: tuple[str, ...] = ()
     writes_message: bool = False
     output: str = ""
+    traps_term: bool = False
 
 
 Predictions = Mapping[str, Prediction]
@@ -490,7 +493,16 @@ def predict(
     assumptions, writes_message = tuple(result.assumptions), bool(result.message_outputs)
     output = "".join(output.text for output in result.outputs)[:MAX_FAILURE_OUTPUT] if result.exit_code else ""
     return Prediction(
-        end, assumptions, may_serve, failing, budget.spent, result.abandoned_s, hosts, writes_message, output
+        end,
+        assumptions,
+        may_serve,
+        failing,
+        budget.spent,
+        result.abandoned_s,
+        hosts,
+        writes_message,
+        output,
+        result.traps_term,
     )
 
 
@@ -536,8 +548,40 @@ def predict_message(
     return result.message_at(finished_s - started_s + ROUNDING_S).replace(UNKNOWN, "<unknown>")
 
 
+def predict_trap(
+    pod: api.Pod, container: api.Container, prediction: Prediction, inputs: Inputs, signal_s: float
+) -> Exit | None:
+    """Returns how a container's script exits if it gets SIGTERM, or None if it has no trap for the signal at that time.
+
+    `prediction` is that of the command. `signal_s` and the time of the exit count from the container's start.
+    """
+    if not prediction.traps_term:
+        return None
+    try:
+        environment = environment_of(pod, container, None, inputs)
+        words = expand_command(pod, container, environment.variables)
+    except RuntimeFailure:
+        return None
+    # The budget does not reach a late signal in a loop that counts. An earlier iteration stands in for that one.
+    interpreted_s = signal_s if signal_s < prediction.abandoned_s else prediction.abandoned_s / 2
+    interpreted_s = max(interpreted_s, ROUNDING_S)  # The commands that take no time come first.
+    sigterm = Sigterm(interpreted_s, jobs_serve=prediction.may_serve and prediction.end.after_s < interpreted_s)
+    result = _run(
+        words, environment, Budget(), prediction.failing, has_open_stdin=_has_open_stdin(container), sigterm=sigterm
+    )
+    if not result.traps_term:
+        return None
+    return Exit(signal_s + (result.after_s - interpreted_s), result.exit_code)
+
+
 def _run(
-    words: Sequence[str], environment: Environment, budget: Budget, failing: str, *, has_open_stdin: bool
+    words: Sequence[str],
+    environment: Environment,
+    budget: Budget,
+    failing: str,
+    *,
+    has_open_stdin: bool,
+    sigterm: Sigterm | None = None,
 ) -> Result:
     stdin = Input(is_complete=False) if has_open_stdin else Input(UNKNOWN)
-    return run_command(words, environment, stdin, failing, budget)
+    return run_command(words, environment, stdin, failing, budget, sigterm)

@@ -13,8 +13,15 @@ from apiserver.nodes.reports.container_events import describe_start
 from apiserver.nodes.reports.termination_messages import build_termination_message
 from apiserver.nodes.runtime import Container, Sandbox
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
-from apiserver.nodes.simulated.containers.behaviors import Behavior, explain_unknown_outcome, is_repaired
-from apiserver.nodes.simulated.containers.command_outcomes import COMMAND, NO_INPUTS, START_ERROR, predict_message
+from apiserver.nodes.simulated.containers.behaviors import TERMINATED, Behavior, explain_unknown_outcome, is_repaired
+from apiserver.nodes.simulated.containers.command_outcomes import (
+    COMMAND,
+    NO_INPUTS,
+    START_ERROR,
+    Exit,
+    predict_message,
+    predict_trap,
+)
 from apiserver.nodes.simulated.containers.usage import STARVED, is_too_little_memory
 from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.pods.pacing import (
@@ -48,11 +55,15 @@ UNHEALTHY = "Readiness probe failed: HTTP probe failed with statuscode: 503"
 
 
 class Stop(NamedTuple):
-    """How a container reacts to SIGTERM: when it exits, with which code, and how long after the signal that is."""
+    """How a container reacts to SIGTERM: when it exits, with which code, and how long after the signal that is.
+
+    `trap` is the exit that follows from its script's trap, with the time since the container's start, or None.
+    """
 
     at_s: float
     exit_code: int
     duration_s: float
+    trap: Exit | None = None
 
 
 _NO_STOP = Stop(inf, 0, inf)
@@ -171,6 +182,8 @@ class PodRuntime:
                 stop = self._stops.get(container.id)
                 if stop is None:
                     yield Due(at_s, duration_s, is_routine=will_restart or duration_s >= LONG_S)
+                elif self._is_exit_trapped(container):
+                    yield Due(at_s, stop.duration_s)
                 else:
                     yield Due(at_s, min(duration_s, stop.duration_s))
         for container in self._list_staged():
@@ -316,12 +329,38 @@ class PodRuntime:
         if self._pod.context.before_sigterm(self._pod.machine.pod, action.name):
             self._pod.refresh_behaviors()
         self._pod.context.on_effect(Effect.GETS_SIGTERM, self._pod.behaviors[action.name])
-        end = self._pod.behaviors[action.name].on_term
+        end, trap = self._pod.behaviors[action.name].on_term, None
+        if end is None:
+            container, end = self._containers[action.id], TERMINATED
+            trap = self._find_trap(container, now_s)
+            if trap is not None:
+                end = trap._replace(after_s=max(container.started_s + trap.after_s - now_s, 0.0))
         after_s = end.after_s or self._jitter_s()
         exit_code = end.exit_code if after_s < action.time_s else KILLED
         after_s = max(after_s, self._pod.context.delays.pod_stop_s)
         duration_s = min(after_s, action.time_s)
-        self._stops[action.id] = Stop(now_s + duration_s, exit_code, duration_s)
+        self._stops[action.id] = Stop(now_s + duration_s, exit_code, duration_s, trap)
+
+    def _find_trap(self, container: Container, now_s: float) -> Exit | None:
+        """Returns the exit of a script that traps SIGTERM. A trap applies only to a pod that shows every state."""
+        if not self._pod.shows_every_state:
+            return None
+        if container.id in self._stops:  # A shorter grace period does not begin the trap again.
+            return self._stops[container.id].trap
+        prediction = self._pod.behaviors[container.name].predictions.get(COMMAND)
+        if prediction is None:
+            return None
+        pod, spec = self._pod.machine.pod, self._pod.machine.trackers[container.name].spec
+        inputs = self._pod.context.inputs.find(pod).get(container.name, NO_INPUTS)
+        return predict_trap(pod, spec, prediction, inputs, now_s - container.started_s)
+
+    def _is_exit_trapped(self, container: Container) -> bool:
+        """Returns whether a trap has replaced the exit of a script. An exit that a rule or an annotation states remains."""
+        if self._stops.get(container.id, _NO_STOP).trap is None:
+            return False
+        behavior = self._behavior_of(container)
+        command = behavior.predictions.get(COMMAND)
+        return command is not None and "end" not in behavior.set_by and behavior.end == command.end
 
     def list_signaled(self, *roles: str) -> list[Container]:
         """Returns the latest runs of the containers with these roles, if they have got SIGTERM."""
@@ -421,8 +460,10 @@ class PodRuntime:
             return container.started_s, START_ERROR.exit_code, START_ERROR.reason
         end = self._behavior_of(container).end
         at_s = self._own_exit_s(container)
-        stop_s, exit_code, _ = self._stops.get(container.id, _NO_STOP)
-        return (at_s, end.exit_code, end.reason) if at_s <= stop_s else (stop_s, exit_code, "")
+        stop = self._stops.get(container.id, _NO_STOP)
+        if at_s <= stop.at_s and not self._is_exit_trapped(container):
+            return at_s, end.exit_code, end.reason
+        return stop.at_s, stop.exit_code, ""
 
     def _own_exit_s(self, container: Container) -> float:
         """Returns the time at which a running container exits unless it is stopped."""

@@ -20,7 +20,7 @@ Specification: POSIX.1-2017, "Shell Command Language".
 from apiserver.nodes.simulated.shell.budget import MAX_COST, Budget
 from apiserver.nodes.simulated.shell.interpreter import run_command
 from apiserver.nodes.simulated.shell.network_clients import NETWORK_CLIENTS
-from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result
+from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result, Sigterm
 from apiserver.nodes.simulated.shell.programs import SERVER_IMAGES, is_standard
 from apiserver.nodes.simulated.shell.surroundings import Files, History, Host, only_latest, value_at
 
@@ -40,6 +40,7 @@ __all__ = [
     "Input",
     "Output",
     "Result",
+    "Sigterm",
     "is_standard",
     "run_command",
 ]

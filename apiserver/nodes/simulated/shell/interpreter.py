@@ -32,6 +32,7 @@ from apiserver.nodes.simulated.shell.process import (
     Process,
     Result,
     Run,
+    Sigterm,
 )
 from apiserver.nodes.simulated.shell.programs import is_standard, run_program
 from apiserver.nodes.simulated.shell.surroundings import value_at
@@ -45,6 +46,8 @@ MAX_ITERATIONS = 2000
 """A `while` loop that has not ended after this many iterations is assumed to be infinite, and writes nothing more."""
 MIN_PERIOD_S = 0.001
 """A loop with shorter iterations counts as a busy loop, which notices a change at once."""
+TERMINATED = 143
+"""The status of a command that SIGTERM has ended or interrupted: 128 plus the number of the signal."""
 
 _SHELLS = {"sh": Dialect.ANY, "dash": Dialect.DASH, "ash": Dialect.BUSYBOX, "bash": Dialect.BASH, "zsh": Dialect.BASH}
 _SH_OF_IMAGE = {"busybox": Dialect.BUSYBOX, "alpine": Dialect.BUSYBOX, "debian": Dialect.DASH, "ubuntu": Dialect.DASH}
@@ -76,7 +79,12 @@ class _LoopJumpError(Exception):
 
 
 def run_command(
-    words: Sequence[str], environment: Environment, stdin: Input, failing: str = "", budget: Budget | None = None
+    words: Sequence[str],
+    environment: Environment,
+    stdin: Input,
+    failing: str = "",
+    budget: Budget | None = None,
+    sigterm: Sigterm | None = None,
 ) -> Result:
     """Returns what a command does, without running anything.
 
@@ -86,9 +94,14 @@ def run_command(
         stdin: The standard input, which is consumed.
         failing: A key of `Result.guesses`. This unknown command is assumed to fail, and all others to succeed.
         budget: The work that the run may do; by default MAX_COST. A command that needs more is assumed to run forever.
+        sigterm: A signal for the command. The result is then meaningful only if it `traps_term`.
     """
+    if sigterm is not None:  # No loop may skip the iteration in which the signal arrives.
+        environment = environment._replace(changes_s=tuple(sorted((*environment.changes_s, sigterm.after_s))))
     run = Run(environment, failing, budget or Budget())
     process = Process(run, stdin)
+    if sigterm is not None:
+        run.sigterm, run.receiver = sigterm, process
     try:
         run.budget.spend(commands=1, entries=2 * len(environment.variables))
         process.variables.update(environment.variables)
@@ -102,6 +115,8 @@ def run_command(
         run.assumptions["the script runs forever, because it does too much to be interpreted"] = None
         run.abandoned_s = min(run.abandoned_s, process.now_s)
         process.now_s = inf
+    if run.sigterm is not None and run.receiver is not None:  # The shell has had no chance to run its trap.
+        run.traps_term = run.receiver.term_trap is not None and process.now_s >= run.sigterm.after_s
     # Background jobs end with the container.
     outputs = [output for output in run.outputs if output.after_s <= process.now_s]
     outputs.sort(key=lambda output: output.after_s)
@@ -119,6 +134,7 @@ def run_command(
         run.abandoned_s,
         hosts,
         to_message,
+        run.traps_term,
     )
 
 
@@ -143,13 +159,35 @@ def _run_to_exit(process: Process, main: Callable[[], object]) -> None:
 
 def _run_child(parent: Process, child: Process, main: Callable[[], object]) -> None:
     """Runs a child process, waits for it, and takes its status."""
+    # A wrapper such as tini forwards SIGTERM. A shell without a trap is taken to have replaced itself with its command.
+    run = parent.run
+    if run.receiver is parent and parent.term_trap is None:
+        run.receiver = child
     try:
         _run_to_exit(child, main)
     except (UnsupportedError, LimitError):  # The interpretation ends at the child's time.
         parent.now_s = child.now_s
         raise
+    if run.receiver is child and run.sigterm is not None and child.now_s < run.sigterm.after_s:
+        run.receiver = parent
     parent.wait_until(child.now_s)
     parent.status = child.status
+
+
+def _handle_sigterm(shell: Process) -> None:
+    """Runs the shell's trap if the signal has arrived. A shell does that only between commands, and in `wait`."""
+    run = shell.run
+    if run.sigterm is None or shell.now_s < run.sigterm.after_s:
+        return
+    run.sigterm, run.receiver = None, None
+    run.traps_term = shell.term_trap is not None
+    if shell.term_trap is None:
+        shell.wait_until(inf)  # The node decides how such a container exits, so the rest is of no interest.
+        return
+    run.signaled_jobs, run.guesses_before_signal = list(shell.jobs.values()), run.guess_count
+    status = shell.status
+    _run_script(shell, shell.term_trap)
+    shell.status = status
 
 
 def _run_shell(parent: Process, words: list[str]) -> None:
@@ -300,6 +338,8 @@ def _run_and_or(shell: Process, and_or: syntax.AndOr) -> None:
                 _run_pipeline(shell, pipeline.stages)
         if pipeline.is_negated:
             shell.status = int(not shell.status)
+        if shell.run.receiver is shell:
+            _handle_sigterm(shell)
 
 
 def _run_pipeline(shell: Process, stages: list[syntax.Command]) -> None:
@@ -613,7 +653,7 @@ def _run_with_timeout(shell: Process, timeout_s: int, words: list[str]) -> None:
     outputs[first:] = [output for output in outputs[first:] if output.after_s <= deadline_s]
     shell.now_s, shell.status = min(child.now_s, deadline_s), child.status
     if child.now_s > deadline_s:  # The timeout of BusyBox becomes the command, which SIGTERM then kills.
-        shell.status = 143 if _SH_OF_IMAGE.get(shell.run.environment.image) is Dialect.BUSYBOX else 124
+        shell.status = TERMINATED if _SH_OF_IMAGE.get(shell.run.environment.image) is Dialect.BUSYBOX else 124
 
 
 def _call_function(shell: Process, body: syntax.Command, arguments: list[str]) -> None:
@@ -662,6 +702,8 @@ def _jump(command: str, shell: Process, arguments: list[str]) -> int:
 
 def _exec(shell: Process, arguments: list[str]) -> int:
     shell.exit_trap, shell.functions, shell.dialect = "", {}, Dialect.BASH
+    if shell.term_trap:  # An ignored signal stays ignored.
+        shell.term_trap = None
     _run_words(shell, arguments)
     raise ExitError
 
@@ -779,11 +821,17 @@ def _unset(shell: Process, arguments: list[str]) -> int:
 
 
 def _trap(shell: Process, arguments: list[str]) -> int:
-    """Only the trap for EXIT matters, because the node decides how a container reacts to a signal."""
+    """Only the traps for EXIT and TERM matter, because a simulated container gets no other signal that it can handle."""
+    if arguments[:1] == ["--"]:
+        arguments = arguments[1:]
     if len(arguments) < 2:
         shell.write_unknown_output()
         return shell.run.guess_status(" ".join(["trap", *arguments]))
-    if {"EXIT", "0"} & {signal.upper() for signal in arguments[1:]}:
+    signals = {signal.upper() for signal in arguments[1:]}
+    if {"TERM", "SIGTERM", "15"} & signals:
+        shell.term_trap = None if arguments[0] == "-" else arguments[0]
+        shell.run.traps_term = True
+    if {"EXIT", "0"} & signals:
         shell.exit_trap = "" if arguments[0] == "-" else arguments[0]
     if "ERR" in arguments[1:]:
         shell.run.assume("the trap for ERR does nothing")
@@ -794,8 +842,22 @@ def _wait(shell: Process, arguments: list[str]) -> int:
     if not set(arguments) <= shell.jobs.keys():
         return run_program(shell, ["wait", *arguments])
     shell.run.budget.spend(entries=2 * len(arguments or shell.jobs))
-    for process_id in arguments or shell.jobs:
-        shell.wait_until(shell.jobs[process_id].now_s)
+    run = shell.run
+    jobs = [shell.jobs[process_id] for process_id in arguments or shell.jobs]
+    if run.signaled_jobs and run.guess_count > run.guesses_before_signal:
+        # The trap has run a program such as `kill`, which is assumed to have stopped the jobs.
+        run.budget.spend(entries=len(run.signaled_jobs))
+        for job in run.signaled_jobs:
+            if job.now_s > shell.now_s:
+                job.now_s, job.status = shell.now_s, TERMINATED
+        run.signaled_jobs = []
+    end_s = max((job.now_s for job in jobs), default=shell.now_s)
+    sigterm = run.sigterm if run.receiver is shell and shell.term_trap else None
+    if sigterm is not None and jobs and (sigterm.jobs_serve or sigterm.after_s < end_s):
+        shell.wait_until(sigterm.after_s)
+        _handle_sigterm(shell)
+        return TERMINATED
+    shell.wait_until(end_s)
     return shell.jobs[arguments[-1]].status if arguments else 0
 
 

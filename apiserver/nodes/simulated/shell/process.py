@@ -89,6 +89,7 @@ class Result(NamedTuple):
         abandoned_s: The time at which a limit has ended the interpretation, so that the rest is unknown; else inf.
         hosts: The host names that a client has looked up.
         message_outputs: What it writes to MESSAGE_FILE, in the order of time.
+        traps_term: Whether it sets a trap for SIGTERM. If the run has a Sigterm: whether that signal meets a trap.
     """
 
     after_s: float
@@ -100,6 +101,7 @@ class Result(NamedTuple):
     abandoned_s: float = inf
     hosts: tuple[str, ...] = ()
     message_outputs: tuple[Output, ...] = ()
+    traps_term: bool = False
 
     def message_at(self, after_s: float) -> str:
         """Returns the content of MESSAGE_FILE at a time since the start."""
@@ -120,6 +122,18 @@ class Input:
 
     text: str = ""
     is_complete: bool = True
+
+
+class Sigterm(NamedTuple):
+    """The signal that stops a container.
+
+    Attributes:
+        after_s: When it arrives, since the start. It must be positive.
+        jobs_serve: Whether `wait` lasts until the signal, because an unknown program in the background is a server.
+    """
+
+    after_s: float
+    jobs_serve: bool = False
 
 
 class Dialect(Enum):
@@ -156,6 +170,11 @@ class Run:
         self.may_serve = False
         self.abandoned_s = inf
         self.hosts: dict[str, None] = {}
+        self.traps_term = False  # as in Result
+        self.sigterm: Sigterm | None = None  # None once a shell has handled it
+        self.receiver: Process | None = None  # the process that would get `sigterm` now
+        self.signaled_jobs: list[Process] = []  # the jobs of the receiver when it got the signal
+        self.guesses_before_signal = 0
         self._public_words: set[str] | None = None
 
     def quote(self, command: str) -> str:
@@ -227,6 +246,7 @@ class Process:
         self.loops = 0
         self.is_tested = False  # whether the status is tested, as after `if`, so that `set -e` does not apply
         self.exit_trap = ""
+        self.term_trap: str | None = None  # "" ignores the signal
         self.jobs: dict[str, Process] = {}
         self.last_substitution = 0  # the status of the last command substitution
 
@@ -241,6 +261,7 @@ class Process:
         child.functions = dict(self.functions)
         child.hidden = [dict(values) for values in self.hidden]
         child.exit_trap = ""
+        child.term_trap = None
         child.jobs = {}
         return child
 

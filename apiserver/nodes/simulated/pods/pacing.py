@@ -68,6 +68,13 @@ def find_stage_delay_s(container: api.Container, stage: Stage) -> float:
     return (probe.get("initialDelaySeconds") or 0) + further_successes * (probe.get("periodSeconds") or 10)
 
 
+def ends_once_ready(behavior: Behavior) -> bool:
+    """Returns whether a rule such as `finish()` or `evict()` acts at once, so that no delay of a probe may hold it up."""
+    if behavior.eviction is not None and behavior.eviction.after_s == 0:
+        return True
+    return behavior.once_for is not None and behavior.end.after_s == 0
+
+
 def resume_stages(container: api.Container, status: api.ContainerStatus) -> list[Stage]:
     """Returns the stages of a restored running container that may still have to wait for a delay in its spec."""
     if status["ready"]:

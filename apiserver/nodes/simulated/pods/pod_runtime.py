@@ -27,6 +27,7 @@ from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.pods.pacing import (
     Pace,
     Stage,
+    ends_once_ready,
     exits_before_ready,
     find_stage_delay_s,
     plan_stages,
@@ -275,7 +276,9 @@ class PodRuntime:
         if not self._pod.shows_every_state:
             return -inf
         delay_s = find_stage_delay_s(self._pod.machine.trackers[container.name].spec, stage)
-        return container.started_s + delay_s if delay_s else -inf
+        if not delay_s or ends_once_ready(self._pod.behaviors[container.name]):
+            return -inf
+        return container.started_s + delay_s
 
     def _first_probe_s(self, container: Container, probe: api.Probe) -> float:
         """Returns the time before which a probe does not run."""

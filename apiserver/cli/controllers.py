@@ -62,7 +62,7 @@ def run_controllers(
         sign_account_token = _read_account_key(service_account_private_key_file)
         root_ca = load_kubeconfig(kubeconfig).authority.decode("ascii", "replace")
         try:
-            cloud_controllers = simulated_cloud() if check_cloud(cloud, 1, "simulated") else {}
+            cloud_controllers = simulated_cloud() if check_cloud(cloud, "simulated") else {}
         except ValueError as cause:
             raise UsageError(f"--cloud: {cause}") from cause
         try:

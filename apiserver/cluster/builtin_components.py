@@ -19,6 +19,7 @@ from apiserver.cluster.dormancy import Dormancy, Listed
 from apiserver.cluster.initial_state import aggregate_roles, refresh_nodes, store_initial_objects
 from apiserver.cluster.observers import Observers
 from apiserver.cluster.readiness import default_node_names, wait_nodes
+from apiserver.cluster.runtimes import add_implied_controllers
 from apiserver.cluster.triggers import (
     CONTROLLERS,
     LOAD_BALANCERS,
@@ -178,6 +179,8 @@ class BuiltinComponents:
     _state: ComponentState = field(default=ComponentState(), init=False)
     _prepared_s: float = field(default=0.0, init=False)
     _is_restored: bool = field(default=False, init=False)
+    _has_added_fleet: bool = field(default=False, init=False)
+    """Whether a cluster with `nodes=0` has got simulated nodes."""
 
     @cached_property
     def stand_ins(self) -> StandIns:
@@ -197,6 +200,7 @@ class BuiltinComponents:
         self._is_restored = saved is not None
         if saved is not None:
             self.assumptions = AssumptionRecord(saved.assumptions)
+            self._has_added_fleet = not self.settings.nodes and bool(saved.node_specs)
         with using_features(self.server.registry.features):
             self._state = await (self._prepare_new() if saved is None else self._prepare_restored(saved))
         await self.server.registry.catch_up()  # these writes must wake nothing
@@ -278,8 +282,7 @@ class BuiltinComponents:
         builders: dict[str, Callable[[], Component]] = {}
         if settings.scheduler is not None and SCHEDULER not in state.dormant:
             builders[SCHEDULER] = self._build_scheduler
-        has_added_nodes = bool(state.node_specs) and settings.runtime == "simulated"
-        if (settings.nodes or has_added_nodes) and NODES not in state.dormant:
+        if (settings.nodes or self._has_simulated_nodes) and NODES not in state.dormant:
             builders[NODES] = self._build_fleet if settings.runtime == "simulated" else self._build_real_nodes
         awake = {name: build for name, build in self._choose_controllers().items() if name not in state.dormant}
         if self._is_restored:
@@ -321,9 +324,20 @@ class BuiltinComponents:
         return self.fleet or self.real_nodes
 
     def ensure_fleet(self) -> None:
-        """Starts an empty fleet if the cluster simulates its nodes, but has started without any."""
-        if self.settings.runtime == "simulated" and self.find_nodes() is None and self.supervisor.dormancy is not None:
-            self.supervisor.dormancy.start(NODES)
+        """Starts an empty fleet and the controllers that it implies, if the cluster has started without simulated nodes."""
+        dormancy = self.supervisor.dormancy
+        if self.settings.runtime != "simulated" or self._has_simulated_nodes or dormancy is None:
+            return
+        earlier = self._choose_controllers()
+        self._has_added_fleet = True
+        dormancy.start(NODES)
+        for name in self._choose_controllers():
+            if name not in earlier:
+                dormancy.start(name)
+
+    @property
+    def _has_simulated_nodes(self) -> bool:
+        return self.settings.runtime == "simulated" and (self.settings.nodes > 0 or self._has_added_fleet)
 
     def _wake(self, name: str) -> Listed:
         if name == SCHEDULER:
@@ -339,7 +353,9 @@ class BuiltinComponents:
         if manager is None:
             manager = self._build_manager({})
             self.supervisor.add(CONTROLLERS, manager, self._rebuild_manager)
-        resumption = Resumption(self._prepared_s, tuple(self._state.initial_nodes))
+        resumption = None  # Nobody has done the first writes of a controller that `ensure_fleet` adds.
+        if name in self._state.dormant:
+            resumption = Resumption(self._prepared_s, tuple(self._state.initial_nodes))
         with using_skipper(self._skipper):
             return partial(_wait_synced, manager.resume(name, self._choose_controllers()[name], resumption))
 
@@ -415,12 +431,15 @@ class BuiltinComponents:
     def _choose_controllers(self) -> dict[str, Factory]:
         if self.settings.controllers is None:
             return {}
+        names = self.settings.controllers
+        if self._has_added_fleet:
+            names = add_implied_controllers(names, 1, self.settings.runtime, self.server.config.access)
         if self.settings.cloud_provider is not None:
             from apiserver.controllers.clouds import cloud_controllers
 
-            return choose_controllers(self.settings.controllers) | cloud_controllers(self.settings.cloud_provider)
-        cloud = {LOAD_BALANCERS: _build_load_balancers} if self.settings.has_cloud else {}
-        return choose_controllers(self.settings.controllers) | cloud
+            return choose_controllers(names) | cloud_controllers(self.settings.cloud_provider)
+        cloud = {LOAD_BALANCERS: _build_load_balancers} if self.settings.has_cloud and self._has_simulated_nodes else {}
+        return choose_controllers(names) | cloud
 
     def _build_manager(self, controllers: Mapping[str, Factory]) -> ControllerManager:
         from apiserver.controllers import ControllerManager

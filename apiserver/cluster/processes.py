@@ -165,7 +165,7 @@ class SupervisedCluster:
         self._may_change_port = may_change_port
         self._scheduler_args = scheduler_args
         self._controllers = ",".join(map(str, add_implied_controllers(controllers, nodes, runtime, server.access)))
-        self._cloud = "simulated" if check_cloud(cloud, nodes, runtime) else "none"
+        self._cloud = "simulated" if check_cloud(cloud, runtime) and nodes > 0 else "none"
         self._directory = PrivateDir(choose_socket_dir())
         self._data_dir = data_dir
         self._snapshot = snapshot

@@ -58,11 +58,11 @@ def add_implied_controllers(
     return names
 
 
-def check_cloud(name: str, nodes: int, runtime: str) -> bool:
-    """Whether the simulated cloud provider runs, which needs simulated nodes. Raises ValueError for an unknown name."""
+def check_cloud(name: str, runtime: str) -> bool:
+    """Whether the simulated cloud provider runs once the cluster has nodes. Raises ValueError for an unknown name."""
     if name not in CLOUDS:
         raise ValueError(f"cloud is {name!r}; it must be one of: {', '.join(CLOUDS)}")
-    return name == "simulated" and nodes > 0 and runtime == "simulated"
+    return name == "simulated" and runtime == "simulated"
 
 
 def access_control_for(access: AccessConfig, runtime: str) -> AccessConfig:

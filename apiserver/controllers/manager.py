@@ -166,8 +166,11 @@ class ControllerManager:
             # As upstream, each controller's user agent is the manager's, followed by the controller's name.
             return build(context.with_user_agent(f"{agent}/{name}") if agent else context)
 
-    def resume(self, name: str, build: Factory, resumption: Resumption) -> list[Informer]:
-        """Adds a controller that was dormant, even while the manager runs. Returns the informers that it needs."""
+    def resume(self, name: str, build: Factory, resumption: Resumption | None) -> list[Informer]:
+        """Adds a controller, even while the manager runs. Returns the informers that it needs.
+
+        `resumption` is None for a new controller, and otherwise says since when the controller was dormant.
+        """
         check_callback("build", build, ["context"])
         with using_features(self._features), self._informers.adding_consumer() as informers:
             self.controllers[name] = self._build(name, build, self._context._replace(resumption=resumption))

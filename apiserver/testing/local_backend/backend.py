@@ -262,7 +262,7 @@ class LocalBackend:
             extra_mounts=parse_extra_mounts(extra_mounts, runtime),
             allow_host_namespaces=allow_host_namespaces,
             seed=seed,
-            has_cloud=isinstance(cloud, str) and check_cloud(cloud, nodes, runtime),
+            has_cloud=isinstance(cloud, str) and check_cloud(cloud, runtime),
             cloud_provider=None if isinstance(cloud, str) else _check_provider(cloud, controllers),
             signs_certificates=not access.tls_cert_file,
         )

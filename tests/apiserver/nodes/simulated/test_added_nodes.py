@@ -23,6 +23,19 @@ def test_the_first_node_of_a_cluster_has_its_taints_before_a_pod_is_scheduled(ku
 
 
 @pytest.mark.kube(nodes=0, time="manual")
+def test_volumes_and_load_balancers_come_with_the_first_node(kube: LocalCluster):
+    assert not kube.list("storageclasses")
+    kube.add_node("first")
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    service = {"type": "LoadBalancer", "ports": [{"port": 80}]}
+    kube.apply({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": claim})
+    kube.apply({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": service})
+    kube.apply(pod(volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]))
+    kube.wait("pod/p", "Ready")
+    assert kube.get("service/web")["status"]["loadBalancer"]["ingress"]
+
+
+@pytest.mark.kube(nodes=0, time="manual")
 def test_a_snapshot_keeps_the_first_node_of_a_cluster(kube: LocalCluster):
     empty = kube.snapshot()
     kube.add_node("first")

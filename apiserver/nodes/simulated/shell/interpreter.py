@@ -855,6 +855,7 @@ def _wait(shell: Process, arguments: list[str]) -> int:
     sigterm = run.sigterm if run.receiver is shell and shell.term_trap else None
     if sigterm is not None and jobs and (sigterm.jobs_serve or sigterm.after_s < end_s):
         shell.wait_until(sigterm.after_s)
+        shell.status = TERMINATED
         _handle_sigterm(shell)
         return TERMINATED
     shell.wait_until(end_s)

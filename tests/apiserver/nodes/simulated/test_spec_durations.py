@@ -87,6 +87,7 @@ SLOW_TRAP = "trap 'sleep 20; exit 3' TERM"
         (f"({SLOW_TRAP}; sleep infinity & wait) & wait", None),
         (f'exec tini -- sh -c "{SLOW_TRAP}; sleep infinity & wait"', Exit(20, 3)),
         ("trap '' TERM; sleep 30; exit 2", Exit(20, 2)),
+        ("trap exit TERM; sleep infinity & wait", Exit(0, 143)),
         ("trap 'echo bye' 15; sleep infinity & wait", Exit(0, 143)),
         ("trap 'echo bye' TERM; while true; do sleep 1; done", Exit(inf)),
         ("trap 'stop=1' INT SIGTERM; until [ $stop ]; do sleep 1; done; sleep 5", Exit(5, 0)),
@@ -138,3 +139,10 @@ def test_the_default_delays_ignore_initial_delays_and_traps(kube: LocalCluster):
     kube.delete("pod/p", wait=False)
     kube.advance(1)
     assert not kube.list("pods")
+
+
+def test_a_trap_runs_in_a_loop_that_has_outrun_the_budget():
+    script = f"{SLOW_TRAP}; i=0; while true; do i=$((i+1)); sleep 1; done"
+    manifest = pod(containers=[shell(script)])
+    end = predict_trap(manifest, shell(script), predict_pod(manifest)["main"][COMMAND], NO_INPUTS, 86_400)
+    assert end is not None and end.exit_code == 3 and 86_420 <= end.after_s <= 86_421

@@ -248,8 +248,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
         taints: Sequence[Mapping[str, str]] | None = None,
     ) -> AsyncNode:
         """Registers another node while the cluster runs. See `LocalCluster.add_node`."""
-        self._backend.planes.current.builtin.ensure_fleet()
-        node = await self._backend.fleet.add_node(name, labels=labels, capacity=capacity, taints=taints)
+        node = await self._backend.add_node(name, labels=labels, capacity=capacity, taints=taints)
         return AsyncNode(self._caller, name, lambda: node)
 
     # -- faults of requests and watches ---------------------------------------------------------------------------------

@@ -83,7 +83,7 @@ from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_cloc
 if TYPE_CHECKING:
     from apiserver.cluster.hooks import CreateDashboard, Dashboard
     from apiserver.controllers.clouds import Cloud as CloudProvider
-    from apiserver.nodes.simulated import Fleet
+    from apiserver.nodes.simulated import Fleet, NodeHandle
     from apiserver.server import ApiServer
     from apiserver.testing.failures.evidence import Evidence
     from kvcluster import AsyncCluster
@@ -557,6 +557,19 @@ class LocalBackend:
                 'the cluster has no simulated nodes; it needs nodes=1 or more or add_node, and runtime="simulated"'
             )
         return nodes
+
+    async def add_node(
+        self,
+        name: str,
+        *,
+        labels: Mapping[str, str] | None,
+        capacity: Mapping[str, str] | None,
+        taints: Sequence[Mapping[str, str]] | None,
+    ) -> NodeHandle:
+        """Registers another simulated node, even if the cluster has none yet. See `LocalCluster.add_node`."""
+        if self.planes.latest is not None:
+            self.planes.latest.builtin.ensure_fleet()
+        return await self.fleet.add_node(name, labels=labels, capacity=capacity, taints=taints)
 
     @property
     def clock(self) -> VirtualClock:

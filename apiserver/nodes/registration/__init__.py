@@ -8,12 +8,11 @@ Upstream: pkg/kubelet/kubelet_node_status.go and k8s.io/component-helpers/apimac
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Literal
 
 from apiserver.client import AnyObject, Client, Object, ServerUnreachableError, TimerClock, is_ready, resource_name
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.reports.extended_resources import AllocatableChanges
 from apiserver.nodes.reports.pod_conditions import preserve_transition_times
 from apiserver.objects import api
 from apiserver.objects.meta import format_micro_time
@@ -105,7 +104,7 @@ class NodeRegistration:
         self.reported_s = self._clock.monotonic_s()
         return node
 
-    async def update_allocatable(self, node: api.Node, changes: AllocatableChanges) -> api.Node | None:
+    async def update_allocatable(self, node: api.Node, changes: Mapping[str, str | None]) -> api.Node | None:
         """Writes allocatable resources, and returns the Node.
 
         Writes nothing and returns None if the Node has changed since `node`, because a client may have set them meanwhile.

@@ -18,7 +18,7 @@ from apiserver.load.client.work_queue import QueueScraper
 from apiserver.testing.operator.durations import MAX_DELAY_S
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.observer import Observer
-from apiserver.testing.operator.redaction import read_hidden_values, redact
+from apiserver.testing.operator.redaction import redact
 from apiserver.testing.operator.samples import ProcessUsage
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.bench import STOPPED_BY_USER, Incident, LoadError, Pacer, Plan, read_waited_s
@@ -248,5 +248,5 @@ class ClientProcess:
         lines = [line.strip() for line in self._supervisor.read_last_lines() if line.strip()]
         if not lines:
             return sentence
-        line = redact(lines[-1], await read_hidden_values(self._cluster))
+        line = redact(lines[-1], await self._cluster.read_hidden_values())
         return f"{sentence}; its last output is: {line[:MAX_LINE_CHARS]}"

@@ -21,7 +21,7 @@ from apiserver.load.client.settings import ClientLoad, parse_change
 from apiserver.testing.access import LocalBackend, SchedulerConfig
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.errors import OperatorStartError
-from apiserver.testing.operator.redaction import read_hidden_values, redact
+from apiserver.testing.operator.redaction import redact
 from apiserver.testing.operator.supervisor import Supervisor, build_command
 from kvcluster.bench import (
     CLIENT_WORKLOAD,
@@ -264,5 +264,5 @@ class _Session:
     async def save_log(self) -> None:
         if self._load.log is not None:
             output = "".join(f"{line}\n" for line in self._supervisor.read_whole_log())
-            output = redact(output, await read_hidden_values(self._cluster))
+            output = redact(output, await self._cluster.read_hidden_values())
             await asyncio.to_thread(Path(self._load.log).write_text, output, encoding="utf-8")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -13,11 +13,10 @@ from apiserver.client import ResourceName
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.failures.lost_writes import LostWrite, describe_rejection, find_denied_reads, find_lost_writes
-from apiserver.testing.local_backend.commands import TEST_AGENT
-from apiserver.testing.operator.redaction import list_secret_values, read_hidden_values, redact
+from apiserver.testing.operator.redaction import list_secret_values, redact
 
 if TYPE_CHECKING:
-    from apiserver.testing.local_backend import LocalBackend
+    from apiserver.cluster.control_plane import ControlPlane
 
 MAX_NAMESPACES = 3
 MAX_RESOURCES = 4
@@ -28,6 +27,7 @@ class Evidence:
     """The records of a fake cluster at the time of a failure.
 
     Attributes:
+        test_agent: The user agent of the commands of `kube`.
         requests: The requests of the user's code, oldest first. It is empty if the log has a gap.
         is_complete: Whether `requests` goes back to the start. Otherwise a missing request proves nothing.
         is_restored: Whether that start is a reset or a restore, which begins a new log.
@@ -37,6 +37,7 @@ class Evidence:
     """
 
     catalog: Catalog
+    test_agent: str
     requests: Sequence[LoggedRequest]
     is_complete: bool
     is_restored: bool
@@ -47,12 +48,12 @@ class Evidence:
     @cached_property
     def lost_writes(self) -> list[LostWrite]:
         """The writes that were lost and never repaired, oldest first."""
-        return find_lost_writes(self.requests, self.catalog, TEST_AGENT)
+        return find_lost_writes(self.requests, self.catalog, self.test_agent)
 
     @property
     def client_requests(self) -> list[LoggedRequest]:
         """The requests without those of the commands of `kube`."""
-        return [request for request in self.requests if request.user_agent != TEST_AGENT]
+        return [request for request in self.requests if request.user_agent != self.test_agent]
 
     def describe_denied_reads(self, resource: ResourceName) -> list[str]:
         """Returns a line for each user who may not read a resource."""
@@ -86,27 +87,37 @@ class Evidence:
         return redact(text, self.hidden_values)
 
 
-async def collect_evidence(cluster: LocalBackend) -> Evidence:
-    """Reads the records of a cluster. It waits for the store, so the caller must bound it."""
-    plane = cluster.planes.current
+async def collect_evidence(
+    plane: ControlPlane,
+    test_agent: str,
+    operator_errors: Sequence[str],
+    read_hidden_values: Callable[[Set[str]], Awaitable[list[str]]],
+) -> Evidence:
+    """Reads the records of a control plane. It waits for the store, so the caller must bound it.
+
+    Args:
+        plane: The current control plane.
+        test_agent: The user agent of the commands of `kube`.
+        operator_errors: The last error in the log of each operator; "" for one that has none.
+        read_hidden_values: Adds the values of the stored Secrets to the given ones.
+    """
     builtin = plane.builtin
     requests: list[LoggedRequest] | None = None
     is_complete = False
     sent_secrets: set[str] = set()
     if builtin.fault_injector is not None:
         log = builtin.fault_injector.requests
-        requests = log.list_without_gap([TEST_AGENT, *builtin.list_custom_agents()])
+        requests = log.list_without_gap([test_agent, *builtin.list_custom_agents()])
         is_complete = requests is not None and plane.logs_from_start and not log.has_cleared_clients
         sent_secrets = _list_sent_secrets(log.buffer.list_kept())
 
     last_errors = builtin.describe_custom_errors()
-    for operator in cluster.operators.attached:
-        if line := operator.find_last_error():
-            last_errors.append(f"the last error in the operator's log: {line}")
+    last_errors += [f"the last error in the operator's log: {line}" for line in operator_errors if line]
 
-    hidden_values = await read_hidden_values(cluster, sent_secrets)
+    hidden_values = await read_hidden_values(sent_secrets)
     return Evidence(
         catalog=plane.server.registry.catalog,
+        test_agent=test_agent,
         requests=requests or (),
         is_complete=is_complete,
         is_restored=plane.is_restored,

@@ -13,7 +13,7 @@ from apiserver.diagnosis.assumptions import describe_assumptions
 from apiserver.diagnosis.conventions import NO_REPORT
 from apiserver.diagnosis.health import GRACE_S, check_health
 from apiserver.server.fault_injection import LoggedRequest
-from apiserver.testing.failures.evidence import Evidence, collect_evidence
+from apiserver.testing.failures.evidence import Evidence
 from apiserver.testing.failures.waits import MAX_LOST_WRITES, SEARCH_TIMEOUT_S, shorten
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.failures import Failure
@@ -55,7 +55,7 @@ async def describe_failure(cluster: LocalBackend, failure: Failure, *, was_env_u
         health = await check_health(cluster.objects.client)
         unready = (health.outage or health.suspicion).splitlines()
     async with _reading("The likely causes, the log of an operator and the changes", parts):
-        evidence = await collect_evidence(cluster)
+        evidence = await cluster.collect_evidence()
     if evidence is not None:
         unready = evidence.redact("\n".join(unready)).splitlines()
         async with _reading("The likely causes", parts):

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, cast
@@ -304,7 +304,7 @@ class LocalBackend:
         token_timers = self.timers if virtual_clock is None else virtual_clock.deferred_timers
         self.accounts = LocalAccounts(self.planes, token_timers, self.ledger)
         connect = partial(self.client, user_agent=TEST_AGENT)
-        self.commands = PlaneCommands(self.planes, self.time, self.timers, self.ledger, connect, self._collect_evidence)
+        self.commands = PlaneCommands(self.planes, self.time, self.timers, self.ledger, connect, self.collect_evidence)
         self.operators = Operators()
         self.reports = Reports(self.planes)
         self.lifecycle = Lifecycle("the cluster", self._list_stop_steps(), stop_timeout_s)
@@ -410,10 +410,18 @@ class LocalBackend:
         if not self._initial_objects.is_empty:
             await self.snapshots.set_baseline()
 
-    async def _collect_evidence(self) -> Evidence:
+    async def collect_evidence(self) -> Evidence:
+        """Reads the records that explain a failure. It waits for the store, so the caller must bound it."""
         from apiserver.testing.failures.evidence import collect_evidence  # noqa: PLC0415 - only a timeout needs it
 
-        return await collect_evidence(self)
+        operator_errors = [operator.find_last_error() for operator in self.operators.attached]
+        return await collect_evidence(self.planes.current, TEST_AGENT, operator_errors, self.read_hidden_values)
+
+    async def read_hidden_values(self, more_values: Set[str] = frozenset()) -> list[str]:
+        """Returns the values that a report must redact: those of the cluster's Secrets, and `more_values`."""
+        from apiserver.testing.operator.redaction import read_hidden_values  # noqa: PLC0415 - only a failure needs it
+
+        return await read_hidden_values(self.store.client, self.planes.current.server.registry, more_values)
 
     def _has_own_nodes(self) -> bool:
         """Returns the value of `ApiServerConfig.has_own_nodes` for this cluster."""

@@ -5,14 +5,15 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Sequence, Set
+from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from apiserver.client import Object
 
 if TYPE_CHECKING:
-    from apiserver.testing.local_backend import LocalBackend
+    from apiserver.server.registry import Registry
+    from kvcluster.client import Client
 
 MIN_SECRET_CHARS = 4
 """Shorter values of Secrets are not redacted in other strings, where they would match by chance."""
@@ -53,17 +54,18 @@ def choose_hidden_values(values: Set[str], object_names: Set[str]) -> list[str]:
     return sorted(values - object_names, key=len, reverse=True)
 
 
-async def read_hidden_values(cluster: LocalBackend, more_values: Set[str] = frozenset()) -> list[str]:
+async def read_hidden_values(
+    connect_store: Callable[[], Client], registry: Registry, more_values: Set[str] = frozenset()
+) -> list[str]:
     """Returns the values to pass to `redact` for the Secrets that the cluster has now, and for `more_values`.
 
     It reads the store, because an injected fault might reject a request to the API server.
     """
-    store = cluster.store.client()
+    store = connect_store()
     try:
         everything = await store.range(b"\0", b"\0")
     finally:
         await store.close()
-    registry = cluster.planes.current.server.registry
     values = set(more_values)
     object_names: set[str] = set()
     for record in everything.kvs:

@@ -28,7 +28,7 @@ from apiserver.testing.operator.idleness import (
 from apiserver.testing.operator.log_lines import find_last_error, shorten_log
 from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
-from apiserver.testing.operator.redaction import LOG_LINES, read_hidden_values, redact
+from apiserver.testing.operator.redaction import LOG_LINES, redact
 from apiserver.testing.operator.replica import Replica
 from apiserver.testing.operator.samples import ProcessState
 from apiserver.testing.operator.supervisor import Command, Supervisor
@@ -427,7 +427,7 @@ class OperatorRunner:
 
     async def describe(self) -> str:
         """Returns the operator's part of a failure report, without the values of Secrets."""
-        hidden_values = await read_hidden_values(self._cluster)
+        hidden_values = await self._cluster.read_hidden_values()
         lines = list(self._notes)
         if downtime := self._explain_downtime() or self._last_downtime:
             lines.append(downtime)

@@ -139,11 +139,14 @@ class ResourceClaimController(Controller[ClaimKey]):
         return claim is not None and is_owned_by_pod(claim, pod)
 
     def _find_generated(self, pod: api.Pod, pod_claim: PodClaim) -> api.ResourceClaim | None:
-        """Returns a claim that was generated for the pod but is not in its status yet, or None."""
+        """Returns a claim that was generated for the pod but is not in its status yet, or None.
+
+        As upstream, a terminating claim counts. The pod gets a new claim only when that one is gone.
+        """
         candidates: list[api.ResourceClaim] = [*self._claims.owned_by(pod["metadata"]["uid"]), *self._created.values()]
         for claim in candidates:
             recorded = (claim["metadata"].get("annotations") or {}).get(POD_CLAIM_NAME)
-            if recorded == pod_claim.name and is_owned_by_pod(claim, pod) and not is_deleting(claim):
+            if recorded == pod_claim.name and is_owned_by_pod(claim, pod):
                 return claim
         return None
 

@@ -114,9 +114,8 @@ class DeviceTaintEvictionController(PodEviction[RuleKey]):
     async def reconcile(self, key: str | RuleKey) -> None:
         if isinstance(key, str):
             pod = self._pods.store.find(key)
-            if pod is not None and not is_deleting(
-                pod
-            ):  # unlike the taint of a node, that of a device spares such a pod
+            # Unlike the taint of a node, that of a device spares a terminating pod.
+            if pod is not None and not is_deleting(pod):
                 await self._reconcile_pod(key)
         elif (rule := self._rules.find(key.name)) is not None:
             await self._update_rule_status(rule)

@@ -50,7 +50,8 @@ class NamespaceController(ObjectController[api.Namespace]):
             self.queue.add_after(key_of(namespace), self._delays.namespace_deletion_s)
 
     async def reconcile_object(self, key: str, cached: api.Namespace) -> None:
-        if not is_deleting(cached) or FINALIZER not in ((cached.get("spec") or {}).get("finalizers") or ()):
+        # As upstream, any finalizer in the spec is enough for the content to be deleted, also one of another client.
+        if not is_deleting(cached) or not (cached.get("spec") or {}).get("finalizers"):
             return
         # Discovery runs each time, because the objects of a new CRD must be deleted too.
         discovery = await discover(self._client)
@@ -64,7 +65,7 @@ class NamespaceController(ObjectController[api.Namespace]):
             if blockers.remaining or blockers.rejected:
                 break
         if not any(blockers):
-            await self._finalize(key)
+            await self._finalize(key, blockers)
             return
         await self._update_conditions(cached, blockers)
         attempts = self._attempts[key] = self._attempts.get(key, 0) + 1
@@ -97,24 +98,30 @@ class NamespaceController(ObjectController[api.Namespace]):
             with ignoring("NotFound"):
                 await self._client.delete(resource.name, content["metadata"]["name"], namespace)
 
-    async def _finalize(self, key: str) -> None:
+    async def _finalize(self, key: str, blockers: _Blockers) -> None:
         # Read again, because /finalize needs the latest resourceVersion and the status may just have been written.
         with ignoring("NotFound"):
             namespace = await self._client.get(api.NAMESPACES, key)
             if not is_deleting(namespace):
                 return
-            namespace["spec"]["finalizers"] = [name for name in namespace["spec"]["finalizers"] if name != FINALIZER]
-            await self._client.finalize(namespace)
+            finalizers = (namespace.get("spec") or {}).get("finalizers") or []
+            others = [name for name in finalizers if name != FINALIZER]
+            if others or namespace["metadata"].get("finalizers"):
+                # The namespace stays, so its conditions must not go on blaming content that is gone.
+                namespace = await self._update_conditions(namespace, blockers)
+            if FINALIZER in finalizers:
+                await self._client.finalize({**namespace, "spec": {"finalizers": others}})
 
-    async def _update_conditions(self, cached: api.Namespace, blockers: _Blockers) -> None:
+    async def _update_conditions(self, cached: api.Namespace, blockers: _Blockers) -> api.Namespace:
+        """Returns the written namespace, or `cached` if nothing was written."""
         status: api.NamespaceStatus = {**(cached.get("status") or {}), "phase": "Terminating"}
         now = format_time(self._clock.now_s())
         for type, value, reason, message in _conditions(blockers):
             set_condition(status, {"type": type, "status": value, "reason": reason, "message": message}, now)
-        if status == cached.get("status"):
-            return
-        with ignoring("Conflict", "NotFound"):
-            await self._client.update_status(api.NAMESPACES, {**cached, "status": status})
+        if status != cached.get("status"):
+            with ignoring("Conflict", "NotFound"):
+                return await self._client.update_status(api.NAMESPACES, {**cached, "status": status})
+        return cached
 
 
 def _deletion_order(resources: Iterable[ServedResource]) -> tuple[list[ServedResource], list[ServedResource]]:

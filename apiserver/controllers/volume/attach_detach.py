@@ -28,7 +28,23 @@ _VOLUME_INDEX = "volume of an attachment"
 
 
 def _claims_on_node(pod: api.Pod) -> list[str]:
-    return claims_of(pod) if node_name_of(pod) and not is_finished(pod) else []
+    return claims_of(pod) if node_name_of(pod) and not _is_terminated(pod) else []
+
+
+def _is_terminated(pod: api.Pod) -> bool:
+    """Returns whether the pod has finished, or is terminating without a running container. Upstream: IsPodTerminated."""
+    if is_finished(pod):
+        return True
+    if not is_deleting(pod):
+        return False
+    status = pod.get("status") or {}
+    containers = [
+        *(status.get("initContainerStatuses") or ()),
+        *(status.get("containerStatuses") or ()),
+        *(status.get("ephemeralContainerStatuses") or ()),
+    ]
+    states = (container.get("state") or {} for container in containers)
+    return all("waiting" in state or "terminated" in state for state in states)
 
 
 def _volume_of(attachment: api.VolumeAttachment) -> list[str]:

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-from tests.apiserver.controllers.conftest import World
+import pytest
+
+from apiserver.client import find_condition
+from tests.apiserver.controllers.conftest import World, owned_by
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
 CLUSTER_ROLES = "rbac.authorization.k8s.io/v1/clusterroles"
+RESOURCE_CLAIMS = "resource.k8s.io/v1/resourceclaims"
+ATTACHMENTS = "storage.k8s.io/v1/volumeattachments"
+HOLD = "example.com/hold"
 
 
 async def add_terminating(
     world: World, resource: str, name: str, namespace: str | None = "default", metadata: dict | None = None, **fields
 ) -> None:
     """Creates an object with a finalizer, lets the controllers see it, and deletes it."""
-    metadata = {"name": name, "finalizers": ["example.com/hold"], **(metadata or {})}
+    metadata = {"name": name, "finalizers": [HOLD], **(metadata or {})}
     if namespace:
         metadata["namespace"] = namespace
     await world.client.create(resource, {"metadata": metadata, **fields})
@@ -114,3 +120,75 @@ async def test_the_root_ca_of_a_namespace_gets_its_description_back(world):
     await world.settle()
     restored = await world.one("configmaps", "kube-root-ca.crt", "team")
     assert list(restored["metadata"]["annotations"]) == ["kubernetes.io/description"]
+
+
+@pytest.mark.parametrize(
+    ("in_metadata", "in_spec"),
+    [([HOLD], ["kubernetes"]), ([], ["kubernetes", HOLD]), ([], [HOLD])],
+    ids=["metadata", "spec", "only spec"],
+)
+async def test_a_namespace_that_a_finalizer_holds_is_emptied_and_reports_it(world, in_metadata, in_spec):
+    async def wait_content(expected: str) -> None:
+        async def holds() -> bool:
+            condition = find_condition(await world.one("namespaces", "team", None), "NamespaceContentRemaining") or {}
+            return condition.get("status") == expected
+
+        await world.until(holds, step_s=0.05)
+
+    await world.run("namespace-controller")
+    namespace = await world.client.create("namespaces", {"metadata": {"name": "team", "finalizers": in_metadata}})
+    await world.client.finalize({**namespace, "spec": {"finalizers": in_spec}})
+    await world.client.create("configmaps", {"metadata": {"name": "c", "namespace": "team", "finalizers": [HOLD]}})
+    await world.client.delete("namespaces", "team", None)
+    await wait_content("True")
+    await world.client.patch("configmaps", "c", {"metadata": {"finalizers": None}}, "team")
+    await wait_content("False")
+    await world.settle()
+    spec = (await world.one("namespaces", "team", None))["spec"]
+    assert (spec.get("finalizers") or []) == ([] if in_metadata else [HOLD])
+
+
+async def test_a_generated_resource_claim_is_replaced_only_when_it_is_gone(world):
+    devices = {"requests": [{"name": "gpu", "exactly": {"deviceClassName": "gpu"}}]}
+    template = {"metadata": {"name": "gpu", "namespace": "default"}, "spec": {"spec": {"devices": devices}}}
+    await world.client.create("resource.k8s.io/v1/resourceclaimtemplates", template)
+    await world.add_pod("p", resourceClaims=[{"name": "gpu", "resourceClaimTemplateName": "gpu"}])
+    # An earlier controller has created this claim, but stopped before it could write the pod's status.
+    metadata = {
+        **owned_by(await world.one("pods", "p"), controller=True),
+        "annotations": {"resource.kubernetes.io/pod-claim-name": "gpu"},
+    }
+    await add_terminating(world, RESOURCE_CLAIMS, "first", metadata=metadata, spec={"devices": devices})
+    await world.run("resourceclaim-controller")
+    await world.settle()
+    assert await world.names(RESOURCE_CLAIMS) == ["first"]
+    await world.client.patch(RESOURCE_CLAIMS, "first", {"metadata": {"finalizers": None}}, "default")
+    await world.settle()
+    (second,) = await world.names(RESOURCE_CLAIMS)
+    assert second != "first"
+
+
+async def test_a_pod_keeps_its_volume_attached_only_while_a_container_runs(world):
+    async def report(state: dict) -> None:
+        container = {"name": "c", "image": "i", "imageID": "", "ready": False, "restartCount": 0, "state": state}
+        await world.set_status("p", {"containerStatuses": [container]})
+        await world.settle()
+
+    await world.run("persistentvolume-attach-detach-controller", "persistentvolume-binder-controller")
+    annotations = {"volumes.kubernetes.io/controller-managed-attach-detach": "true"}
+    await world.client.create("nodes", {"metadata": {"name": "node-0", "annotations": annotations}})
+    modes, size = {"accessModes": ["ReadWriteOnce"]}, {"storage": "1Gi"}
+    volume = {**modes, "capacity": size, "csi": {"driver": "example.com", "volumeHandle": "data"}}
+    await world.client.create("persistentvolumes", {"metadata": {"name": "data"}, "spec": volume})
+    claim = {**modes, "resources": {"requests": size}, "volumeName": "data"}
+    await world.client.create(
+        "persistentvolumeclaims", {"metadata": {"name": "data", "namespace": "default"}, "spec": claim}
+    )
+    volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+    await world.add_pod("p", nodeName="node-0", volumes=volumes)
+    await report({"running": {}})
+    await world.client.delete("pods", "p", "default")
+    await world.settle()
+    assert len(await world.all(ATTACHMENTS, None)) == 1
+    await report({"terminated": {"exitCode": 0}})
+    assert not await world.all(ATTACHMENTS, None)

@@ -139,7 +139,10 @@ async def run_demo(cluster: AsyncLocalCluster, directories: Collection[str]) -> 
         node = orders["spec"]["nodeName"]
         print(f"Killing {node}, which stores the orders …")
         await cluster.client().raw(f"/kvcluster/{node}/kill", method="POST")  # what `apiserver kill` sends
-        # This taint declares the node out of service, so that its pods are replaced on other nodes at once.
+        # The taint out-of-service lets other nodes replace the pods at once, but only if the node is not ready. The control
+        # plane would need 50 s to notice that, so the demo reports it.
+        not_ready = {"type": "Ready", "status": "False", "reason": "PoweredOff", "message": "The demo has killed it."}
+        await cluster.client().patch_status("nodes", node, {"status": {"conditions": [not_ready]}})
         taint = {"key": "node.kubernetes.io/out-of-service", "value": "nodeshutdown", "effect": "NoExecute"}
         await cluster.client().patch("nodes", node, {"spec": {"taints": [taint]}})
         async with asyncio.timeout(60):

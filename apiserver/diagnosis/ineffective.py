@@ -30,6 +30,7 @@ from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
 from apiserver.objects.placement.claim_templates import find_missing_volumes
 from apiserver.objects.placement.mirroring import find_exemption, find_repeated_port_name, join_subsets
+from apiserver.objects.placement.ordinals import is_in_range, ordinal_of
 from apiserver.objects.placement.services import SERVICE_NAME
 
 ENDPOINT_KINDS = ("Endpoints", "EndpointSlice")
@@ -92,6 +93,7 @@ def explain_missing_volumes(known: KnownObjects, kind: str, stateful_set: KubeOb
         if (
             is_kind(pod, child_kind, POD)
             and not is_deleting(pod)
+            and is_in_range(stateful_set, ordinal_of(pod))  # the controller deletes the others without an update
             and (missing := find_missing_volumes(stateful_set, pod))
         ):
             missing_by_pod[pod["metadata"]["name"]] = missing

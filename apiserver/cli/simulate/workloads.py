@@ -33,6 +33,7 @@ from apiserver.diagnosis.kinds import (
 )
 from apiserver.errors import StatusError
 from apiserver.objects import api, kinds
+from apiserver.objects.placement.ordinals import first_ordinal, ordinal_of, replicas_of
 from kvcluster.cli.running import UsageError
 
 API_VERSIONS = {
@@ -130,7 +131,7 @@ class _Expander:
         claims: list[api.PersistentVolumeClaim] = []
         if is_kind(workload, workload["kind"], STATEFUL_SET):
             for pod in pods:
-                claims += stateful_pods.build_claims(workload, stateful_pods.ordinal_of(pod))
+                claims += stateful_pods.build_claims(workload, ordinal_of(pod))
         # The new objects join those from the files.
         return Expansion(cast(Objects, pods), "; ".join([note, *warnings]), tuple(cast(Objects, claims)), replaced)
 
@@ -210,8 +211,8 @@ def _missing_pods(workload: Object, existing: list[api.Pod], nodes: list[api.Nod
             if name not in covered and daemon_pods.node_eligibility(workload, node).run:
                 yield daemon_pods.build_pod(workload, name, REVISION)
     elif is_kind(workload, kind, STATEFUL_SET):
-        first, taken = stateful_pods.first_ordinal(workload), {key_of(pod)[2] for pod in existing}
-        for ordinal in range(first, first + stateful_pods.replicas_of(workload)):
+        first, taken = first_ordinal(workload), {key_of(pod)[2] for pod in existing}
+        for ordinal in range(first, first + replicas_of(workload)):
             pod = stateful_pods.build_pod(workload, spec["template"], ordinal, REVISION)
             if pod["metadata"]["name"] not in taken:
                 yield pod

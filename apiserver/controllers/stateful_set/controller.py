@@ -33,16 +33,11 @@ from apiserver.controllers.stateful_set.pods import (
     claim_names,
     claim_owners,
     deletes_claims,
-    first_ordinal,
     goes_with_predecessor,
     has_other_controller,
     identity_labels,
     is_created,
-    is_in_range,
     is_running_and_ready,
-    ordinal_of,
-    parent_and_ordinal,
-    replicas_of,
     revision_of,
 )
 from apiserver.controllers.workload import revisions
@@ -54,6 +49,7 @@ from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.placement.claim_templates import find_missing_volumes
+from apiserver.objects.placement.ordinals import first_ordinal, is_in_range, ordinal_of, parent_and_ordinal, replicas_of
 
 
 class StatefulSetController(PodOwnerController[api.StatefulSet, Never]):

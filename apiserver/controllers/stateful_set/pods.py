@@ -12,34 +12,10 @@ from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.controllers.workload.pod_control import pod_from_template
 from apiserver.controllers.workload.revisions import REVISION_LABEL
 from apiserver.objects import api
+from apiserver.objects.placement.ordinals import is_in_range, ordinal_of
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
 POD_INDEX = "apps.kubernetes.io/pod-index"
-
-
-def parent_and_ordinal(name: str) -> tuple[str, int]:
-    """Splits "web-3" into ("web", 3). Returns ("", -1) for a name of another form."""
-    parent, dash, ordinal = name.rpartition("-")
-    if not dash or not (ordinal.isascii() and ordinal.isdigit()) or (len(ordinal) > 1 and ordinal[0] == "0"):
-        return "", -1
-    return parent, int(ordinal)
-
-
-def ordinal_of(pod: api.Pod) -> int:
-    return parent_and_ordinal(pod["metadata"]["name"])[1]
-
-
-def first_ordinal(owner: api.StatefulSet) -> int:
-    return int((owner["spec"].get("ordinals") or {}).get("start") or 0)
-
-
-def replicas_of(owner: api.StatefulSet) -> int:
-    return int(owner["spec"].get("replicas", 1))
-
-
-def is_in_range(owner: api.StatefulSet, ordinal: int) -> bool:
-    start = first_ordinal(owner)
-    return start <= ordinal < start + replicas_of(owner)
 
 
 def revision_of(pod: api.Pod) -> str:

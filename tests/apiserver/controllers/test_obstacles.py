@@ -42,7 +42,8 @@ def pod_spec(*names: str) -> dict:
 def test_an_adopted_pod_without_its_volume_blocks_a_stateful_set(kube, strategy: str):
     labels = {"app": "web"}
     create(kube, "Pod", "web-0", labels, spec=pod_spec("c"))
-    kube.wait("pod/web-0", "Ready")
+    create(kube, "Pod", "web-7", labels, spec=pod_spec("c"))  # a surplus pod, which blocks nothing
+    kube.wait("pods", "Ready", label_selector="app=web", count=2)
     spec = {
         "replicas": 2 if strategy == "RollingUpdate" else 1,
         "updateStrategy": {"type": strategy},
@@ -55,7 +56,7 @@ def test_an_adopted_pod_without_its_volume_blocks_a_stateful_set(kube, strategy:
     kube.settle()
     assert kube.now_s() - began_s < 5, "the endless retries must not move the clock on"
     assert "FailedUpdate" in [event["reason"] for event in kube.events("statefulset/web")]
-    assert [pod["metadata"]["name"] for pod in kube.list("pods")] == ["web-0"]
+    assert [pod["metadata"]["name"] for pod in kube.list("pods")] == ["web-0", "web-7"]
     assert [pvc["metadata"]["name"] for pvc in kube.list("pvc")] == ["wal-web-0"]
     why = kube.why("statefulset/web")
     assert 'pod/web-0 lacks the volume of the claim template "wal"' in why and "delete that pod" in why

@@ -1,8 +1,6 @@
 """The times in which a process under test stops or starts. They are real time in every mode of the clock.
 
-    with changing_process("the operator, which is stopping"):
-        await process.wait()
-
+Code that waits for such a process does so in a block of `changing_process`.
 Meanwhile a virtual clock skips to no deadline. And because that time says nothing about the cluster, it uses up neither the
 `stall_timeout_s` of an `advance` nor the default timeout of a wait. The block must end by a limit of its own.
 """

@@ -14,6 +14,9 @@ from apiserver.nodes.simulated.containers.command_outcomes import COMMAND
 from apiserver.objects import api
 from apiserver.objects.placement.restarts import should_restart
 
+MAX_RULE_WAIT_S = 5.0
+"""The longest delay of a probe that holds up a rule. A pod with a startup probe needs about as long to become ready."""
+
 
 class Pace:
     """Decides when a pod may leave its state: after the state was written, and has lasted for its minimum duration.
@@ -68,11 +71,17 @@ def find_stage_delay_s(container: api.Container, stage: Stage) -> float:
     return (probe.get("initialDelaySeconds") or 0) + further_successes * (probe.get("periodSeconds") or 10)
 
 
-def ends_once_ready(behavior: Behavior) -> bool:
-    """Returns whether a rule such as `finish()` or `evict()` acts at once, so that no delay of a probe may hold it up."""
-    if behavior.eviction is not None and behavior.eviction.after_s == 0:
-        return True
-    return behavior.once_for is not None and behavior.end.after_s == 0
+def rule_waits_for_probes(container: api.Container, behavior: Behavior) -> bool:
+    """Returns whether a rule that acts at once, such as `finish()` or `evict()`, first lets the container become ready.
+
+    Such a rule stands for a program that works, so it waits for a short delay of a probe. During a longer delay it acts
+    without waiting, and the container is never ready.
+    """
+    evicts_at_once = behavior.eviction is not None and behavior.eviction.after_s == 0
+    exits_at_once = behavior.once_for is not None and behavior.end.after_s == 0
+    if not (evicts_at_once or exits_at_once):
+        return False
+    return 0 < max(find_stage_delay_s(container, stage) for stage in Stage) <= MAX_RULE_WAIT_S
 
 
 def resume_stages(container: api.Container, status: api.ContainerStatus) -> list[Stage]:

@@ -27,11 +27,11 @@ from apiserver.nodes.simulated.faults.rule_effects import Effect
 from apiserver.nodes.simulated.pods.pacing import (
     Pace,
     Stage,
-    ends_once_ready,
     exits_before_ready,
     find_stage_delay_s,
     plan_stages,
     resume_stages,
+    rule_waits_for_probes,
 )
 from apiserver.nodes.simulated.pods.pod_hooks import PodHooks
 from apiserver.nodes.simulated.pods.probe_failures import (
@@ -276,9 +276,7 @@ class PodRuntime:
         if not self._pod.shows_every_state:
             return -inf
         delay_s = find_stage_delay_s(self._pod.machine.trackers[container.name].spec, stage)
-        if not delay_s or ends_once_ready(self._pod.behaviors[container.name]):
-            return -inf
-        return container.started_s + delay_s
+        return container.started_s + delay_s if delay_s else -inf
 
     def _first_probe_s(self, container: Container, probe: api.Probe) -> float:
         """Returns the time before which a probe does not run."""
@@ -289,7 +287,15 @@ class PodRuntime:
     def _exits_during_delay(self, container: Container) -> bool:
         """Returns whether a container exits by itself before a probe can end its present stage."""
         exit_s = container.started_s + self._behavior_of(container).end.after_s
-        return exit_s < self._stage_end_s(container, self._stages[container.id][0])
+        stage_end_s = self._stage_end_s(container, self._stages[container.id][0])
+        return exit_s < stage_end_s and not self._holds_up_rule(container)
+
+    def _holds_up_rule(self, container: Container) -> bool:
+        """Returns whether a rule that acts at once still waits for the probes of a container."""
+        if not self._pod.shows_every_state or not self._stages.get(container.id):
+            return False
+        spec = self._pod.machine.trackers[container.name].spec
+        return rule_waits_for_probes(spec, self._pod.behaviors[container.name])
 
     def pass_probes(self, containers: list[Container], now_s: float) -> None:
         """Moves containers on to their next stage."""
@@ -382,6 +388,7 @@ class PodRuntime:
                 eviction is not None
                 and container.state == "running"
                 and not machine.trackers[container.name].post_start
+                and not self._holds_up_rule(container)
             ):
                 yield container.started_s + eviction.after_s, self._pod.behaviors[container.name]
 

@@ -58,6 +58,19 @@ def test_a_container_exits_during_its_initial_delay(kube: LocalCluster):
 
 
 @realistic
+def test_a_rule_makes_no_container_ready_during_its_initial_delay(kube: LocalCluster):
+    slow = container(command=["sleep", "600"], readinessProbe=probe(60))
+    for rule in ("finish", "fail", "evict"):
+        getattr(kube.pods(name=rule), rule)()
+        kube.create(pod(rule, restartPolicy="Never", containers=[slow]))
+    kube.advance(2)
+    for _ in range(8):
+        assert not list_names(kube, "ready")
+        kube.advance(1)
+    assert [each["status"]["phase"] for each in kube.list("pods")] == ["Failed", "Failed", "Succeeded"]
+
+
+@realistic
 def test_a_probe_does_not_fail_during_its_initial_delay(kube: LocalCluster):
     kube.apply(pod(containers=[container(readinessProbe={"exec": {"command": ["false"]}, "initialDelaySeconds": 30})]))
     kube.advance(25)

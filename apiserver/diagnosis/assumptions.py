@@ -20,6 +20,7 @@ _PREDICATES = {
     Outcome.SUCCEEDS: "succeeds",
     Outcome.FAILS: "fails",
     Outcome.NEVER_EXITS: "never exits, because it does too much to be interpreted",
+    Outcome.RUNS_TRAP: "reacts to SIGTERM as it does if its unknown programs succeed",
     Outcome.KEEPS_RUNNING: "keeps running",
 }
 

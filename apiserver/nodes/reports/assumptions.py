@@ -37,6 +37,8 @@ class Outcome(StrEnum):
     """The script fails if its unknown programs succeed, as `./migrate; exit 1` does."""
     NEVER_EXITS = "never-exits"
     """The pod's phase waits for the exit of a script, which has run for longer than it could be interpreted."""
+    RUNS_TRAP = "runs-trap"
+    """The script's trap for SIGTERM has decided when and how the container exits, but the script has unknown programs."""
     IS_NOT_ROOT = "is-not-root"
     """The container starts with runAsNonRoot, although its image is known to run as root. A kubelet rejects that."""
     KEEPS_RUNNING = "keeps-running"

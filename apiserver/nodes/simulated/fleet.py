@@ -197,7 +197,7 @@ class Fleet:
             client, self._clock, steady, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
             nodes, self._inputs, self._logs.read_running, self.rules.record_effect,
-            partial(self.rules.offer_on_demand, "handle_term"), self._stand_ins, gate,
+            partial(self.rules.offer_on_demand, "handle_term"), self._stand_ins, gate, assume_success,
         )  # fmt: skip
         self._runs = PodRuns(
             context, Random(seed).random, self._find_behaviors, self._pods.owned_by, self._nodes.failure.set

@@ -41,6 +41,7 @@ from apiserver.nodes.simulated.containers.command_outcomes import (
     Exit,
     Inputs,
     Predictions,
+    Trap,
     find_probe_failure,
     predict_pod,
 )
@@ -274,6 +275,23 @@ def _decide_completion(behavior: Behavior, *, assume_success: bool) -> Behavior:
     if unknown_after_s == inf:
         return behavior
     return behavior._replace(end=Exit(unknown_after_s, 1, OUTCOME_UNKNOWN), assumed=Outcome.UNKNOWN)
+
+
+def decide_trap(pod: api.Pod, name: str, trap: Trap, *, assume_success: bool) -> tuple[Exit, Outcome | None]:
+    """Returns the exit of a container after its trap for SIGTERM, and the outcome to record if that exit is a guess.
+
+    A trap that only seems to succeed must not complete a pod unnoticed, any more than a command.
+    """
+    if not trap.is_assumed:
+        return trap.end, None
+    spec = pod["spec"]
+    runs_to_completion = (spec.get("restartPolicy") or "Always") != "Always"
+    succeeds = trap.end.exit_code == 0 and trap.end.after_s < inf
+    if not (succeeds and runs_to_completion and name in _list_awaited(spec)):
+        return trap.end, Outcome.RUNS_TRAP
+    if assume_success:
+        return trap.end, Outcome.COMPLETES
+    return Exit(trap.end.after_s, 1, OUTCOME_UNKNOWN), Outcome.UNKNOWN
 
 
 def explain_unknown_outcome(assumption: Assumption) -> str:

@@ -133,6 +133,13 @@ class Prediction(NamedTuple):
     traps_term: bool = False
 
 
+class Trap(NamedTuple):
+    """The exit of a script after its trap for SIGTERM, and whether that exit rests on an assumption."""
+
+    end: Exit
+    is_assumed: bool
+
+
 Predictions = Mapping[str, Prediction]
 """The prediction for each command that a container has, by its role: COMMAND, or one of PROBES and HOOKS."""
 
@@ -550,12 +557,13 @@ def predict_message(
 
 def predict_trap(
     pod: api.Pod, container: api.Container, prediction: Prediction, inputs: Inputs, signal_s: float
-) -> Exit | None:
+) -> Trap | None:
     """Returns how a container's script exits if it gets SIGTERM, or None if it has no trap for the signal at that time.
 
     `prediction` is that of the command. `signal_s` and the time of the exit count from the container's start.
     """
-    if not prediction.traps_term:
+    stop_signal = (container.get("lifecycle") or {}).get("stopSignal") or "SIGTERM"
+    if not prediction.traps_term or stop_signal != "SIGTERM":
         return None
     try:
         environment = environment_of(pod, container, None, inputs)
@@ -565,13 +573,14 @@ def predict_trap(
     # The budget does not reach a late signal in a loop that counts. An earlier iteration stands in for that one.
     interpreted_s = signal_s if signal_s < prediction.abandoned_s else prediction.abandoned_s / 2
     interpreted_s = max(interpreted_s, ROUNDING_S)  # The commands that take no time come first.
-    sigterm = Sigterm(interpreted_s, jobs_serve=prediction.may_serve and prediction.end.after_s < interpreted_s)
+    sigterm = Sigterm(interpreted_s, meets_server=prediction.may_serve and prediction.end.after_s < interpreted_s)
     result = _run(
         words, environment, Budget(), prediction.failing, has_open_stdin=_has_open_stdin(container), sigterm=sigterm
     )
     if not result.traps_term:
         return None
-    return Exit(signal_s + (result.after_s - interpreted_s), result.exit_code)
+    end = Exit(signal_s + (result.after_s - interpreted_s), result.exit_code)
+    return Trap(end, is_assumed=bool(result.assumptions) or signal_s >= prediction.abandoned_s)
 
 
 def _run(

@@ -13,12 +13,18 @@ from apiserver.nodes.reports.container_events import describe_start
 from apiserver.nodes.reports.termination_messages import build_termination_message
 from apiserver.nodes.runtime import Container, Sandbox
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
-from apiserver.nodes.simulated.containers.behaviors import TERMINATED, Behavior, explain_unknown_outcome, is_repaired
+from apiserver.nodes.simulated.containers.behaviors import (
+    TERMINATED,
+    Behavior,
+    decide_trap,
+    explain_unknown_outcome,
+    is_repaired,
+)
 from apiserver.nodes.simulated.containers.command_outcomes import (
     COMMAND,
     NO_INPUTS,
     START_ERROR,
-    Exit,
+    Trap,
     predict_message,
     predict_trap,
 )
@@ -59,12 +65,14 @@ class Stop(NamedTuple):
     """How a container reacts to SIGTERM: when it exits, with which code, and how long after the signal that is.
 
     `trap` is the exit that follows from its script's trap, with the time since the container's start, or None.
+    `assumed` is the outcome to record if that exit is a guess.
     """
 
     at_s: float
     exit_code: int
     duration_s: float
-    trap: Exit | None = None
+    trap: Trap | None = None
+    assumed: Outcome | None = None
 
 
 _NO_STOP = Stop(inf, 0, inf)
@@ -338,19 +346,23 @@ class PodRuntime:
         if self._pod.context.before_sigterm(self._pod.machine.pod, action.name):
             self._pod.refresh_behaviors()
         self._pod.context.on_effect(Effect.GETS_SIGTERM, self._pod.behaviors[action.name])
-        end, trap = self._pod.behaviors[action.name].on_term, None
+        end, trap, assumed = self._pod.behaviors[action.name].on_term, None, None
         if end is None:
             container, end = self._containers[action.id], TERMINATED
             trap = self._find_trap(container, now_s)
             if trap is not None:
-                end = trap._replace(after_s=max(container.started_s + trap.after_s - now_s, 0.0))
+                pod, assume_success = self._pod.machine.pod, self._pod.context.assume_success
+                end, assumed = decide_trap(pod, action.name, trap, assume_success=assume_success)
+                end = end._replace(after_s=max(container.started_s + end.after_s - now_s, 0.0))
         after_s = end.after_s or self._jitter_s()
         exit_code = end.exit_code if after_s < action.time_s else KILLED
+        if assumed is not None and exit_code == KILLED:  # The trap would have ended too late to complete the pod.
+            assumed = Outcome.RUNS_TRAP
         after_s = max(after_s, self._pod.context.delays.pod_stop_s)
         duration_s = min(after_s, action.time_s)
-        self._stops[action.id] = Stop(now_s + duration_s, exit_code, duration_s, trap)
+        self._stops[action.id] = Stop(now_s + duration_s, exit_code, duration_s, trap, assumed)
 
-    def _find_trap(self, container: Container, now_s: float) -> Exit | None:
+    def _find_trap(self, container: Container, now_s: float) -> Trap | None:
         """Returns the exit of a script that traps SIGTERM. A trap applies only to a pod that shows every state."""
         if not self._pod.shows_every_state:
             return None
@@ -421,8 +433,12 @@ class PodRuntime:
                 self._pod.record_event("Warning", "Failed", f"Error: {message}", container.name)
             behavior = self._behavior_of(container)
             has_exited_by_itself = now_s >= container.started_s + behavior.end.after_s
-            if behavior.assumed is not None and has_exited_by_itself:
-                assumption = self._pod.record_assumption(container.name, behavior.assumed)
+            assumed = behavior.assumed if has_exited_by_itself else None
+            stop = self._stops.get(container.id, _NO_STOP)
+            if stop.trap is not None and at_s == stop.at_s:
+                assumed = stop.assumed
+            if assumed is not None:
+                assumption = self._pod.record_assumption(container.name, assumed)
                 if reason == OUTCOME_UNKNOWN:
                     message = explain_unknown_outcome(assumption)
                     self._pod.machine.fail(ActionFailure(reason, message), now_s)
@@ -473,7 +489,7 @@ class PodRuntime:
         stop = self._stops.get(container.id, _NO_STOP)
         if at_s <= stop.at_s and not self._is_exit_trapped(container):
             return at_s, end.exit_code, end.reason
-        return stop.at_s, stop.exit_code, ""
+        return stop.at_s, stop.exit_code, OUTCOME_UNKNOWN if stop.assumed is Outcome.UNKNOWN else ""
 
     def _own_exit_s(self, container: Container) -> float:
         """Returns the time at which a running container exits unless it is stopped."""

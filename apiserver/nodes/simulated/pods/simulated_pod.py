@@ -50,6 +50,8 @@ class RunContext(NamedTuple):
     before_sigterm: Callable[[api.Pod, str], bool]
     stand_ins: StandIns
     gate: StateGate | None = None
+    # Whether a pod that runs to completion succeeds if its outcome is unknown.
+    assume_success: bool = True
 
 
 class SimulatedPod:

@@ -117,6 +117,8 @@ def run_command(
         process.now_s = inf
     if run.sigterm is not None and run.receiver is not None:  # The shell has had no chance to run its trap.
         run.traps_term = run.receiver.term_trap is not None and process.now_s >= run.sigterm.after_s
+        if run.sigterm.meets_server and run.server_delays_trap:  # The trap waits for the server, which gets no signal.
+            run.traps_term, process.now_s = True, inf
     # Background jobs end with the container.
     outputs = [output for output in run.outputs if output.after_s <= process.now_s]
     outputs.sort(key=lambda output: output.after_s)
@@ -853,7 +855,7 @@ def _wait(shell: Process, arguments: list[str]) -> int:
         run.signaled_jobs = []
     end_s = max((job.now_s for job in jobs), default=shell.now_s)
     sigterm = run.sigterm if run.receiver is shell and shell.term_trap else None
-    if sigterm is not None and jobs and (sigterm.jobs_serve or sigterm.after_s < end_s):
+    if sigterm is not None and jobs and (sigterm.meets_server or sigterm.after_s < end_s):
         shell.wait_until(sigterm.after_s)
         shell.status = TERMINATED
         _handle_sigterm(shell)

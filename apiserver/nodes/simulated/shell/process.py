@@ -129,11 +129,12 @@ class Sigterm(NamedTuple):
 
     Attributes:
         after_s: When it arrives, since the start. It must be positive.
-        jobs_serve: Whether `wait` lasts until the signal, because an unknown program in the background is a server.
+        meets_server: Whether the script only runs until the signal because an unknown program is a server. The shell
+            then waits for that program, in `wait` or in the foreground.
     """
 
     after_s: float
-    jobs_serve: bool = False
+    meets_server: bool = False
 
 
 class Dialect(Enum):
@@ -175,6 +176,9 @@ class Run:
         self.receiver: Process | None = None  # the process that would get `sigterm` now
         self.signaled_jobs: list[Process] = []  # the jobs of the receiver when it got the signal
         self.guesses_before_signal = 0
+        self.server_delays_trap = (
+            False  # whether the latest possible server has run in the foreground of a shell with a trap
+        )
         self._public_words: set[str] | None = None
 
     def quote(self, command: str) -> str:

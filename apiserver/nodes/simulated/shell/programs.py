@@ -98,6 +98,8 @@ def run_program(process: Process, words: list[str]) -> int:
             return status
     if name not in _SHORT_LIVED:
         process.run.may_serve = True
+        receiver = process.run.receiver
+        process.run.server_delays_trap = receiver is not None and bool(receiver.term_trap)
     process.write_unknown_output()
     return process.run.guess_status(command)
 

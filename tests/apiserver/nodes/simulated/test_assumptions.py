@@ -52,6 +52,32 @@ def strict() -> Iterator[LocalCluster]:
         yield kube
 
 
+@pytest.mark.parametrize(
+    ("assumes_success", "outcome", "phase"),
+    [(True, Outcome.COMPLETES, "Succeeded"), (False, Outcome.UNKNOWN, "Failed")],
+)
+def test_an_unknown_program_in_a_trap_is_recorded(assumes_success: bool, outcome: Outcome, phase: str):
+    guess = script("trap './drain; exit $?' TERM; sleep infinity & wait")
+    pods = [
+        pod("server", containers=[guess]),
+        pod("task", restartPolicy="Never", containers=[guess]),
+        pod("certain", restartPolicy="Never", containers=[script("trap 'exit 0' TERM; sleep infinity & wait")]),
+    ]
+    for manifest in pods:
+        manifest["metadata"]["finalizers"] = ["example.com/keep"]
+    kube = LocalCluster(time="manual", delays="realistic")
+    if not assumes_success:
+        fail_unknown_outcomes(backend_of(kube))
+    with kube:
+        run(kube, *pods)
+        for manifest in pods:
+            kube.delete(f"pod/{manifest['metadata']['name']}", wait=False)
+        kube.advance(5)
+        assert list_outcomes(kube) == {("Pod/server", "c", Outcome.RUNS_TRAP), ("Pod/task", "c", outcome)}
+        assert "reacts to SIGTERM" in describe_assumptions(read_record(kube))
+        assert [kube.get(f"pod/{name}")["status"]["phase"] for name in ("certain", "task")] == ["Succeeded", phase]
+
+
 @pytest.mark.integration
 def test_the_record_outlives_the_pod_and_is_restored_with_the_cluster(lenient: LocalCluster):
     run(lenient, pod("first", restartPolicy="Never", containers=[script("./migrate $(HOME)")]))

@@ -94,6 +94,9 @@ SLOW_TRAP = "trap 'sleep 20; exit 3' TERM"
         (f"{SLOW_TRAP}; while :; do :; done", Exit(20, 3)),
         (f"{SLOW_TRAP}; ./server & wait $!", Exit(20, 3)),
         (f"{SLOW_TRAP}; sleep infinity", Exit(inf)),
+        (f"{SLOW_TRAP}; ./server", Exit(inf)),
+        (f"{SLOW_TRAP}; ./setup; exec ./server", None),
+        (f"{SLOW_TRAP}; ./setup; ./server & wait", Exit(20, 3)),
         (f"{SLOW_TRAP}; exec sleep infinity", None),
         (f"{SLOW_TRAP}; trap - TERM; sleep infinity & wait", None),
         (f"sleep 20; {SLOW_TRAP}; sleep infinity & wait", None),
@@ -110,8 +113,14 @@ SLOW_TRAP = "trap 'sleep 20; exit 3' TERM"
 )
 def test_the_exit_after_a_sigterm_at_10_s(script: str, expected: Exit | None):
     manifest = pod(containers=[shell(script)])
-    end = predict_trap(manifest, shell(script), predict_pod(manifest)["main"][COMMAND], NO_INPUTS, 10)
-    assert (end and end._replace(after_s=end.after_s - 10)) == expected
+    trap = predict_trap(manifest, shell(script), predict_pod(manifest)["main"][COMMAND], NO_INPUTS, 10)
+    assert (trap and trap.end._replace(after_s=trap.end.after_s - 10)) == expected
+
+
+def test_another_stop_signal_runs_no_trap_for_sigterm():
+    spec = shell(f"{SLOW_TRAP}; sleep infinity & wait", lifecycle={"stopSignal": "SIGUSR1"})
+    manifest = pod(containers=[spec])
+    assert predict_trap(manifest, spec, predict_pod(manifest)["main"][COMMAND], NO_INPUTS, 10) is None
 
 
 def list_exit_codes(kube: LocalCluster) -> dict[str, int]:
@@ -157,5 +166,5 @@ def test_the_default_delays_ignore_initial_delays_and_traps(kube: LocalCluster):
 def test_a_trap_runs_in_a_loop_that_has_outrun_the_budget():
     script = f"{SLOW_TRAP}; i=0; while true; do i=$((i+1)); sleep 1; done"
     manifest = pod(containers=[shell(script)])
-    end = predict_trap(manifest, shell(script), predict_pod(manifest)["main"][COMMAND], NO_INPUTS, 86_400)
-    assert end is not None and end.exit_code == 3 and 86_420 <= end.after_s <= 86_421
+    trap = predict_trap(manifest, shell(script), predict_pod(manifest)["main"][COMMAND], NO_INPUTS, 86_400)
+    assert trap is not None and trap.end.exit_code == 3 and 86_420 <= trap.end.after_s <= 86_421

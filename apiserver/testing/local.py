@@ -209,7 +209,7 @@ class LocalCluster(KubeCluster):
             A handle for the new node.
 
         Raises:
-            ValueError: A node with this name already exists.
+            ValueError: A node with this name already exists, or a taint has an unknown field.
             StatusError: The API server rejects the Node, for example for an invalid label or taint.
             RuntimeError: The cluster has stopped, or its runtime is not "simulated".
         """

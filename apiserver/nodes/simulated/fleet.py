@@ -16,7 +16,6 @@ import logging
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
-from typing import cast
 
 from apiserver.client import (
     Client,
@@ -48,7 +47,7 @@ from apiserver.nodes.simulated.faults.pod_rules import PodRule, PodRules, PodSel
 from apiserver.nodes.simulated.kubelet_api.kubelet_requests import KubeletRequests
 from apiserver.nodes.simulated.node.addresses import MAX_NODES
 from apiserver.nodes.simulated.node.evictions import find_pressure_rejection
-from apiserver.nodes.simulated.node.node_specs import NodeSpec
+from apiserver.nodes.simulated.node.node_specs import NodeSpec, parse_taint
 from apiserver.nodes.simulated.node.nodes import RenewLeases, SimulatedNode, SimulatedNodes, renew_none
 from apiserver.nodes.simulated.pods.attachments import Attachments
 from apiserver.nodes.simulated.pods.container_inputs import ContainerInputs
@@ -296,9 +295,7 @@ class Fleet:
         await self.registered.wait()
         self._check_running()
         with using_features(self._features):
-            await self._nodes.add(
-                name, labels or {}, capacity or {}, [cast("api.Taint", dict(taint)) for taint in taints or ()]
-            )
+            await self._nodes.add(name, labels or {}, capacity or {}, [parse_taint(taint) for taint in taints or ()])
         return self.node(name)
 
     async def restart_node(self, name: str) -> None:

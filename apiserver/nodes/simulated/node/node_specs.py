@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from random import Random
+from typing import cast
 
 from apiserver.nodes.registration import RENEW_INTERVAL_S
 from apiserver.nodes.simulated.devices.devices import NodeDevices
@@ -36,6 +37,15 @@ class NodeSpec:
     reboots: int = 0
     lost_sandboxes: frozenset[str] = frozenset()
     taints: tuple[api.Taint, ...] = ()
+
+
+def parse_taint(taint: Mapping[str, str]) -> api.Taint:
+    """Returns a copy of a taint. Raises ValueError for an unknown field, which the API server would drop."""
+    fields = ("key", "value", "effect", "timeAdded")
+    for field in taint:
+        if field not in fields:
+            raise ValueError(f"taint {dict(taint)!r}: unknown field {field!r}; a taint has: {', '.join(fields)}")
+    return cast("api.Taint", dict(taint))
 
 
 def build_registered_node(spec: NodeSpec, capacity: Mapping[str, str], socket: str, now_s: float) -> api.Node:

@@ -16,6 +16,8 @@ def test_the_first_node_of_a_cluster_has_its_taints_before_a_pod_is_scheduled(ku
     kube.apply([pod("plain"), pod("tolerant", tolerations=[{"key": "gpu", "operator": "Exists"}])])
     with pytest.raises(StatusError, match="effect"):
         kube.add_node("gpu", taints=[{"key": "gpu", "effect": "Sometimes"}])
+    with pytest.raises(ValueError, match="unknown field 'val'"):
+        kube.add_node("gpu", taints=[{"key": "gpu", "val": "a100", "effect": "NoSchedule"}])
     kube.add_node("gpu", taints=[TAINT])
     kube.wait("pod/tolerant", "Ready")
     assert kube.get("node/gpu")["spec"]["taints"] == [TAINT]

@@ -16,7 +16,6 @@ import ssl
 import threading
 import time
 from base64 import b64decode
-from contextlib import suppress
 from datetime import UTC, datetime
 from http.client import HTTPResponse
 from pathlib import Path
@@ -100,11 +99,15 @@ class Manager:
             self._shut_down()
 
     def _watch_sites(self) -> None:
-        with suppress(HTTPError):  # the CRD was deleted
-            while True:
+        while True:
+            try:
                 with self._api.open("GET", f"{SITES}?watch=true") as events:
                     for _ in events:
                         self._wakeups.put("change")
+            except HTTPError as error:
+                if error.code != 429:  # the CRD was deleted
+                    return
+                time.sleep(RETRY_S)  # the API server is still filling its watch cache
 
     def _tick(self) -> None:
         while True:

@@ -194,10 +194,15 @@ def the_clock_skips_a_long_delay(kube: LocalCluster) -> None:
     assert fault.hits == 0
 
 
-@without_effect(LocalCluster.delay, "the clock skipped the delay", time="manual", **BARE)
-def the_clock_skips_a_short_delay(kube: LocalCluster) -> None:
-    with kube.delay(0.5, times=1):
-        send(kube)
+@with_effect(LocalCluster.delay, time="manual", **BARE)
+def a_short_delay_is_a_deadline_too(kube: LocalCluster) -> None:
+    with ThreadPoolExecutor(1) as pool, kube.delay(0.5, times=1) as fault:
+        response = pool.submit(send, kube)
+        fault.wait(timeout_s=WAIT_S)
+        kube.settle()
+        assert not response.done()
+        kube.advance(seconds=0.5)
+        response.result(WAIT_S)
 
 
 @with_effect(LocalCluster.hang, time="auto", **BARE)

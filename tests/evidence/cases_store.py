@@ -86,7 +86,7 @@ def the_client_waits_until_the_advance(etcd: Cluster) -> None:
         assert response.result(WAIT_S)[0] == 200
 
 
-@without_effect(Cluster.delay, "the clock skipped the delay", time="manual")
+@without_effect(Cluster.delay, "the clock skipped the delay", time="auto")
 def the_clock_skips_the_delay(etcd: Cluster) -> None:
     etcd.delay(0.5)
     send(etcd)

@@ -69,6 +69,7 @@ class _AdvancingClock(VirtualClock):
             loop.clock_holds = Holds()
             loop.clock_activity = Activity()
             loop.clock_parking = Parking()
+            loop.io_count = 0
         return loop
 
     async def advance(self, seconds: float = 0, **units: float) -> None:

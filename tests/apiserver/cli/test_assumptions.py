@@ -10,6 +10,7 @@ import yaml
 
 from apiserver import AssumedOutcomeWarning, LocalCluster
 from apiserver.testing.fixture import _describe
+from kvcluster.support.failures import Failure
 from tests.apiserver.cli.test_kind import Kind, kind  # noqa: F401 - a fixture
 from tests.apiserver.cli.test_run import KUBERNETES, home, wrap  # noqa: F401 - a fixture
 from tests.helpers.secret_job import PASSWORD, SCRIPT, SECRET_AND_JOB
@@ -30,7 +31,7 @@ def test_the_fixture():
         kube.apply(SECRET_AND_JOB)
         kube.wait("job/check", "Complete")
         kube.delete("job/check")
-        report_on_failure = _describe(kube, "job/check")
+        report_on_failure = _describe(kube, Failure(AssertionError("job/check")))
     check_report(report_on_failure, "succeeds")
     check_report(str(warned[0].message), "succeeds")
 

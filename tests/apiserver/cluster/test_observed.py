@@ -21,6 +21,7 @@ from apiserver.cluster.observed.gate import ObserverGate
 from apiserver.cluster.observed.states import AFTER_EVENT_S, AFTER_POLL_S, NO_POD, POLLS, Hold
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.fixture import _describe
+from kvcluster.support.failures import Failure
 from kvcluster.support.faults.checks import find_checks
 from kvcluster.support.timing.virtual_clock import TIME_MODES, TimeMode
 from tests.apiserver.nodes.sequences.kinds import GONE, KINDS, describe_event
@@ -303,7 +304,7 @@ def test_commands_and_components_do_not_count_even_if_their_user_matches():
         kube.list("pods")
         kube.why()
         assert not is_scheduled(kube)
-        assert "pod default/p: [not scheduled]\n" in _describe(kube, "")
+        assert "pod default/p: [not scheduled]\n" in _describe(kube, Failure(AssertionError()))
 
 
 @pytest.mark.parametrize(("user", "counts"), integration_after_rows(1, [("", True), ("alice", False)]))

@@ -151,7 +151,7 @@ class Stage(AsyncExitStack):
         return self
 
     @asynccontextmanager
-    async def scripted_timeout(self, seconds):
+    async def scripted_timeout(self, seconds, call):
         """Replaces the timeout of a webhook by one that only a late response ends, however slow the host is."""
         async with asyncio.timeout(None) as timeout:
             self.timeouts.append((seconds, timeout))

@@ -86,6 +86,7 @@ from apiserver.server.storage import NEWEST, Page, PageRequest, Stored, Term, Wa
 from kvcluster.client import Client
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock
+from kvcluster.support.timing.timers import LoopClock
 
 NAME_ATTEMPTS = 8
 """Upstream's maxNameGenerationCreateAttempts. If all generated names exist, the client gets 409."""
@@ -110,6 +111,7 @@ class Registry(Persistence):
         self.jitter = Random(seed)
         """Chooses the default timeouts of watches."""
         self._chain = Chain(())
+        self._has_real_time = type(clock) is LoopClock  # so an ordinary server pays nothing for the next attribute
         self._client_timestamps = client_timestamps.ClientTimestamps()
         self._update_locks: WeakValueDictionary[tuple[str, str, str], asyncio.Lock] = WeakValueDictionary()  # by object
         super().__init__(catalog, kv, clock, features, lifetime_s)
@@ -208,7 +210,8 @@ class Registry(Persistence):
                 del obj["metadata"]["deletionTimestamp"]
         uid = self.identities.uid(attributes.requested, attributes.namespace, obj["metadata"].get("name", ""))
         fill_system_fields(resource, obj, attributes.namespace, uid, now)
-        self._translate_timestamps(attributes, None, now)
+        if not self._has_real_time:
+            self._translate_timestamps(attributes, None, now)
         for prepare in steps.prepare:
             await prepare(attributes)
         if resource.warn_before_create is not None:
@@ -284,7 +287,8 @@ class Registry(Persistence):
         check_resource_version(write.resource, attributes.obj, old)
         if not write.subresource:
             old = resource.as_compared(old, attributes.obj)
-        self._translate_timestamps(attributes, old, now)
+        if not self._has_real_time:
+            self._translate_timestamps(attributes, old, now)
         for prepare in steps.prepare:
             await prepare(attributes)
         prepare_update(write, attributes.obj, old, now)

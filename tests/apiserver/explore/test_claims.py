@@ -131,8 +131,8 @@ def test_path_independence_is_left_out_only_if_no_field_can_have_an_effect(has_f
 
 
 def test_a_denial_in_a_run_that_had_nothing_to_check_fails_the_exploration():
-    denied = build_request("GET", "secrets/blog", status=403)
-    denied.denial = 'User "operator" cannot get resource "secrets" in API group "" at the cluster scope'
+    message = 'User "operator" cannot get resource "secrets" in API group "" at the cluster scope'
+    denied = build_request("GET", "secrets/blog", status=403, message=message)
     unchecked = build_run(FAULTS[-1], "not checked", is_applicable=False, requests=[denied])
     document = describe(plan([build_run(FAULTS[0]), unchecked]))
     assert (len(document["alarms"]), document["outcome"]) == (1, "failed")
@@ -140,8 +140,8 @@ def test_a_denial_in_a_run_that_had_nothing_to_check_fails_the_exploration():
 
 @pytest.mark.parametrize(("verdict", "outcome"), [("passed", "passed"), ("not checked", "inconclusive")])
 def test_an_accepted_denial_is_evidence_only_if_the_fault_was_injected(verdict: str, outcome: str):
-    denied = build_request("GET", "secrets/blog", status=403)
-    denied.denial = 'User "operator" cannot get resource "secrets" in API group "" at the cluster scope'
+    message = 'User "operator" cannot get resource "secrets" in API group "" at the cluster scope'
+    denied = build_request("GET", "secrets/blog", status=403, message=message)
     exploration = plan([build_run(FAULTS[0]), build_run(FAULTS[-1], verdict, requests=[denied])])
     accepted = [Acceptance("accepted.yaml, entry 1", ["*"], ["*"], "The Secret is optional.")]
     assert describe(exploration, accepted)["outcome"] == outcome

@@ -269,7 +269,7 @@ def test_no_outage_changes_the_final_state(
     ("user_agent", "point"),
     [
         ("kubelet", Point("patch", "pods/status", "*", 9)),
-        ("kube-controller-manager", Point("update", "jobs/status", "*", 9)),
+        ("kube-controller-manager", Point("update", "jobs/status", "*", 6)),
     ],
 )
 def test_a_stale_job_in_the_cache_creates_no_extra_pod(

@@ -20,12 +20,14 @@ SECRETS = frozenset(["secrets"])
 _numbers = itertools.count(1)
 
 
-def build_request(method: str, resource: str, status: int = 200, process: str = "operator-1") -> LoggedRequest:
+def build_request(
+    method: str, resource: str, status: int = 200, process: str = "operator-1", message: str = ""
+) -> LoggedRequest:
     """Returns a request for a resource such as "secrets/blog". A successful write has a new resourceVersion."""
     number = next(_numbers)
     request = Request(method, f"/api/v1/namespaces/default/{resource}", {}, {}, b"")
     request.process = process
-    body = orjson.dumps({"metadata": {"resourceVersion": str(number)}})
+    body = orjson.dumps({"message": message} if message else {"metadata": {"resourceVersion": str(number)}})
     return LoggedRequest(
         number, 0.0, 0.0, request, Response(status, body=body, headers={}), find_features(DEFAULT_VERSION)
     )

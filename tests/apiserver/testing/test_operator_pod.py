@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import http.server
+import logging
 import os
 import sys
 import tempfile
@@ -186,6 +187,7 @@ def test_the_operator_can_listen_at_a_local_url(
 def test_a_volume_that_would_hide_the_working_directory_is_named(
     kube: LocalCluster, namespaces: None, manager: list[str], caplog: pytest.LogCaptureFixture
 ):
+    caplog.set_level(logging.INFO, "apiserver.testing")
     kube.apply(yaml.safe_load(MANIFESTS.replace("PORT", "9443").replace("/var/lib/no-such-operator", os.getcwd())))
     with kube.run_operator(manager):
         assert f"volume node is not mounted at {os.getcwd()}" in caplog.text
@@ -209,6 +211,7 @@ def test_without_user_namespaces_flags_lead_to_the_volumes(
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ):
+    caplog.set_level(logging.INFO, "apiserver.testing")
     monkeypatch.setattr(operator_pod, "find_host_pod_obstacle", lambda: "Operation not permitted")
     install(kube, free_port)
     with kube.run_operator(manager):

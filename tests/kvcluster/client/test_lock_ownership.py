@@ -347,7 +347,9 @@ async def test_a_loss_raises_lease_lost_unless_the_task_is_cancelled(store: Any,
     assert isinstance(holder.exception(), LeaseLost) if cancel == "never" else holder.cancelled()
 
 
-@pytest.mark.skipif(sys.version_info < (3, 13), reason="there, this looks like a loss after a failed TaskGroup")
+@pytest.mark.xfail(
+    sys.version_info < (3, 13), reason="before 3.13, it looks like a loss after a failed TaskGroup", strict=True
+)
 @with_virtual_store
 async def test_a_cancellation_wins_although_a_task_group_of_anyio_has_replaced_it(store: Any):
     async def clean_up_slowly() -> None:

@@ -371,7 +371,7 @@ async def test_a_cancellation_wins_although_a_task_group_of_anyio_has_replaced_i
     holder.cancel()
     await store.revoke(lease_of(lock))
     await asyncio.wait([holder])
-    assert holder.cancelled()
+    assert holder.cancelled(), holder.exception()
 
 
 @pytest.mark.parametrize("depth", [1, 2])

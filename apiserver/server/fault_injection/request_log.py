@@ -113,7 +113,7 @@ class LoggedRequest:
         self.warnings = () if response is None else response.warnings
         self._error_body = b""
         if response is not None and self.status >= HTTPStatus.BAD_REQUEST:
-            self._error_body = response.body  # it is decoded only if somebody asks
+            self._error_body = response.body  # it is decoded only when `message` is read
             if len(response.body) > MAX_ERROR_BYTES:
                 message = _read_message(response.body)[:MAX_ERROR_BYTES].rpartition(" ")[0]
                 self._error_body = orjson.dumps({"message": f"{message} …"})

@@ -181,7 +181,7 @@ class _Clues:
         if self.evidence is None or self.has_lost_writes:
             return ""
         if status_of(obj) and self.timeout.until != "deleted":
-            return ""  # somebody looks after it, perhaps the test itself
+            return ""  # a client has written its status, perhaps the test itself
         return self.evidence.describe_missing_watch(resource, obj["metadata"].get("namespace", ""))
 
     # ---- other objects ----

@@ -413,14 +413,14 @@ class Replica:
     async def _dial(self, port: int) -> socket.socket:
         """Connects to a process of the Deployment, as a Service would. The caller's own timeout ends the wait."""
         while True:
-            refusal: OSError = ConnectionRefusedError("connection refused")
+            dial_error: OSError = ConnectionRefusedError("connection refused")
             for replica in self._list_peers():
                 try:
                     return await replica._supervisor.pod.dial(port)
                 except OSError as error:
-                    refusal = error
+                    dial_error = error
             if not any([await replica._expects_process() for replica in self._list_peers()]):
-                raise refusal
+                raise dial_error
             with waiting_for_clock():
                 await unpatched.sleep(POLL_S)
 

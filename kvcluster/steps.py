@@ -20,15 +20,15 @@ Costs are counted in bytes and records, never in time, so that the simulator can
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
 from typing import Any, Final, TypeVar
 
-T = TypeVar("T")
+from kvcluster.support.steps import Steps as Steps
+from kvcluster.support.steps import finish as finish
 
-Steps = Generator[int, None, T]
-"""A generator that yields the cost of each step, and returns a T. One unit of cost is one byte that is encoded or hashed."""
+T = TypeVar("T")
 
 RECORD_COST: Final = 64
 """The cost of visiting a record, besides that of its bytes."""
@@ -44,15 +44,6 @@ TURN_COST: Final = 512 * 1024
 
 That is well below a heartbeat interval (100 ms). Reads and writes have one such budget each.
 """
-
-
-def finish(steps: Steps[T]) -> T:
-    """Runs all steps without a pause, and returns the result. It is for small work, and for callers without an event loop."""
-    try:
-        while True:
-            next(steps)
-    except StopIteration as stop:
-        return stop.value
 
 
 def batched(items: Iterable[T], size: int) -> Iterator[list[T]]:

@@ -10,6 +10,7 @@ security/       certificates, TLS and mTLS
 faults/         the rule engine and the request log of fault injection
 encoding/       varints, chunks and in-memory compression
 http_writes     keeps aiohttp from sending a write twice
+steps           long work as a generator that can be paused
 caches          the eviction rule of bounded caches
 kubeconfig      loads a kubeconfig file
 claims          the outcome of a test tool, derived from its evidence

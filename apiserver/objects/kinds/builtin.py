@@ -14,7 +14,7 @@ from typing import Any
 
 from apiserver.features import DEFAULT_VERSION
 from apiserver.objects.kinds.catalogs import Catalog
-from apiserver.objects.kinds.index import KINDS, is_served, read_index
+from apiserver.objects.kinds.index import DELETED_GRACEFULLY, FIELD_LABEL_NAMES, KINDS, is_served, read_index
 from apiserver.objects.kinds.resource import Resource
 
 
@@ -27,6 +27,9 @@ class _UnloadedResource(Resource):
 
     def __init__(self, name: str, kubernetes_version: str, hub: Resource | None) -> None:
         vars(self).update(read_index(name, kubernetes_version), **({"hub": None} if hub is None else {"_stored": hub}))
+        # These cached properties would otherwise read fields that only the module has.
+        vars(self)["is_deleted_gracefully"] = name in DELETED_GRACEFULLY
+        vars(self)["field_label_names"] = FIELD_LABEL_NAMES.get(name, ())
 
     @property
     def stored(self) -> Resource:

@@ -95,10 +95,9 @@ def declare(
         KeyError: Kubernetes has no such resource, or it is not in KINDS of index.py.
     """
     indexed = read_index(name, DEFAULT_VERSION)
-    group, version, kind, namespaced = (indexed[field] for field in ("group", "version", "kind", "namespaced"))
+    group, kind, namespaced = (indexed[field] for field in ("group", "kind", "namespaced"))
     fields: dict[str, Any] = {
         **indexed,
-        "schema_name": f"{group.partition('.')[0] or 'core'}.{version}.{kind}",
         "columns": table.columns,
         "row": table.row,
         "validate": Validator(

@@ -1,8 +1,8 @@
 """The index of built-in kinds: what a server must know about a kind before it loads the kind's module.
 
-That is enough for routing, discovery and storage. Kind, scope, verbs, short names, categories and subresources come from
-`resources.json`, which `make kinds` generates from published packages. To add a kind, write its module and add a line to
-KINDS.
+That is enough for routing, discovery, OpenAPI and storage. Kind, scope, verbs, short names, categories and subresources
+come from `resources.json`, which `make kinds` generates from published packages. To add a kind, write its module and add
+a line to KINDS.
 
 Upstream: pkg/controlplane/instance.go (the enabled resources and their storage providers).
 """
@@ -126,6 +126,61 @@ KINDS = {
 }
 """The kinds of all versions of Kubernetes, by "<group>/<version> <plural>", or "<version> <plural>" for the core group."""
 
+# OpenAPI needs the next two facts about every kind, and must not import all modules for them. The modules decide these
+# facts, and test_openapi.py checks that the tables agree with the modules.
+DELETED_GRACEFULLY = ("v1 pods",)
+"""The kinds that have the hook `grace_s`."""
+FIELD_LABEL_NAMES = {
+    "v1 events": (
+        "involvedObject.kind",
+        "involvedObject.namespace",
+        "involvedObject.name",
+        "involvedObject.uid",
+        "involvedObject.apiVersion",
+        "involvedObject.resourceVersion",
+        "involvedObject.fieldPath",
+        "reason",
+        "reportingComponent",
+        "source",
+        "type",
+    ),
+    "v1 namespaces": ("status.phase",),
+    "v1 nodes": ("spec.unschedulable",),
+    "v1 pods": (
+        "spec.nodeName",
+        "spec.host",
+        "spec.restartPolicy",
+        "spec.schedulerName",
+        "spec.serviceAccountName",
+        "spec.hostNetwork",
+        "status.phase",
+        "status.podIP",
+        "status.podIPs",
+        "status.nominatedNodeName",
+    ),
+    "v1 replicationcontrollers": ("status.replicas",),
+    "v1 secrets": ("type",),
+    "v1 services": ("spec.clusterIP", "spec.type"),
+    "events.k8s.io/v1 events": (
+        "regarding.kind",
+        "regarding.namespace",
+        "regarding.name",
+        "regarding.uid",
+        "regarding.apiVersion",
+        "regarding.resourceVersion",
+        "regarding.fieldPath",
+        "reason",
+        "reportingController",
+        "type",
+    ),
+    "batch/v1 jobs": ("status.successful",),
+    "certificates.k8s.io/v1 certificatesigningrequests": ("spec.signerName",),
+    "certificates.k8s.io/v1 clustertrustbundles": ("spec.signerName",),
+    "certificates.k8s.io/v1 podcertificaterequests": ("spec.signerName", "spec.podName", "spec.nodeName"),
+    "resource.k8s.io/v1 resourceslices": ("spec.nodeName", "spec.driver", "spec.pool.name"),
+}
+"""The keys of `field_labels`, for the kinds that have any. They are part of the hashes of OpenAPI documents."""
+
 
 @cache
 def _discovery(kubernetes_version: str) -> dict[str, dict[str, Any]]:
@@ -162,6 +217,9 @@ def read_index(name: str, kubernetes_version: str) -> dict[str, Any]:
         "storage_prefix": f"/registry/{stored.storage_name or plural}",
         "lifetime_s": stored.lifetime_s,
         "is_virtual": "watch" not in discovery["verbs"],
+        "schema_name": f"{group.partition('.')[0] or 'core'}.{version}.{discovery['kind']}",
+        "custom_list_kind": "",
+        "openapi_schema": None,
         "is_custom": False,
         "is_terminating": False,
     }

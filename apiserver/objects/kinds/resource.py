@@ -334,6 +334,16 @@ class Resource:
         """The plural with its group: "pods", "deployments.apps"."""
         return f"{self.plural}.{self.group}" if self.group else self.plural
 
+    @cached_property
+    def is_deleted_gracefully(self) -> bool:
+        """Whether a delete has a grace period. Unlike `grace_s`, reading this does not import the kind's module."""
+        return self.grace_s is not None
+
+    @cached_property
+    def field_label_names(self) -> tuple[str, ...]:
+        """The keys of `field_labels`. Unlike `field_labels`, reading them does not import the kind's module."""
+        return tuple(self.field_labels)
+
     @property
     def list_kind(self) -> str:
         return self.custom_list_kind or f"{self.kind}List"

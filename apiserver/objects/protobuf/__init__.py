@@ -26,11 +26,13 @@ from apiserver.objects.protobuf.envelope import (
 from apiserver.objects.protobuf.gnostic import (
     V2_MEDIA_TYPE,
     V3_MEDIA_TYPE,
+    arrange_openapi_v2,
+    arrange_openapi_v3,
     encode_openapi_v2,
-    encode_openapi_v3,
     encode_v2_definition,
     encode_v2_path,
-    join_openapi_v2,
+    encode_v3_definition,
+    encode_v3_path,
 )
 from apiserver.objects.protobuf.table import fields_of, has_message, messages
 from apiserver.objects.protobuf.wire import ProtobufError

@@ -77,7 +77,7 @@ def writer(name: str) -> Body:
             has_inlines = any(field.inline for field in fields)
             write_message = _writer(entries, inlines if has_inlines else None)
             if name in REPEATED_MESSAGES:
-                write_message = _memoize(write_message)
+                write_message = memoize(write_message)
             # The encoder is cached before its fields are built, because messages can be recursive.
             writers[name] = write_message
             entries.update((field.name, _entry(field)) for field in fields if not field.inline)
@@ -118,7 +118,7 @@ def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) 
     return write if inlines is None else write_with_inlines
 
 
-def _memoize(write: Body) -> Body:
+def memoize(write: Body) -> Body:
     """Returns an encoder that keeps its results. Their key is the object's JSON, which is much cheaper to produce."""
     bodies: dict[bytes, bytes] = {}
 

@@ -11,24 +11,34 @@ type is a scalar, the name of a table, a list `[T]`, or
 Extensions (`x-…`) are written as {1: name, 2: any} to the field `x-` of the table. The numbers come from gnostic's
 OpenAPIv2.proto and OpenAPIv3.proto.
 
+The encoders are generators of steps (kvcluster/support/steps.py), because the schema of a CRD can take hundreds of milliseconds.
+
 Upstream: github.com/google/gnostic-models (openapiv2, openapiv3).
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable
-from functools import cache
-from typing import Any
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Any, NamedTuple
 
 import orjson
 
-from apiserver.objects.protobuf.encoder import Put, put_body
-from apiserver.objects.protobuf.wire import FIXED64, VARINT, delimited, tag_of
+from apiserver.objects.protobuf.encoder import Put, memoize, put_body
+from apiserver.objects.protobuf.wire import BYTES, FIXED64, VARINT, delimited, tag_of
 from kvcluster.support.encoding.varints import encode_varint
+from kvcluster.support.steps import Steps, finish
 
 V2_MEDIA_TYPE = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
 V3_MEDIA_TYPE = "application/com.github.proto-openapi.spec.v3@v1.0+protobuf"
+
+_FIELD_COST = 512
+"""The cost of encoding a field or an item of a list. It takes about as long as hashing that many bytes."""
+_ITEMS_PER_YIELD = 64
+"""A list, such as an enum, yields after that many items. Most lists are shorter, and so they need no yield of their own."""
+_REPEATED = ("Parameter", "Response")
+"""The small messages that most operations have in common. Their encodings are memoized."""
 
 _V2: dict[str, dict[str, str]] = {
     "Document": {
@@ -109,22 +119,44 @@ _V3: dict[str, dict[str, str]] = {
 
 
 def encode_openapi_v2(document: dict[str, Any]) -> bytes:
-    return _v2_writer().message("Document", document)
+    """Encodes a whole v2 document without a pause."""
+    return finish(_v2_writer().message("Document", document))
 
 
-def encode_v2_path(path: str, item: dict[str, Any]) -> bytes:
-    """Encodes one entry of `paths`, for `join_openapi_v2`."""
+def encode_v2_path(path: str, item: dict[str, Any]) -> Steps[bytes]:
+    """Encodes one entry of `paths`, for `arrange_openapi_v2`."""
     return _v2_writer().message("Paths", {path: item})
 
 
-def encode_v2_definition(name: str, schema: dict[str, Any]) -> bytes:
-    """Encodes one entry of `definitions`, for `join_openapi_v2`."""
-    return delimited(1, _named(name, _v2_writer().message("Schema", schema)))
+def encode_v2_definition(name: str, schema: dict[str, Any]) -> Steps[bytes]:
+    """Encodes one entry of `definitions`, for `arrange_openapi_v2`."""
+    return _encode_map(partial(_v2_writer().message, "Schema"), {name: schema})
 
 
-def join_openapi_v2(head: dict[str, Any], paths: Iterable[bytes], definitions: Iterable[bytes]) -> bytes:
-    """Returns the same bytes as `encode_openapi_v2`, from encoded entries. `head` has the fields before them."""
-    return b"".join((encode_openapi_v2(head), delimited(8, b"".join(paths)), delimited(9, b"".join(definitions))))
+def arrange_openapi_v2(head: dict[str, Any], paths: list[bytes], definitions: list[bytes]) -> list[bytes]:
+    """Returns the pieces of a v2 document in order, from encoded entries. `head` has the fields before them."""
+    return [encode_openapi_v2(head), *_delimit_pieces(8, paths), *_delimit_pieces(9, definitions)]
+
+
+def encode_v3_path(path: str, item: dict[str, Any]) -> Steps[bytes]:
+    """Encodes one entry of `paths`, for `arrange_openapi_v3`."""
+    return _v3_writer().message("Paths", {path: item})
+
+
+def encode_v3_definition(name: str, schema: dict[str, Any]) -> Steps[bytes]:
+    """Encodes one entry of `components.schemas`, for `arrange_openapi_v3`."""
+    return _encode_map(partial(_v3_schema, _v3_writer()), {name: schema})
+
+
+def arrange_openapi_v3(head: dict[str, Any], paths: list[bytes], definitions: list[bytes]) -> list[bytes]:
+    """Returns the pieces of a v3 document in order, from encoded entries. `head` has the fields before them."""
+    components = _delimit_pieces(1, definitions)
+    return [finish(_v3_writer().message("Document", head)), *_delimit_pieces(4, paths), *_delimit_pieces(5, components)]
+
+
+def _delimit_pieces(number: int, pieces: list[bytes]) -> list[bytes]:
+    """Returns the pieces of a length-delimited field, without joining those of its body."""
+    return [tag_of(number, BYTES) + encode_varint(sum(map(len, pieces))), *pieces]
 
 
 @cache
@@ -132,8 +164,27 @@ def _v2_writer() -> _Writer:
     return _Writer(_V2, {"Parameter": _v2_parameter}, "Schema")
 
 
-def encode_openapi_v3(document: dict[str, Any]) -> bytes:
-    return _Writer(_V3, {"SchemaOrReference": _v3_schema}, "SchemaOrReference").message("Document", document)
+@cache
+def _v3_writer() -> _Writer:
+    return _Writer(_V3, {"SchemaOrReference": _v3_schema}, "SchemaOrReference")
+
+
+_Encode = Callable[[Any], Steps[bytes]]
+"""Encodes a value in steps, without tag and length."""
+
+
+class _Field(NamedTuple):
+    """How a field is written. For a list, the functions take one item.
+
+    Attributes:
+        put: Writes a value that has no nested schemas, at once. It is None for other values.
+        encode: Encodes a value that can be of any size. It is None if there is `put`.
+    """
+
+    number: int
+    is_list: bool
+    put: Put | None = None
+    encode: _Encode | None = None
 
 
 class _Writer:
@@ -148,77 +199,102 @@ class _Writer:
     def __init__(
         self,
         tables: dict[str, dict[str, str]],
-        choices: dict[str, Callable[[_Writer, dict[str, Any]], bytes]],
+        choices: dict[str, Callable[[_Writer, dict[str, Any]], Steps[bytes]]],
         inner: str,
     ) -> None:
         self._tables = tables
         self._choices = choices
         self._inner = inner
-        self._puts: dict[str, dict[str, Put]] = {}
+        self._fields = {
+            name: {key: self._field(entry) for key, entry in table.items() if key != "x-"}
+            for name, table in tables.items()
+        }
 
-    def message(self, name: str, obj: dict[str, Any]) -> bytes:
-        choose = self._choices.get(name)
-        if choose is not None:
-            return choose(self, obj)
-        puts = self._puts.get(name)
-        if puts is None:
-            puts = self._puts[name] = {
-                field: self._put(entry) for field, entry in self._tables[name].items() if field != "x-"
-            }
+    def message(self, name: str, obj: dict[str, Any]) -> Steps[bytes]:
+        """Encodes an object as the message that has this name in the tables."""
+        fields = self._fields[name]
         chunks: list[bytes] = []
-        wildcard = puts.get("*")
-        extension = self._tables[name].get("x-")
         for key, value in obj.items():
-            put = puts.get(key)
-            if put is not None:
-                put(value, chunks)
-            elif extension and key[:2] == "x-":
-                chunks.append(delimited(int(extension), delimited(1, key.encode()) + delimited(2, _any(value))))
-            elif wildcard is not None:
-                wildcard((key, value), chunks)
+            field = fields.get(key)
+            if field is None:
+                extension = self._tables[name].get("x-")
+                if extension and key[:2] == "x-":
+                    chunks.append(delimited(int(extension), _named(key, _any(value))))
+                    continue
+                if "*" not in fields:
+                    continue
+                field, value = fields["*"], (key, value)
+            number, is_list, put, encode = field
+            count = 0
+            for item in value if is_list else (value,):
+                if put is not None:
+                    put(item, chunks)
+                else:
+                    assert encode is not None
+                    chunks.append(delimited(number, (yield from encode(item))))
+                count += 1
+                if count == _ITEMS_PER_YIELD:
+                    yield _FIELD_COST * count
+                    count = 0
+        yield _FIELD_COST * (1 + len(chunks))
         return b"".join(chunks)
 
-    def _put(self, entry: str) -> Put:
-        """Returns the function that writes a field, given its entry in the table."""
+    def _field(self, entry: str) -> _Field:
+        """Returns how to write a field, given its entry in the table."""
         digits, _, kind = entry.partition(" ")
         number = int(digits)
+        is_list = kind[0] == "["
+        if is_list:
+            kind = kind[1:-1]
         if kind in ("boolean", "int64"):
             tag = tag_of(number, VARINT)
-            return lambda value, chunks: chunks.append(tag + encode_varint(int(value)))
+            return _Field(number, is_list, put=lambda value, chunks: chunks.append(tag + encode_varint(int(value))))
         if kind == "double":
             tag = tag_of(number, FIXED64)
-            return lambda value, chunks: chunks.append(tag + struct.pack("<d", value))
-        if kind[0] != "[":
-            return put_body(number, self._body(kind))
-        put_item = self._put(f"{number} {kind[1:-1]}")
-
-        def put(values: Any, chunks: list[bytes]) -> None:
-            for value in values:
-                put_item(value, chunks)
-
-        return put
-
-    def _body(self, kind: str) -> Callable[[Any], bytes]:
-        """Returns the function that encodes the values of a type, without tag and length."""
+            return _Field(number, is_list, put=lambda value, chunks: chunks.append(tag + struct.pack("<d", value)))
         if kind in _BODIES:
-            return _BODIES[kind]
-        if kind == "schema-or-boolean":
-            return self._schema_or_boolean
-        if kind[0] == "<":
-            inner = self._body(kind[1:])
-            return lambda value: delimited(1, inner(value))
-        if kind[0] == "=":
-            inner = self._body(kind[1:])
-            return lambda pair: _named(pair[0], inner(pair[1]))
-        if kind[0] == "{":
-            inner = self._body(kind[1:-1])
-            return lambda values: b"".join([delimited(1, _named(name, inner(value))) for name, value in values.items()])
-        return lambda value: self.message(kind, value)
+            return _Field(number, is_list, put=put_body(number, _BODIES[kind]))
+        encode = self._encoder(kind)
+        if kind.lstrip("=<") in _REPEATED:
+            return _Field(number, is_list, put=put_body(number, memoize(lambda value: finish(encode(value)))))
+        return _Field(number, is_list, encode=encode)
 
-    def _schema_or_boolean(self, value: Any) -> bytes:
-        if isinstance(value, bool):
-            return tag_of(2, VARINT) + encode_varint(int(value))
-        return delimited(1, self.message(self._inner, value))
+    def _encoder(self, kind: str) -> _Encode:
+        """Returns the function that encodes the values of a type that consists of messages."""
+        if kind == "schema-or-boolean":
+            return partial(_encode_schema_or_boolean, self._encoder(self._inner))
+        if kind[0] == "<":
+            return partial(_encode_wrapped, self._encoder(kind[1:]))
+        if kind[0] == "=":
+            return partial(_encode_pair, self._encoder(kind[1:]))
+        if kind[0] == "{":
+            return partial(_encode_map, self._encoder(kind[1:-1]))
+        if kind in self._choices:
+            return partial(self._choices[kind], self)
+        return partial(self.message, kind)
+
+
+def _encode_wrapped(encode: _Encode, value: Any) -> Steps[bytes]:
+    return delimited(1, (yield from encode(value)))
+
+
+def _encode_pair(encode: _Encode, pair: tuple[str, Any]) -> Steps[bytes]:
+    name, value = pair
+    return _named(name, (yield from encode(value)))
+
+
+def _encode_map(encode: _Encode, values: dict[str, Any]) -> Steps[bytes]:
+    entries = []
+    for name, value in values.items():
+        body = yield from encode(value)
+        entries.append(delimited(1, _named(name, body)))
+    return b"".join(entries)
+
+
+def _encode_schema_or_boolean(encode: _Encode, value: Any) -> Steps[bytes]:
+    if isinstance(value, bool):
+        return tag_of(2, VARINT) + encode_varint(int(value))
+    return delimited(1, (yield from encode(value)))
 
 
 def _named(name: str, body: bytes) -> bytes:
@@ -238,17 +314,22 @@ def _scalar(value: Any) -> bytes:
     return delimited(3, value.encode()) if isinstance(value, str) else b""
 
 
-_BODIES: dict[str, Callable[[Any], bytes]] = {"string": str.encode, "any": _any, "scalar": _scalar}
+_BODIES: dict[str, Callable[[Any], bytes]] = {
+    "string": str.encode,
+    "<string": lambda value: delimited(1, str.encode(value)),
+    "any": _any,
+    "scalar": _scalar,
+}
 
 
-def _v2_parameter(writer: _Writer, obj: dict[str, Any]) -> bytes:
+def _v2_parameter(writer: _Writer, obj: dict[str, Any]) -> Steps[bytes]:
     if obj["in"] == "body":
-        return delimited(1, writer.message("BodyParameter", obj))
+        return delimited(1, (yield from writer.message("BodyParameter", obj)))
     number, name = (3, "QueryParameter") if obj["in"] == "query" else (4, "PathParameter")
-    return delimited(2, delimited(number, writer.message(name, obj)))
+    return delimited(2, delimited(number, (yield from writer.message(name, obj))))
 
 
-def _v3_schema(writer: _Writer, obj: dict[str, Any]) -> bytes:
+def _v3_schema(writer: _Writer, obj: dict[str, Any]) -> Steps[bytes]:
     if "$ref" in obj:
-        return delimited(2, writer.message("Reference", obj))
-    return delimited(1, writer.message("Schema", obj))
+        return delimited(2, (yield from writer.message("Reference", obj)))
+    return delimited(1, (yield from writer.message("Schema", obj)))

@@ -25,7 +25,8 @@ import orjson
 from apiserver.errors import StatusError, ignoring, no_such_resource
 from apiserver.objects import kinds  # loads the modules for OpenAPI on first use
 from apiserver.objects.kinds.documents.discovery import AGGREGATED_MEDIA_TYPE
-from apiserver.objects.meta import Object, encode, find_condition, format_time, set_condition
+from apiserver.objects.meta import Object, encode, find_condition, format_time, offload, set_condition
+from apiserver.objects.protobuf import V2_MEDIA_TYPE, encode_openapi_v2
 from apiserver.server.aggregation.availability import Availability, check_availability, read_json
 from apiserver.server.aggregation.documents import (
     Extension,
@@ -37,7 +38,15 @@ from apiserver.server.aggregation.documents import (
     read_openapi,
 )
 from apiserver.server.auth import User
-from apiserver.server.http import Request, Response, Serve, object_response, openapi_v2_response, text_response
+from apiserver.server.http import (
+    Request,
+    Response,
+    Serve,
+    negotiate_openapi,
+    object_response,
+    openapi_v2_response,
+    text_response,
+)
 from apiserver.server.registry import Registry, Write, as_change
 from apiserver.server.upstreams import ServiceAddresses, tls_context
 from kvcluster.support.concurrency.failed_checks import report_bug
@@ -116,7 +125,7 @@ class ApiAggregator:
         self.delegated: set[tuple[str, str]] = set()
         """The (group, version) pairs that extension servers serve, even if a CRD has the same one. It changes in place."""
         self._priorities: dict[str, int] = {}
-        self._merged: kinds.OpenApiDocument | None = None
+        self._merged: dict[str, kinds.OpenApiDocument] = {}  # by media type
         self._merged_sources: list[object] = []
 
     async def stop(self) -> None:
@@ -244,7 +253,8 @@ class ApiAggregator:
                 document = add_openapi_index(await _read(own, "/openapi/v3"), extensions)
                 return Response(200, {"Content-Type": _JSON, "Vary": "Accept"}, encode(document))
             case ["openapi", "v2"] if any(extension.openapi for extension in extensions):
-                return await openapi_v2_response(request, await self._merge_openapi(own, extensions))
+                media = negotiate_openapi(request, V2_MEDIA_TYPE)
+                return openapi_v2_response(request, media, await self._merge_openapi(own, extensions, media))
             case ["apis", group, version, *_] | ["openapi", "v3", "apis", group, version]:
                 remote = self._remotes.get(f"{version}.{group}")
                 return None if remote is None else await self._proxy(request, remote)
@@ -253,7 +263,7 @@ class ApiAggregator:
     async def _list_groups(self, own: Serve, extensions: list[Extension]) -> Object:
         return add_groups(await _read(own, "/apis"), extensions, self._priorities)
 
-    async def _merge_openapi(self, own: Serve, extensions: list[Extension]) -> kinds.OpenApiDocument:
+    async def _merge_openapi(self, own: Serve, extensions: list[Extension], media: str) -> kinds.OpenApiDocument:
         """Merges the OpenAPI v2 documents of all servers. The result is large, so it is cached until a document
         changes.
         """
@@ -261,10 +271,14 @@ class ApiAggregator:
         sources: list[object] = [local, *(extension.openapi for extension in extensions)]
         if len(sources) != len(self._merged_sources) or any(map(operator.is_not, sources, self._merged_sources)):
             body = encode(add_openapi(orjson.loads(local), extensions))
-            self._merged = kinds.OpenApiDocument(body, sha512(body).hexdigest().upper(), [])
+            self._merged = {_JSON: kinds.OpenApiDocument(body, sha512(body).hexdigest().upper())}
             self._merged_sources = sources
-        assert self._merged is not None
-        return self._merged
+        merged = self._merged  # another request may replace the attribute while this one waits
+        if media not in merged:
+            as_json = merged[_JSON]
+            body = await offload(len(as_json.body), lambda: encode_openapi_v2(orjson.loads(as_json.body)))
+            merged[media] = as_json._replace(body=body)
+        return merged[media]
 
     async def _proxy(self, request: Request, remote: _Remote) -> Response:
         if _AMBIGUOUS_PATH.search(request.path) or "#" in request.url:

@@ -35,7 +35,7 @@ from apiserver.server.http.handlers.bodies import (
     read_subresource_body,
     write_options,
 )
-from apiserver.server.http.handlers.discovery import openapi_v2_response
+from apiserver.server.http.handlers.discovery import negotiate_openapi, openapi_v2_response
 from apiserver.server.http.handlers.health import StoreHealth
 from apiserver.server.http.handlers.objects import Handlers
 from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Serve

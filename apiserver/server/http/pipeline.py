@@ -38,6 +38,7 @@ from apiserver.server.http.filters.request_counts import (
 )
 from apiserver.server.http.filters.startup import check_installed, without_custom_resources
 from apiserver.server.http.handlers.discovery import (
+    OpenApiBuilder,
     find_document,
     find_openapi_document,
     find_openid_document,
@@ -130,6 +131,7 @@ class Pipeline:
         self.registry = registry
         self._handlers = handlers
         self._address = address
+        self._openapi = OpenApiBuilder(self.registry.long_work)
         self._health = HealthChecks(check_store, lambda: registry.has_failed, lambda: registry.is_store_watch_missing)
         self._writes = Tasks(on_failure=lambda _: None)  # however `_write` ends, its client gets a response
         self._is_draining = False
@@ -145,7 +147,8 @@ class Pipeline:
         if self.on_outside_request is not None and request.transport is not None:
             self.on_outside_request(request)
         long_work = self.registry.long_work
-        is_short = request.info.verb not in ("list", "watch")  # these may be long work themselves
+        # Lists, watches and OpenAPI documents may be long work themselves, which must not give way to itself.
+        is_short = request.info.verb not in ("list", "watch") and not request.path.startswith("/openapi/")
         if is_short:
             long_work.waiting_requests += 1
         try:
@@ -330,7 +333,7 @@ class Pipeline:
             find_root(request, discovered)
             or await self._serve_health(request)
             or find_document(request, discovered, self._address)
-            or await find_openapi_document(request, catalog, self.registry.clock.now_s, self.registry.long_work)
+            or await find_openapi_document(request, catalog, self.registry.clock.now_s, self._openapi)
             or find_openid_document(request, self.auth.accounts, self._url)
             or _respond_not_found(request, catalog)
         )

@@ -1,7 +1,7 @@
 """Converts the openAPIV3Schema of CRDs to the schemas that OpenAPI documents publish.
 
     published_name(resource)             "com.example.stable.v1.CronTab" for CronTab in stable.example.com/v1
-    published_schema(resource, V2)       the schema of the whole object, which is published under that name
+    published_schema(resource, V2)       creates the schema of the whole object, which is published under that name
 
 The v3 schema is complete. The v2 schema omits features that are unsupported in v2 or make kubectl reject valid objects: the type
 of multi-typed values, the properties of objects with unknown fields, and allOf, anyOf, oneOf and not. In both, `metadata` is
@@ -15,9 +15,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from apiserver.objects.kinds.documents.openapi_schemas import GVK, META, V2, V3, Schema, gvk, reference
+from apiserver.objects.kinds.documents.openapi_schemas import GVK, META, SCHEMA_COST, V2, V3, Schema, gvk, reference
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import find_field
+from kvcluster.support.steps import Steps
 
 _EMBEDDED = "x-kubernetes-embedded-resource"
 _UNKNOWN = "x-kubernetes-preserve-unknown-fields"
@@ -60,14 +61,14 @@ def published_name(resource: Resource) -> str:
     return ".".join((*reversed(resource.group.split(".")), resource.version, resource.kind))
 
 
-def published_schema(resource: Resource, dialect: str = V3) -> Schema:
+def published_schema(resource: Resource, dialect: str = V3) -> Steps[Schema]:
     """Returns the published schema of a custom resource. `dialect` is V2 or V3."""
     schema = resource.openapi_schema
     extensions = {GVK: [gvk(resource.group, resource.version, resource.kind)], **_selectable_fields(resource)}
     if schema is None or (dialect == V2 and schema.get(_UNKNOWN)):
         # If there were properties, even the standard ones, kubectl would report all others as unknown.
         return {"type": "object", **({_UNKNOWN: True} if dialect == V3 else {}), **extensions}
-    published = _convert(schema, dialect)
+    published = yield from _convert(schema, dialect)
     if not published.get(_EMBEDDED):
         _add_standard_properties(published, dialect, _DESCRIPTIONS)
     return {**published, **extensions}
@@ -86,21 +87,26 @@ def complete_list_schema(schema: Schema, resource: Resource) -> Schema:
 
 
 def _selectable_fields(resource: Resource) -> Schema:
-    fields = [{"fieldPath": path} for path in resource.field_labels]
+    fields = [{"fieldPath": path} for path in resource.field_label_names]
     return {"x-kubernetes-selectable-fields": fields} if fields else {}
 
 
-def _convert(schema: Mapping[str, Any], dialect: str) -> Schema:
+def _convert(schema: Mapping[str, Any], dialect: str) -> Steps[Schema]:
+    yield SCHEMA_COST
     converted: Schema = {key: value for key, value in schema.items() if value is not None}
     for key in _BY_NAME:
         if key in converted:
-            converted[key] = {name: _convert(inner, dialect) for name, inner in converted[key].items()}
+            converted[key] = {}
+            for name, inner in schema[key].items():
+                converted[key][name] = yield from _convert(inner, dialect)
     for key in _IN_ONE:
-        if isinstance(converted.get(key), Mapping):
-            converted[key] = _convert(converted[key], dialect)
+        if key in converted and isinstance(schema[key], Mapping):
+            converted[key] = yield from _convert(schema[key], dialect)
     for key in _IN_LISTS:
         if key in converted:
-            converted[key] = [_convert(inner, dialect) for inner in converted[key]]
+            converted[key] = []
+            for inner in schema[key]:
+                converted[key].append((yield from _convert(inner, dialect)))
     if dialect == V2:
         _reduce_to_v2(converted, schema)
     elif converted.get(_INT_OR_STRING):
@@ -130,8 +136,8 @@ def _reduce_to_v2(converted: Schema, source: Mapping[str, Any]) -> None:
         if source.get("nullable") or source.get("type") in ("array", "object"):
             converted.pop("type", None)
     # kubectl treats null as a missing value, so a nullable field must not be required.
-    nullable = [name for name in converted.get("properties", ()) if source["properties"][name].get("nullable")]
-    required = [name for name in converted.pop("required", ()) if name not in nullable]
+    properties = source["properties"] if "properties" in converted else {}
+    required = [name for name in converted.pop("required", ()) if not properties.get(name, {}).get("nullable")]
     if required and not find_field(source, "additionalProperties.nullable"):
         converted["required"] = required
     for key in _NOT_IN_V2:

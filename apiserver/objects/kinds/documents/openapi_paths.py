@@ -112,7 +112,7 @@ def resource_paths(resource: Resource, dialect: str) -> dict[str, Object]:
     operations = {}
     for verb in ("get", "update", "patch", "delete"):
         if verb in resource.verbs:
-            response = _STATUS if verb == "delete" and resource.grace_s is None else name
+            response = _STATUS if verb == "delete" and not resource.is_deleted_gracefully else name
             operation = _describe(resource, verb, _id(resource, _VERBS[verb].id), name, response)
             operations[_VERBS[verb].method] = _to_dialect(operation, dialect)
     parameters = _path_parameters(dialect, namespace=resource.namespaced, name=resource.kind)

@@ -21,6 +21,7 @@ from apiserver.objects.kinds.documents.descriptions import describe
 from apiserver.objects.kinds.enums import enum, is_enum
 from apiserver.objects.kinds.schemas import find_type, openapi_name
 from apiserver.objects.meta import Field, Type
+from kvcluster.support.steps import Steps
 
 Schema = dict[str, Any]
 
@@ -30,6 +31,10 @@ GVK = "x-kubernetes-group-version-kind"
 PKG = "io.k8s.apimachinery.pkg"
 META = f"{PKG}.apis.meta.v1"
 PATCH = f"{META}.Patch"
+SCHEMA_COST = 1024
+"""The cost of creating the schema of one field (kvcluster/support/steps.py). Hashing that many bytes takes as long."""
+_LOAD_COST = 64 * SCHEMA_COST
+"""The cost of the first use of a kind's type, which also loads those of its fields, typically some dozens."""
 
 _TIME: Schema = {"type": "string", "format": "date-time"}
 # Maps a `Type.kind` to (published name, schema in v2, schema in v3).
@@ -67,13 +72,18 @@ def reference(dialect: str, name: str) -> Schema:
     return {"$ref": dialect + name}
 
 
-def add_definitions(names: Iterable[str], dialect: str, schemas: dict[str, Schema]) -> None:
+def add_definitions(names: Iterable[str], dialect: str, schemas: dict[str, Schema]) -> Steps[None]:
     """Adds the schemas of types (named as in schemas.json) and of all types that they use, under their published names."""
-    pending = [find_type(name) for name in names]
+    pending = []
+    for type_name in names:
+        pending.append(find_type(type_name))
+        yield _LOAD_COST
     while pending:
         type_ = _innermost(pending.pop())
+        if type_.kind != "struct" and type_.kind not in _NAMED:
+            continue
         name = _NAMED[type_.kind][0] if type_.kind in _NAMED else openapi_name(type_.name)
-        if name in schemas or (type_.kind != "struct" and type_.kind not in _NAMED):
+        if name in schemas:
             continue
         if type_.kind in _NAMED:
             _, in_v2, in_v3 = _NAMED[type_.kind]
@@ -85,6 +95,7 @@ def add_definitions(names: Iterable[str], dialect: str, schemas: dict[str, Schem
                 raw = _raw_name(type_.name, field.name)
                 schemas[raw] = {"type": "object"} if not raw.endswith(".JSON") else {}
             pending.append(field.type)
+        yield SCHEMA_COST * len(type_.fields)
 
 
 def _innermost(type_: Type) -> Type:
@@ -109,7 +120,9 @@ def definition(type_: Type, dialect: str) -> Schema:
         schema["description"] = description
     schema["type"] = "object"
     if type_.fields:
-        schema["properties"] = {field.name: _field(type_.name, field, dialect) for field in type_.fields.values()}
+        schema["properties"] = {
+            field.name: _field(type_.name, published, field, dialect) for field in type_.fields.values()
+        }
     if type_.required:
         schema["required"] = sorted(type_.required)
     if type_.is_atomic:
@@ -130,14 +143,14 @@ def _type(type_: Type, raw: str, dialect: str) -> Schema:
     return reference(dialect, raw) if type_.kind == "raw" else dict(_PLAIN[type_.kind])
 
 
-def _field(definition_name: str, field: Field, dialect: str) -> Schema:
+def _field(definition_name: str, published: str, field: Field, dialect: str) -> Schema:
     schema = _type(field.type, _raw_name(definition_name, field.name), dialect)
     if "$ref" in schema and dialect == V3:
         schema = {"allOf": [schema]}  # because the field may need extensions beside the reference
     go_name = field.go_name.removeprefix("[]")
     if dialect == V3 and is_enum(go_name):  # v2 has no enums, as in Kubernetes
         schema.get("items", schema)["enum"] = sorted(enum(go_name))
-    description = describe(openapi_name(definition_name), field.name)
+    description = describe(published, field.name)
     if description:
         schema["description"] = description
     if field.patch_strategy:

@@ -13,13 +13,13 @@ Upstream: apiserver/pkg/endpoints/discovery.
 
 from __future__ import annotations
 
+import asyncio
 import platform
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from hashlib import sha512
-
-import orjson
+from weakref import WeakValueDictionary
 
 from apiserver.errors import not_acceptable
 from apiserver.features import FeatureSet, current_features
@@ -33,15 +33,16 @@ from apiserver.objects.kinds.documents.discovery import (
     find_api_group,
     find_api_resource_list,
 )
-from apiserver.objects.meta import Object, encode, offload
+from apiserver.objects.meta import Object, encode
 from apiserver.objects.protobuf import (
     V2_MEDIA_TYPE,
     V3_MEDIA_TYPE,
-    encode_openapi_v2,
-    encode_openapi_v3,
+    arrange_openapi_v2,
+    arrange_openapi_v3,
     encode_v2_definition,
     encode_v2_path,
-    join_openapi_v2,
+    encode_v3_definition,
+    encode_v3_path,
 )
 from apiserver.server.auth import ServiceAccountTokens
 from apiserver.server.http.encoding.media import AGGREGATED, JSON, OBJECT, ResponseFormat, negotiate
@@ -49,8 +50,11 @@ from apiserver.server.http.handlers.health import CHECKS
 from apiserver.server.http.requests import Request
 from apiserver.server.http.responses import Response, bytes_response, encode_as, json_response
 from apiserver.server.storage import LongWork
+from kvcluster.support.steps import Steps
 
 YEAR = timedelta(days=365)
+OPENAPI_STEP_COST = 512 * 1024
+"""The cost after which the work on an OpenAPI document gives way: one or two milliseconds, as LongWork expects of a step."""
 OPENID_PATH, KEYS_PATH = "/.well-known/openid-configuration", "/openid/v1/jwks"
 
 
@@ -158,8 +162,35 @@ def find_document(request: Request, catalog: Catalog, address: str) -> Response 
 # OpenAPI --------------------------------------------------------------------------------------------------------------
 
 
+class OpenApiBuilder:
+    """Runs the steps that build the OpenAPI documents of one server, and lets other requests run between them."""
+
+    def __init__(self, long_work: LongWork) -> None:
+        self._long_work = long_work
+        # A lock exists only while a request holds it or waits for it.
+        self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
+
+    async def build(self, path: str, media: str, steps: Steps[kinds.OpenApiDocument]) -> kinds.OpenApiDocument:
+        """Runs the steps, which must not have begun, and returns their document.
+
+        Requests for the same document take turns, so the later ones find it in the cache instead of building it too. If a
+        request is cancelled, the next one continues with the parts that are complete.
+        """
+        async with self._locks.setdefault((path, media), asyncio.Lock()):
+            cost = 0
+            while True:
+                try:
+                    cost += next(steps)
+                except StopIteration as stop:
+                    document: kinds.OpenApiDocument = stop.value
+                    return document
+                if cost >= OPENAPI_STEP_COST:
+                    cost = 0
+                    await self._long_work.finish_step()
+
+
 async def find_openapi_document(
-    request: Request, catalog: Catalog, now_s: Callable[[], float], long_work: LongWork
+    request: Request, catalog: Catalog, now_s: Callable[[], float], builder: OpenApiBuilder
 ) -> Response | None:
     """Serves /openapi/v2, and /openapi/v3 with a document for each group version. Raises NotAcceptable.
 
@@ -167,16 +198,18 @@ async def find_openapi_document(
     an old hash redirects to the new one. The rules follow the packages handler and handler3 of kube-openapi.
     """
     path = request.path
+    encoder = None
     if path == "/openapi/v2":
-        encoder = None
-        if _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE) != JSON:
-            encoder = kinds.V2Encoder(encode_v2_path, encode_v2_definition, join_openapi_v2)
-        document = await kinds.openapi_v2_document(catalog, long_work.finish_step, encoder)
-        return await openapi_v2_response(request, document)
+        media = negotiate_openapi(request, V2_MEDIA_TYPE)
+        if media != JSON:
+            encoder = kinds.OpenApiEncoder(encode_v2_path, encode_v2_definition, arrange_openapi_v2)
+        document = await builder.build(path, media, kinds.openapi_v2_document(catalog, encoder))
+        return openapi_v2_response(request, media, document)
     if path == "/openapi/v3":
-        body, etag = _cached(catalog, "openapi/v3", JSON, lambda: kinds.openapi_index(catalog))
+        index = await builder.build(path, JSON, kinds.openapi_index(catalog))
+        etag = f'"{index.digest}"'
         return _check_etags(request, etag) or Response(
-            200, {"Content-Type": "text/plain; charset=utf-8", "ETag": etag}, body
+            200, {"Content-Type": "text/plain; charset=utf-8", "ETag": etag}, index.body
         )
     match path.removeprefix("/openapi/v3/").split("/") if path.startswith("/openapi/v3/") else ():
         case ["api", version]:
@@ -185,23 +218,25 @@ async def find_openapi_document(
             pass
         case _:
             return None
-    try:
-        document = kinds.openapi_document(catalog, group, version)
-    except KeyError:
+    if not catalog.serves(group, version):
         return None
-    return await _openapi_v3(request, document, now_s)
+    media = negotiate_openapi(request, V3_MEDIA_TYPE)
+    if media != JSON:
+        encoder = kinds.OpenApiEncoder(encode_v3_path, encode_v3_definition, arrange_openapi_v3)
+    document = await builder.build(path, media, kinds.openapi_document(catalog, group, version, encoder))
+    return _openapi_v3_response(request, media, document, now_s)
 
 
-async def openapi_v2_response(request: Request, document: kinds.OpenApiDocument) -> Response:
-    """Responds with the OpenAPI v2 document, in JSON or protobuf. Raises NotAcceptable."""
-    media = _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE)
-    body = document.body if media == JSON else await _encode_openapi(document, encode_openapi_v2)
+def openapi_v2_response(request: Request, media: str, document: kinds.OpenApiDocument) -> Response:
+    """Responds with the OpenAPI v2 document, whose body has the media type that `negotiate_openapi` returned."""
     etag = f'"{document.digest}"'
-    return _check_etags(request, etag) or Response(200, {"Content-Type": media, "ETag": etag, "Vary": "Accept"}, body)
+    headers = {"Content-Type": media, "ETag": etag, "Vary": "Accept"}
+    return _check_etags(request, etag) or Response(200, headers, document.body)
 
 
-async def _openapi_v3(request: Request, document: kinds.OpenApiDocument, now_s: Callable[[], float]) -> Response:
-    media = _openapi_media(request.headers.get("accept", ""), V3_MEDIA_TYPE)
+def _openapi_v3_response(
+    request: Request, media: str, document: kinds.OpenApiDocument, now_s: Callable[[], float]
+) -> Response:
     digest = request.query.get("hash", "")
     if digest and digest != document.digest:
         return Response(301, {"Location": f"{request.path}?hash={document.digest}"})
@@ -211,8 +246,7 @@ async def _openapi_v3(request: Request, document: kinds.OpenApiDocument, now_s: 
         expires = datetime.fromtimestamp(now_s(), UTC) + YEAR
         headers["Cache-Control"] = "public, immutable"
         headers["Expires"] = expires.strftime("%a, %d %b %Y %H:%M:%S GMT")
-    body = document.body if media == JSON else await _encode_openapi(document, encode_openapi_v3)
-    return _check_etags(request, etag) or Response(200, headers, body)
+    return _check_etags(request, etag) or Response(200, headers, document.body)
 
 
 def _check_etags(request: Request, etag: str) -> Response | None:
@@ -223,15 +257,9 @@ def _check_etags(request: Request, etag: str) -> Response | None:
     return _not_modified(request, etag)
 
 
-async def _encode_openapi(document: kinds.OpenApiDocument, build: Callable[[Object], bytes]) -> bytes:
-    if not document.protobuf:
-        encoded = await offload(len(document.body), lambda: build(orjson.loads(document.body)))
-        document.protobuf[:] = [encoded]  # another request may have been faster
-    return document.protobuf[0]
-
-
-def _openapi_media(accept: str, protobuf: str) -> str:
+def negotiate_openapi(request: Request, protobuf: str) -> str:
     """Negotiates JSON or the protobuf media type. Raises NotAcceptable."""
+    accept = request.headers.get("accept", "")
     for item in accept.split(",") if accept else ("*/*",):
         media = item.partition(";")[0].strip()
         if media in ("*/*", "application/*", JSON):

@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Callable
+
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
+from apiserver.objects.kinds import OpenApiDocument
 from apiserver.objects.protobuf import V2_MEDIA_TYPE, V3_MEDIA_TYPE, decode_object
+from apiserver.server.http.handlers.discovery import OPENAPI_STEP_COST, OpenApiBuilder
+from apiserver.server.storage import LongWork
+from kvcluster.support.steps import Steps
 
 AGGREGATED = "g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 PROTOBUF = "application/vnd.kubernetes.protobuf"
@@ -60,6 +67,41 @@ async def test_openapi_documents_have_immutable_addresses_with_a_hash(http):
     assert status == 406
     status, _, _ = await http.raw("GET", "/openapi/v3/apis/none/v1")
     assert status == 404
+
+
+def log_steps(name: str, log: Callable[[str], None]) -> Steps[OpenApiDocument]:
+    for _ in range(3):
+        log(name)
+        yield OPENAPI_STEP_COST
+    return OpenApiDocument(name.encode(), "")
+
+
+async def test_requests_for_one_openapi_document_take_turns_and_let_others_pass():
+    builder = OpenApiBuilder(LongWork())
+    log: list[str] = []
+    requests = {"cancelled": "/openapi/v2", "second": "/openapi/v2", "third": "/openapi/v2", "other": "/openapi/v3"}
+    async with asyncio.TaskGroup() as group:
+        tasks = {
+            name: group.create_task(builder.build(path, "application/json", log_steps(name, log.append)))
+            for name, path in requests.items()
+        }
+        await asyncio.sleep(0)
+        assert log == ["cancelled", "other"]
+        tasks["cancelled"].cancel()
+    assert [name for name in log if name != "other"] == ["cancelled", *["second"] * 3, *["third"] * 3]
+    assert tasks["second"].result().body == b"second"
+
+
+async def test_an_openapi_request_does_not_give_way_to_itself(http, monkeypatch):
+    waiting: list[int] = []
+
+    async def finish_step(long_work: LongWork) -> None:
+        waiting.append(long_work.waiting_requests)
+
+    monkeypatch.setattr(LongWork, "finish_step", finish_step)
+    monkeypatch.setattr("apiserver.objects.kinds.openapi_v2_document", lambda *_: log_steps("v2", lambda _: None))
+    status, _, _ = await http.raw("GET", "/openapi/v2")
+    assert (status, waiting) == (200, [0, 0, 0])
 
 
 async def test_discovery_documents_of_groups_and_versions(http):

@@ -8,6 +8,7 @@ import pytest
 
 from kvcluster.mvcc import Store
 from kvcluster.mvcc.history import BLOCK
+from kvcluster.support.encoding import packed as packed_module
 from kvcluster.support.encoding.packed import (
     GROUP,
     GROUP_BYTES,
@@ -18,6 +19,7 @@ from kvcluster.support.encoding.packed import (
     Packed,
     _decompress_cached,
 )
+from tests.helpers.without_isal import hide_isal
 
 
 class _Record:
@@ -93,3 +95,26 @@ def test_reads_in_the_past_return_compressed_versions():
     store.compact(store.revision)
     store.finish_compaction()
     store.check_invariants()
+
+
+def test_isal_is_used_where_it_is_installed():
+    isal_zlib = pytest.importorskip("isal.isal_zlib")
+    assert packed_module.compress is isal_zlib.compress
+    assert _decompress_cached.__wrapped__ is isal_zlib.decompress
+
+
+def test_a_member_without_isal_has_the_same_snapshot_and_hash(monkeypatch: pytest.MonkeyPatch):
+    def fill_store() -> Store:
+        store = Store()
+        events = [store.put(b"key", b"%d" % number * 600) for number in range(3 * BLOCK)]
+        assert any(event.kv.is_packed for event in events)
+        return store
+
+    with_isal = fill_store()
+    snapshot, checksum = with_isal.snapshot(), with_isal.hash()
+    hide_isal(monkeypatch, packed_module)
+    monkeypatch.setattr(packed_module, "_decompress_cached", packed_module.decompress)
+    for store in fill_store(), Store.restore(snapshot):
+        assert store.snapshot() == snapshot
+        assert store.hash() == checksum
+        assert store.range(b"key", revision=3).kvs[0].value == b"1" * 600

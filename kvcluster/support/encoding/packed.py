@@ -4,6 +4,9 @@ Versions of one object, and objects of one kind, are similar: compressed togethe
 value. Compressed alone, a value would shrink to a third at best, and take 30 µs. Reading a value decompresses its whole
 group, which takes 50 µs (150 µs for large values); an LRU cache holds the decompressed groups. A group stays in memory
 as long as any of its values is referenced.
+
+Those times are zlib's; ISA-L is faster (deflate.py). A compressed group never leaves the process: snapshots, the WAL and
+messages have the plain values. So members with different libraries can form a cluster.
 """
 
 from __future__ import annotations
@@ -14,7 +17,8 @@ from functools import lru_cache
 from itertools import accumulate
 from typing import Final, Generic, Protocol, TypeVar
 from weakref import ref
-from zlib import compress, crc32, decompress
+
+from kvcluster.support.encoding.deflate import compress, crc32, decompress
 
 GROUP: Final = 16
 GROUP_BYTES: Final = 64 * 1024
@@ -50,7 +54,7 @@ class Packed:
     __slots__ = ("checksum", "_group", "_begin", "_end")
 
     def __init__(self, value: bytes, group: bytes, begin: int) -> None:
-        self.checksum = crc32(value)
+        self.checksum = crc32(value, 0)
         self._group = group
         self._begin = begin
         self._end = begin + len(value)

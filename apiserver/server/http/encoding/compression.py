@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import struct
 import zlib
-from collections.abc import Callable
-from typing import Protocol
+
+from kvcluster.support.encoding.deflate import Compressor, compressobj, crc32
 
 LEVEL = 1
 """Upstream's defaultGzipContentEncodingLevel."""
@@ -20,28 +20,8 @@ _LAST_BLOCK = b"\x03\x00"
 """An empty DEFLATE block that is marked as the last one (RFC 1951, 3.2.3)."""
 
 
-class Compressor(Protocol):
-    """Compresses one body in parts. `flush` returns the end of the result."""
-
-    def compress(self, data: bytes, /) -> bytes: ...
-
-    def flush(self, mode: int = ..., /) -> bytes: ...
-
-
-_compressobj: Callable[[int, int, int], Compressor]
-crc32: Callable[[bytes, int], int]
-try:
-    from isal import isal_zlib
-
-    _compressobj = isal_zlib.compressobj
-    crc32 = isal_zlib.crc32
-except ImportError:  # it is a dependency only on the processors for which it has wheels
-    _compressobj = zlib.compressobj
-    crc32 = zlib.crc32
-
-
 def create_compressor() -> Compressor:
-    return _compressobj(LEVEL, zlib.DEFLATED, _GZIP_WBITS)
+    return compressobj(LEVEL, zlib.DEFLATED, _GZIP_WBITS)
 
 
 def compress(*parts: bytes) -> bytes:
@@ -57,7 +37,7 @@ def deflate_chunk(chunk: bytes) -> bytes:
 
     A gzip stream consists of GZIP_HEADER, any number of such results, and a GzipTrailer.
     """
-    compressor = _compressobj(LEVEL, zlib.DEFLATED, -zlib.MAX_WBITS)  # a negative size means no header or trailer
+    compressor = compressobj(LEVEL, zlib.DEFLATED, -zlib.MAX_WBITS)  # a negative size means no header or trailer
     return compressor.compress(chunk) + compressor.flush(zlib.Z_SYNC_FLUSH)
 
 

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import gzip
-import runpy
-import sys
 from random import Random
 
 import pytest
 
 from apiserver.server.http.encoding import compression
+from tests.helpers.without_isal import hide_isal
 
 
 @pytest.mark.parametrize("hides_isal", [False, True])
 def test_a_body_in_parts_is_one_gzip_stream(monkeypatch: pytest.MonkeyPatch, hides_isal: bool):
     if hides_isal:
-        monkeypatch.setitem(sys.modules, "isal", None)
-    compress = runpy.run_path(compression.__file__)["compress"]
+        hide_isal(monkeypatch, compression)
     parts = [b"", b"head", Random(1).randbytes(300_000), b"", b"item" * 300_000, b""]
-    assert gzip.decompress(compress(*parts)) == b"".join(parts)
+    assert gzip.decompress(compression.compress(*parts)) == b"".join(parts)
 
 
 def test_isal_is_used_where_it_is_installed():
@@ -29,12 +27,11 @@ def test_isal_is_used_where_it_is_installed():
 @pytest.mark.parametrize("hides_isal", [False, True])
 def test_chunks_that_are_compressed_separately_form_one_gzip_stream(monkeypatch: pytest.MonkeyPatch, hides_isal: bool):
     if hides_isal:
-        monkeypatch.setitem(sys.modules, "isal", None)
-    module = runpy.run_path(compression.__file__)
+        hide_isal(monkeypatch, compression)
     chunks = [b"", b"head", Random(1).randbytes(300_000), b"", b"item" * 300_000, b""]
     stream = compression.GZIP_HEADER
-    trailer = module["GzipTrailer"]()
+    trailer = compression.GzipTrailer()
     for chunk in chunks:
-        stream += module["deflate_chunk"](chunk)
+        stream += compression.deflate_chunk(chunk)
         trailer.add(chunk)
     assert gzip.decompress(stream + trailer.encode()) == b"".join(chunks)

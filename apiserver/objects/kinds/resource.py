@@ -365,10 +365,15 @@ class Resource:
 
     def bind_field_selector(self, selector: FieldSelector) -> Callable[[Object], bool]:
         """Returns a predicate on objects of this kind. Raises BadRequest `field label not supported: …`."""
+        return selector.bind(self.selectable_fields)
+
+    @cached_property
+    def selectable_fields(self) -> Mapping[str, Callable[[Object], str]]:
+        """The reader of each field that a field selector may name in this version of Kubernetes."""
         labels = {**METADATA_LABELS, **self.field_labels}
         if (self.versions or self.field_labels) and not self.namespaced:  # upstream converts their labels itself
             del labels["metadata.namespace"]
         for label, change in self.later_field_labels.items():
             if not self._has_change(change):
                 del labels[label]
-        return selector.bind(labels)
+        return labels

@@ -17,7 +17,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Mapping
 from functools import lru_cache, partial
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from apiserver.errors import bad_request
 from apiserver.objects.meta.values.names import check_label_value, check_qualified_name
@@ -298,6 +298,10 @@ class FieldTerm(NamedTuple):
     value: str
 
 
+Subject = TypeVar("Subject")
+"""What a field selector is tested on: a decoded object, or an object in the watch cache."""
+
+
 class FieldSelector(NamedTuple):
     """A parsed field selector. It matches if all terms match."""
 
@@ -315,7 +319,7 @@ class FieldSelector(NamedTuple):
         """Returns the value that the selector requires for a field, or None."""
         return next((term.value for term in self.terms if term.field == field and not term.negated), None)
 
-    def bind(self, labels: Mapping[str, Callable[[dict[str, Any]], str]]) -> Callable[[dict[str, Any]], bool]:
+    def bind(self, labels: Mapping[str, Callable[[Subject], str]]) -> Callable[[Subject], bool]:
         """Returns a predicate on objects. `labels` has a getter for each supported field. Raises BadRequest."""
         checks = []
         for field, negated, value in self.terms:
@@ -329,8 +333,11 @@ class FieldSelector(NamedTuple):
         return ",".join(f"{field}{'!=' if negated else '='}{_escape(value)}" for field, negated, value in self.terms)
 
 
-def _passes(checks: list[tuple[Callable[[dict[str, Any]], str], bool, str]], obj: dict[str, Any]) -> bool:
-    return all((read(obj) == value) is not negated for read, negated, value in checks)
+def _passes(checks: list[tuple[Callable[[Subject], str], bool, str]], subject: Subject) -> bool:
+    for read, negated, value in checks:  # noqa: SIM110 - with a generator, a scan would take twice as long
+        if (read(subject) == value) is negated:
+            return False
+    return True
 
 
 _FIELD_SEGMENT = re.compile(r"(?:[^,\\]|\\.?)+", re.DOTALL)

@@ -113,14 +113,32 @@ EVERYTHING = SelectionPredicate(None, ("", "", ""))
 
 def _bind_fields(resource: Resource, fields: FieldSelector) -> Callable[[Stored], bool]:
     """Returns the predicate of a field selector. Raises BadRequest for a field that this kind does not support."""
-    matches = resource.bind_field_selector(fields)
-    if not any(term.field in resource.field_labels for term in fields.terms):
-        return lambda stored: matches(_content(resource.stored, stored))
-    field, is_negated, value = fields.terms[0]
-    # A kubelet's selector has this form, and the index has already read its field.
-    if len(fields.terms) == 1 and not is_negated:
-        return lambda stored: _read_field(resource, field, stored) == (value,)
-    return lambda stored: matches(_content(resource, stored))
+    readers = {}
+    for term in fields.terms:
+        if term.field in resource.selectable_fields:
+            readers[term.field] = _bind_field(resource, term.field)
+    return fields.bind(readers)
+
+
+def _bind_field(resource: Resource, field: str) -> Callable[[Stored], str]:
+    """Returns the function with which selectors and indexes read one of `resource.selectable_fields`.
+
+    An object keeps the value of the field, but does not stay decoded: a scan visits many objects that no client reads.
+    """
+    read = resource.selectable_fields[field]
+    # The selectable fields of a custom resource have the defaults and the pruning of the requested version.
+    needs_conversion = resource.is_custom and field in resource.field_labels
+    top_level_field = field.partition(".")[0]
+
+    def read_served(stored: Stored) -> str:
+        return read(as_served(resource, stored).content)
+
+    def decode_value(stored: Stored) -> str:
+        if needs_conversion:
+            return stored.peek(read_served)
+        return read(stored.peek_content(top_level_field))
+
+    return lambda stored: stored.read_field(read, decode_value)
 
 
 def _matches_view(
@@ -138,21 +156,10 @@ def _in_namespace(resource: Resource, namespace: str) -> Callable[[Stored], bool
     return accepts
 
 
-def _content(resource: Resource, stored: Stored) -> Object:
-    """Returns the form of the object that the functions in `Resource.field_labels` expect."""
-    return (as_served(resource, stored) if resource.is_custom else stored).content
-
-
 def field_indexer(resource: Resource, field: str) -> Indexer:
     """Returns the indexer for one of `resource.field_labels`."""
-    return Indexer((resource, field), partial(_read_field, resource, field))
-
-
-def _read_field(resource: Resource, field: str, stored: Stored) -> tuple[str]:
-    read = resource.field_labels[field]
-    if field == "spec.nodeName" and not resource.is_custom:  # after a restart, the kubelets select all pods by it
-        return (stored.read_spec_field(read),)
-    return (read(_content(resource, stored)),)
+    read = _bind_field(resource, field)
+    return Indexer((resource, field), lambda stored: (read(stored),))
 
 
 def _namespace_term(namespace: str) -> Term:

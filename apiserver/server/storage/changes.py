@@ -27,7 +27,7 @@ Accepts = Callable[[Stored], bool]
 class CacheEvent:
     """A change of one object. `now` is None for a deletion, and `before` is None for a creation."""
 
-    __slots__ = ("key", "revision", "now", "before", "size_bytes", "label_bytes", "_deleted")
+    __slots__ = ("key", "revision", "now", "before", "size_bytes", "label_bytes", "field_bytes", "_deleted")
 
     def __init__(self, key: bytes, revision: int, now: Stored | None, before: Stored | None) -> None:
         self.key = key
@@ -37,6 +37,8 @@ class CacheEvent:
         self.size_bytes = 200 + (0 if before is None else before.size_bytes)  # `now` is in the cache anyway
         self.label_bytes = 0
         """The memory of the decoded labels of `before`, as far as the cache has counted it."""
+        self.field_bytes = 0
+        """The same for the field values that selectors have read from `before` after it was replaced."""
         self._deleted: Stored | None = None
 
     @property

@@ -20,6 +20,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Hashable
 from contextlib import suppress
+from typing import TypeVar
 
 import orjson
 
@@ -107,6 +108,19 @@ MIN_SKIPPED_BYTES = 512
 LABEL_BYTES = 130
 """The memory of a decoded label besides its characters: two strings and the entry of a dict, in CPython 3.11."""
 _NO_LABELS: dict[str, str] = {}
+MAX_KEPT_FIELDS = 16
+"""The number of field values that an object keeps for selectors. At the limit, it drops all of them.
+
+A pod has the most selectable fields, 12. So only the fields of earlier versions of a CRD can reach the limit.
+"""
+MAX_KEPT_CHARS = 253
+"""The longest field value that an object keeps: the length of the longest name. A longer value is decoded for each read."""
+FIELD_BYTES = 540
+"""The most memory of a kept field value in ASCII, in CPython 3.11: a dict of its own, and a string of MAX_KEPT_CHARS."""
+_TAIL_STARTS = {"spec": b',"spec":{', "status": b',"status":{'}
+"""How the top-level fields start that follow the metadata. The metadata, with its managedFields, is half of a running pod."""
+
+Result = TypeVar("Result")
 
 
 class _FormCache:
@@ -174,7 +188,7 @@ class Stored:
 
     __slots__ = (
         "key", "revision", "origin", "message", "spec_message", "_value", "is_checked", "_encoded", "_obj", "_shared",
-        "_content", "_labels", "_field", "_views", "_metadata_bytes", "__weakref__",
+        "_content", "_labels", "_fields", "_views", "_metadata_bytes", "__weakref__",
     )  # fmt: skip
 
     def __init__(self, key: bytes, value: bytes, revision: int, origin: Stored | None = None) -> None:
@@ -190,7 +204,7 @@ class Stored:
         self._shared: Object | None = None
         self._content: Object | None = None  # without managedFields, and only while there is no `_obj`
         self._labels: dict[str, str] | None = None
-        self._field: tuple[Callable[[Object], str], str] | None = None  # the last call of `read_spec_field`
+        self._fields: dict[Hashable, str] | None = None  # the results of `read_field`
         self._views: dict[Hashable, Stored | None] | None = None  # None: equal to this object
         self._metadata_bytes: int | None = None  # the result of `_measure_metadata`
 
@@ -397,7 +411,7 @@ class Stored:
         """The object's labels. They are kept when the decoded object is dropped, because most selectors need them."""
         labels = self._labels
         if labels is None:
-            labels = self._labels = self.content["metadata"].get("labels") or _NO_LABELS
+            labels = self._labels = self.peek_content("metadata")["metadata"].get("labels") or _NO_LABELS
         return labels
 
     @property
@@ -408,32 +422,46 @@ class Stored:
             return 0
         return LABEL_BYTES * len(labels) + len(orjson.dumps(labels))
 
-    def read_spec_field(self, read: Callable[[Object], str]) -> str:
-        """Returns `read(content)`, for a function that needs only the spec.
+    def read_field(self, key: Hashable, decode_value: Callable[[Stored], str]) -> str:
+        """Returns `decode_value(self)`, the value of a selectable field, and keeps it under `key` for later reads.
 
-        The last result is kept, so that a selector does not decode again what its index has decoded.
+        A kept value cannot become stale, because each version of an object is a new Stored.
         """
-        field = self._field
-        if field is None or field[0] is not read:
-            field = self._field = read, read(self._shared or self._obj or self._content or self._decode_spec())
-        return field[1]
+        fields = self._fields
+        if fields is not None and key in fields:
+            return fields[key]
+        value = decode_value(self)
+        if len(value) <= MAX_KEPT_CHARS:
+            if fields is None or len(fields) >= MAX_KEPT_FIELDS:
+                fields = self._fields = {}
+            fields[key] = value
+        return value
 
-    def _decode_spec(self) -> Object:
-        """Returns an object that has at least the spec. The metadata, with its managedFields, is half of a running pod."""
+    @property
+    def field_bytes(self) -> int:
+        """An estimate of the memory that `read_field` keeps."""
+        return 0 if self._fields is None else FIELD_BYTES * len(self._fields)
+
+    def peek_content(self, top_level_field: str) -> Object:
+        """Returns a read-only object that has at least this field, such as "status". It keeps nothing that it decodes."""
+        decoded = self._shared or self._obj or self._content
+        if decoded:
+            return decoded
         value = self.value
-        start = value.find(b',"spec":{')
-        # If the rest is valid JSON, its braces are balanced, and so the spec is at the top level.
-        if start >= 0:
-            decoding.total_bytes += len(value) - start
-            with suppress(ValueError):
-                return orjson.loads(b"{" + value[start + 1 :])
-        return self.decode()
+        if top_level_field in _TAIL_STARTS:
+            start = value.rfind(_TAIL_STARTS[top_level_field])
+            # If the rest is valid JSON, its braces are balanced, and so the field is at the top level.
+            if start >= 0:
+                decoding.total_bytes += len(value) - start
+                with suppress(ValueError):
+                    return orjson.loads(b"{" + value[start + 1 :])
+        return self._decode(value)
 
     def peek_obj(self) -> Object:
         """Returns `obj` without keeping it, for a caller that caches its own result."""
         return self._obj or self.decode()
 
-    def peek(self, read: Callable[[Stored], dict[Hashable, None]]) -> dict[Hashable, None]:
+    def peek(self, read: Callable[[Stored], Result]) -> Result:
         """Returns `read(self)`, and drops the decoded object and the views again if only `read` has needed them."""
         was_decoded = self._obj is not None
         views, content = self._views, self._content
@@ -457,7 +485,7 @@ class Stored:
     def drop_decoded(self) -> None:
         """Drops everything but the stored bytes, for objects that are rarely read again."""
         self._encoded = self._obj = self._content = self._shared = None
-        self._views = self._field = None
+        self._views = self._fields = None
         self.message = self.spec_message = None
 
     def view(

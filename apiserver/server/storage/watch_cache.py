@@ -379,7 +379,7 @@ class WatchCache:
                 is_compacted = await self.store.is_compacted(at)
                 if not is_compacted and self.has_history(at):
                     page = await self._select(namespace, accepts, terms, at, limit, position)
-                    self._count_labels(*self.indexes.find_changes((), at))
+                    self._count_selected_values(*self.indexes.find_changes((), at))
                     return page
         return await self.store.list(
             namespace, revision=at, limit=limit, position=position, accepts=accepts, known=self.known
@@ -578,7 +578,7 @@ class WatchCache:
         """
         self._check_history(after)
         if after < self.changed_revision:
-            await self.indexes.cover_changes(terms, after, self._count_labels)
+            await self.indexes.cover_changes(terms, after, self._count_selected_values)
 
         # Select the changes that the watch has missed. More may arrive while that yields to the event loop, so it is
         # repeated until there are none.
@@ -598,7 +598,7 @@ class WatchCache:
                     left_bytes = indexes.STEP_BYTES
                     await unpatched.sleep(0)
             if accepts is not None:
-                self._count_labels(*changes)
+                self._count_selected_values(*changes)
             self._check_history(position)
 
         group = self.watches.join(key, accepts, render, terms)
@@ -693,12 +693,17 @@ class WatchCache:
         self._ring_bytes += change.size_bytes + change.label_bytes
         self._keep_to_budget()
 
-    def _count_labels(self, *changes: CacheEvent) -> None:
-        """Counts the labels that a read has decoded for earlier changes, except for those that were evicted meanwhile."""
+    def _count_selected_values(self, *changes: CacheEvent) -> None:
+        """Counts the labels and field values that a read has decoded for earlier changes, unless they were evicted meanwhile."""
         for change in changes:
-            if change.before is not None and not change.label_bytes and change.revision > self._oldest:
+            if change.before is None or change.revision <= self._oldest:
+                continue
+            if not change.label_bytes:
                 change.label_bytes = change.before.label_bytes
                 self._ring_bytes += change.label_bytes
+            field_bytes = change.before.field_bytes
+            self._ring_bytes += field_bytes - change.field_bytes
+            change.field_bytes = field_bytes
         self._keep_to_budget()
 
     def _keep_to_budget(self) -> None:
@@ -718,7 +723,7 @@ class WatchCache:
         oldest = self._ring.popleft()
         self.indexes.evict_oldest()
         oldest.drop_decoded()
-        self._ring_bytes -= oldest.size_bytes + oldest.label_bytes
+        self._ring_bytes -= oldest.size_bytes + oldest.label_bytes + oldest.field_bytes
         self._oldest = oldest.revision
 
     def evict_changes(self, revision: int) -> None:

@@ -362,6 +362,21 @@ async def test_indexes_and_labels_of_recent_changes_stay_within_the_budget(
 
 
 @pytest.mark.pure
+async def test_the_field_values_that_a_resumed_watch_has_read_stay_within_the_budget(store, store_watch):
+    cache = WatchCache(store, store_watch, WatchCacheLimits(ring_bytes=BUDGET_BYTES))
+    await cache.start()
+    for number in range(1000):
+        await store.kv.put(store.key("a", "p"), pod("a", "p", {}, node=f"{number:0250}"))
+    await store_watch.catch_up()
+    after = cache.revision - 500
+    assert cache.has_history(after)
+    await watch(cache, select(fields="spec.nodeName!=,spec.host!=,status.phase!=Pending"), after)
+    assert not cache.has_history(after)
+    assert measure_bytes(cache) < BUDGET_BYTES
+    await cache.stop()
+
+
+@pytest.mark.pure
 @pytest.mark.parametrize("is_read_first", [True, False])
 async def test_an_index_that_is_too_large_for_its_objects_is_dropped(store, store_watch, is_read_first: bool):
     cache = WatchCache(store, store_watch, WatchCacheLimits(ring_bytes=BUDGET_BYTES))

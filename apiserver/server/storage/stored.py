@@ -385,26 +385,33 @@ class Stored:
         return self._shared or self._obj or self._content or self._decode_content()
 
     def _decode_content(self) -> Object:
-        """Decodes a built-in object without its managedFields. If they cannot be cut out, it returns `obj`."""
-        value = self.value
+        """Decodes and keeps the object without its managedFields. If they cannot be cut out, it returns `obj`."""
+        decoded = self._decode_without_managed_fields(self.value)
+        if decoded is None:
+            return self.obj
+        content, size_bytes = decoded
+        self._content = content
+        self._count_read(size_bytes)
+        return content
+
+    def _decode_without_managed_fields(self, value: bytes) -> tuple[Object, int] | None:
+        """Returns a built-in object without its managedFields, and its size as JSON; None if they cannot be cut out."""
         start = value.find(_MANAGED_FIELDS)
         end = value.find(b"]", start) + 1
         if start < 0 or end - start < MIN_SKIPPED_BYTES or not value.startswith(_BUILTIN_START):
-            return self.obj
+            return None
         remainder = value[:start] + value[end:]
         try:
             # If that bracket is in a string or ends an inner list, the remainder has unbalanced quotes or braces.
             content = self._decode(remainder)
         except ValueError:
-            return self.obj
+            return None
         fields_start = value.find(_METADATA) + len(_METADATA)
         fields = _encode_metadata_fields(content)
         if not remainder.startswith(fields, fields_start) or not fields_start < start <= fields_start + len(fields):
-            return self.obj  # These were the managedFields of a template, or another writer has ordered the fields.
+            return None  # These were the managedFields of a template, or another writer has ordered the fields.
         self._metadata_bytes = len(fields) + end - start
-        self._content = content
-        self._count_read(len(remainder))
-        return content
+        return content, len(remainder)
 
     @property
     def labels(self) -> dict[str, str]:
@@ -455,7 +462,10 @@ class Stored:
                 decoding.total_bytes += len(value) - start
                 with suppress(ValueError):
                     return orjson.loads(b"{" + value[start + 1 :])
-        return self._decode(value)
+        without_managed_fields = self._decode_without_managed_fields(value)
+        if without_managed_fields is None:
+            return self._decode(value)
+        return without_managed_fields[0]
 
     def peek_obj(self) -> Object:
         """Returns `obj` without keeping it, for a caller that caches its own result."""

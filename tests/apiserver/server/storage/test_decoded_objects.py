@@ -68,3 +68,10 @@ def test_a_shared_object_is_slow_for_a_table_until_its_metadata_is_measured():
         assert stored.content and stored.encode_metadata()
         assert (decoding.total_bytes > before_bytes) == is_slow
         stored.drop_obj()
+
+
+def test_labels_are_read_without_decoding_the_managed_fields():
+    stored = store(metadata={"name": "a", "labels": {"app": "web"}, "managedFields": MANAGED_FIELDS})
+    before_bytes = decoding.total_bytes
+    assert stored.labels == {"app": "web"}
+    assert decoding.total_bytes - before_bytes < len(PADDING)

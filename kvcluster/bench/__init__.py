@@ -16,6 +16,7 @@ recorder, backlog              latencies and errors; the growth of latency
 host/, clocks, server_metrics  the host's CPUs, the offsets between hosts, and the servers' /metrics
 result, measurements, records  the merged result, its components, and its JSON
 metrics, claims, doubts        named metrics and conditions; what a pass asserts; what distorts a result
+advice                         how many workers a saturated generator needs
 sweep/                         the search for the knee
 report/                        text, files and plots
 cleanup, ownership             deletes the keys of load tests; tells them from other keys

@@ -64,32 +64,15 @@ def collect_doubts(results: Iterable[Evidence]) -> list[str]:
     return list(dict.fromkeys(doubt for result in results for doubt in find_doubts(result)))
 
 
-def explain_doubts(result: Evidence) -> list[str]:
-    """Returns a warning with a remedy for each doubt."""
-    doubts = find_doubts(result)
-    other_cores = result.host.other_cores if result.host else None
-    cause = f"other processes used {other_cores:.1f} cores" if other_cores else "the generator often waited for a CPU"
-    # More workers need free cores, and a worker that waits for a CPU shows that there are none.
-    remedy = "an idle host" if BUSY_HOST in doubts else "more cores" if _has_waited(result) else "more --workers"
-    if THROTTLED in doubts:
-        remedy = "a higher CPU quota"
-    warnings = {
-        THROTTLED: "A CPU quota throttled the run: the result may measure the quota. Raise the container's CPU limit.",
-        BUSY_HOST: f"The host is busy: {cause}. Use an idle host.",
-        SATURATED_GENERATOR: f"The generator is saturated: the server may be faster than this. Use {remedy}.",
-        STALLED_GENERATOR: "The generator stalled: the highest latencies may be its own. Repeat the run.",
-    }
-    return [warnings.get(doubt, f"Doubtful: {doubt}.") for doubt in doubts]
-
-
 def _is_host_busy(result: Evidence) -> bool:
     """Whether processes other than the server and the generator used much CPU time, while it was scarce."""
     host = result.host
     if host is None or host.other_cores is None or host.idle_cores is None or host.usable_cpus is None:
-        return _has_waited(result)  # there is no better evidence without Linux, and with Dask
-    is_scarce = _has_waited(result) or host.idle_cores < MIN_IDLE_CORES
+        return has_waited(result)  # there is no better evidence without Linux, and with Dask
+    is_scarce = has_waited(result) or host.idle_cores < MIN_IDLE_CORES
     return is_scarce and host.other_cores > MAX_OTHER_SHARE * host.usable_cpus
 
 
-def _has_waited(result: Evidence) -> bool:
+def has_waited(result: Evidence) -> bool:
+    """Whether the busiest worker had to compete for a CPU."""
     return result.generator.waited_share > MAX_WAITED_SHARE

@@ -133,6 +133,8 @@ class GeneratorUsage(Record):
         waited_share: The share of the time in which that worker waited for a CPU.
         longest_delay_ms: The longest delay of a worker's event loop. The latencies include it.
         saturated: Whether a worker was running or waiting for a CPU nearly all the time. The server may then be faster.
+        busiest_worker: The number of the busiest worker, from 0.
+        usable_cpus: The number of CPUs on which that worker may run, or 0 if the system does not tell.
     """
 
     workers: int = 0
@@ -141,6 +143,8 @@ class GeneratorUsage(Record):
     waited_share: float = 0.0
     longest_delay_ms: float = 0.0
     saturated: bool = False
+    busiest_worker: int = 0
+    usable_cpus: int = 0
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
+from kvcluster.bench.advice import find_advised_workers
 from kvcluster.bench.backlog import open_loop_duration_s
 from kvcluster.bench.claims import find_claims
 from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset, find_uncertainty_ns
@@ -131,6 +132,11 @@ class Result(Record):
         return find_doubts(self)
 
     @property
+    def advised_workers(self) -> int | None:
+        """The `workers` for the next run if the generator was saturated. None if it was not, or if more cannot help."""
+        return find_advised_workers(self)
+
+    @property
     def claims(self) -> list[Claim]:
         """What a pass asserts, and the evidence for each assertion."""
         return [*find_claims(self), *self.stated_claims]
@@ -148,6 +154,7 @@ class Result(Record):
             "outcome": self.outcome.value,
             "claims": to_json(self.claims),
             "doubts": self.doubts,
+            "advised_workers": self.advised_workers,
             **super().to_json(),
             "host": to_json(self.host) or {},
             "write_latency_ms": to_json(self.write_latency_ms),
@@ -183,6 +190,7 @@ class WorkerResult:
     """What one worker returns. The times are in the clock of the plan, and GeneratorUsage explains the others.
 
     Attributes:
+        index: The number of the worker, from 0.
         moves: As in WorkerContext.
         extra: What the workload's `extra` has returned, for the workload's `merge`.
         has_clock_moved: Whether `clock_offset` no longer held after the run.
@@ -192,6 +200,8 @@ class WorkerResult:
     unit: str
     begun_s: float
     finished_s: float
+    index: int = 0
+    usable_cpus: int = 0
     cpu_s: float = 0.0
     cpu_share: float = 0.0
     waited_share: float = 0.0
@@ -333,4 +343,6 @@ def _summarize_generator(workers: Sequence[WorkerResult]) -> GeneratorUsage:
         waited_share=round(busiest.waited_share, 3),
         longest_delay_ms=round(max(worker.longest_delay_s for worker in workers) * 1e3, 1),
         saturated=busiest.cpu_share + busiest.waited_share > SATURATED,
+        busiest_worker=busiest.index,
+        usable_cpus=busiest.usable_cpus,
     )

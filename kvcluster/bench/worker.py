@@ -25,6 +25,7 @@ from kvcluster.bench.result import WorkerResult
 from kvcluster.bench.workload import BenchWorkload, WorkerContext, clock_of
 from kvcluster.bench.workloads import count_processes, import_workload
 from kvcluster.support.concurrency.tasks import Nursery
+from kvcluster.support.process import inspection
 
 TICK_S = 1.0
 LAG_SAMPLE_S = 0.02
@@ -159,6 +160,8 @@ async def _measure(
         unit=workload.unit,
         begun_s=meter.begun_s,
         finished_s=finished_s,
+        index=context.index,
+        usable_cpus=len(inspection.read_affinity(os.getpid())),
         interrupted=context.interrupted,
         durability_gap=context.durability.gap,
         moves=context.moves,

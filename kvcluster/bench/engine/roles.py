@@ -23,6 +23,7 @@ class Role:
         keys: The keys that `writers` write.
         total: The number of measured writes, if the plan has no duration.
         offset_s: The delay of the first request of an open loop, so that the processes take turns.
+        max_workers: The most processes that can share the work of this entry of the model, or None if there is no limit.
     """
 
     group: Watchers | None = None
@@ -33,6 +34,7 @@ class Role:
     keys: range = range(0)
     total: int = 0
     offset_s: float = 0.0
+    max_workers: int | None = None
 
     @property
     def is_writer(self) -> bool:
@@ -53,12 +55,15 @@ def assign_roles(plan: Plan, model: Model) -> list[Role]:
             first, stop = index * bundles // count, (index + 1) * bundles // count
             numbers = range(first * bundle_size, min(stop * bundle_size, group.count))
             shares = [_share_of_readers(readers, count, index) for readers in sharing]
-            roles.append(Role(group=group, watcher_numbers=numbers, readers=tuple(filter(None, shares))))
+            own_readers = tuple(filter(None, shares))
+            roles.append(Role(group=group, watcher_numbers=numbers, readers=own_readers, max_workers=bundles))
     for readers in model.readers:
         if not readers.connections_of:
+            max_workers = None if readers.rate else readers.clients
             for index in range(plan.workers):
                 if share := _share_of_readers(readers, plan.workers, index):
-                    roles.append(Role(readers=(share,), offset_s=index / readers.rate if readers.rate else 0.0))
+                    offset_s = index / readers.rate if readers.rate else 0.0
+                    roles.append(Role(readers=(share,), offset_s=offset_s, max_workers=max_workers))
     for entry in range(len(model.writers)):
         roles += _divide_writers(plan, model, entry)
     if not model.writers:
@@ -69,13 +74,14 @@ def assign_roles(plan: Plan, model: Model) -> list[Role]:
 def _divide_writers(plan: Plan, model: Model, entry: int) -> list[Role]:
     writers = model.writers[entry]
     keys = writers.key_range(model.data)
-    count = plan.workers
+    limits = []
     if not writers.rate:
-        count = min(count, writers.clients)
+        limits.append(writers.clients)
     if not plan.duration_s:
-        count = min(count, plan.put_total)
+        limits.append(plan.put_total)
     if model.is_conditional(writers):  # each key has one writer
-        count = min(count, len(keys))
+        limits.append(len(keys))
+    count = min([plan.workers, *limits])
     roles = []
     for index in range(count):
         share = replace(
@@ -91,6 +97,7 @@ def _divide_writers(plan: Plan, model: Model, entry: int) -> list[Role]:
                 keys=keys[index::count] if len(keys) >= count else keys,
                 total=_share(plan.put_total, count, index),
                 offset_s=index / writers.rate if writers.rate else 0.0,
+                max_workers=min(limits, default=None),
             )
         )
     return roles

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from kvcluster.bench.advice import describe_remedies
 from kvcluster.bench.claims import find_claims
 from kvcluster.bench.doubts import collect_doubts, find_doubts
 from kvcluster.bench.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of
@@ -132,6 +133,7 @@ class Comparison(NamedTuple):
         return [
             *(f"No verdict: {error}." for error in self.validity_errors),
             *(f"Doubtful: {doubt}." for doubt in doubts),
+            *describe_remedies([*self.a.runs, *self.b.runs]),
         ]
 
 
@@ -215,4 +217,5 @@ def spread_text(runs: Runs) -> str:
     """Formats the median and the spread of each metric of one side, with a trailing newline."""
     lines = align([("", _title(name), str(spread)) for name, spread in _spreads(runs).items()])
     lines += [f"Doubtful: {doubt}." for doubt in _count_doubts(runs)]
+    lines += describe_remedies(runs)
     return "\n".join([f"Median (lowest – highest) of {len(runs)} runs:", *lines]) + "\n"

@@ -7,6 +7,7 @@ import io
 import json
 from pathlib import Path
 
+from kvcluster.bench.advice import describe_remedies
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.records import to_json
 from kvcluster.bench.result import Result
@@ -51,7 +52,7 @@ def build_csv(result: Result) -> str:
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(("workload", *COLUMNS, "doubts"))
     interrupted = [f"interrupted: {result.interrupted}"] if result.interrupted else []
-    doubts = "; ".join([*interrupted, *find_doubts(result)])
+    doubts = "; ".join([*interrupted, *find_doubts(result), *describe_remedies([result])])
     for row in result.timeline:
         writer.writerow((result.workload, *(row[column] for column in COLUMNS), doubts))
     return out.getvalue()

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from html import escape
 from typing import Any
 
-from kvcluster.bench.doubts import explain_doubts
+from kvcluster.bench.advice import explain_doubts
 from kvcluster.bench.measurements import WatchResult
 from kvcluster.bench.metrics import METRICS, format_number, metrics_of
 from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics

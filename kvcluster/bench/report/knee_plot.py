@@ -6,6 +6,7 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any
 
+from kvcluster.bench.advice import describe_remedies
 from kvcluster.bench.metrics import LATENCIES, FailCondition, metrics_of, parse_condition
 from kvcluster.bench.report.plots import (
     COLORS,
@@ -62,7 +63,10 @@ def _draw(report: SweepReport) -> Any:
     format_log_axis(axes.yaxis)
     axes.set_title(describe_workload(report), loc="left", fontsize=11)
     axes.legend(frameon=False, loc="upper center", bbox_to_anchor=(0.5, -0.13), ncols=2)
-    warnings = [f"{name}: {warning}" for name, curve in report.curves for warning in describe_curve_doubts(curve)]
+    warnings = []
+    for name, curve in report.curves:
+        remedies = describe_remedies([curve.limit.result]) if curve.limit else []
+        warnings += [f"{name}: {warning}" for warning in [*describe_curve_doubts(curve), *remedies]]
     add_captions(figure, "; ".join(describe_sweep_host(report)), warnings)
     return figure
 

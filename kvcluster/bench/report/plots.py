@@ -17,6 +17,7 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from kvcluster.bench.advice import describe_remedies
 from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
@@ -260,6 +261,7 @@ def draw_png(result: Result, path: Path) -> None:
     if not plots:
         figure.text(0.5, 0.5, "nothing was measured", ha="center")
     doubts = [f"Doubtful: {doubt}." for doubt in find_doubts(result)]
+    doubts += describe_remedies([result])
     add_captions(figure, "; ".join(describe_environment(result)), doubts, _build_header(result))
     save_png(figure, path)
 

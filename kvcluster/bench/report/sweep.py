@@ -12,7 +12,8 @@ from dataclasses import dataclass, replace
 from html import escape
 from typing import Any
 
-from kvcluster.bench.doubts import explain_doubts, find_doubts
+from kvcluster.bench.advice import describe_remedies, explain_doubts
+from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.metrics import format_number
 from kvcluster.bench.plan import CLIENT_WORKLOAD, WATCH_WORKLOADS
 from kvcluster.bench.report.html import build_page
@@ -180,7 +181,7 @@ def build_sweep_csv(report: SweepReport) -> str:
             result = step.result
             rates = (step.achieved_rate, result.throughput)
             latencies = (result.latency_ms.p50, result.latency_ms.p99, result.latency_ms.max)
-            remarks = ("; ".join(step.reasons), "; ".join(find_doubts(result)))
+            remarks = ("; ".join(step.reasons), "; ".join([*find_doubts(result), *describe_remedies([result])]))
             writer.writerow((name, step.load, *rates, *latencies, step.verdict, *remarks))
     return out.getvalue()
 

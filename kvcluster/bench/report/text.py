@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kvcluster.bench.doubts import explain_doubts
+from kvcluster.bench.advice import explain_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import WatchResult
 from kvcluster.bench.metrics import METRICS, SCENARIO_METRICS, format_number, metrics_of

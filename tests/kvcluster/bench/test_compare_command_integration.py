@@ -75,6 +75,7 @@ def test_a_gate_on_doubtful_runs_is_inconclusive(compare: Compare, throughput: i
     for report in (output.out, Path("page.html").read_text()):
         assert f"Doubtful: after.json: {doubt} in 1 of 2 runs." in report
         assert not any(word in report for word in ("better", "worse", "Passed", "Failed"))
+        assert ("Spread it over more" in report) == ("saturated" in doubt)  # these runs have a single client
 
 
 @pytest.mark.parametrize(

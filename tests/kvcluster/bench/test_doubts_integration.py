@@ -51,6 +51,20 @@ def test_a_suspended_generator_is_a_doubt():
     assert replace(EMPTY, generator=generator, latency_ms=Latency(max=2000)).doubts == ["the generator stalled"]
 
 
+def test_every_report_names_the_number_of_workers(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
+    result = replace(
+        make_result(idle_cores=1, other_cores=0),
+        plan=Plan(workload="put", clients=8),
+        generator=GeneratorUsage(cpu_share=1, saturated=True),
+        histogram="",
+    )
+    pictures: list[str] = []
+    monkeypatch.setattr(plots, "save_png", lambda figure, path: pictures.append(plots.to_svg(figure)))
+    plots.draw_png(replace(result, timeline=[]), tmp_path)
+    reports = [build_text(result), build_csv(result), build_html(replace(result, timeline=[])), spread_text([result])]
+    assert all("Use --workers 2." in report for report in (*pictures, *reports))
+
+
 def test_every_report_has_the_doubts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
     result = replace(make_result(idle_cores=0, other_cores=1), histogram="")
     pictures: list[str] = []

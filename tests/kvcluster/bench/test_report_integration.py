@@ -97,17 +97,6 @@ def test_text_report_warns_of_a_saturated_load_generator():
     assert "saturated" not in build_text(make_result())
 
 
-@pytest.mark.parametrize(
-    ("cpu_share", "waited_share", "advice"),
-    [(0.95, 0.02, "Use more --workers"), (0.3, 0.65, "Use more cores")],
-)
-def test_more_workers_are_advised_only_if_they_would_help(cpu_share: float, waited_share: float, advice: str):
-    worker = replace(IDLE_WORKER, cpu_s=cpu_share, cpu_share=cpu_share, waited_share=waited_share)
-    host = Host(cpus=2, usable_cpus=2, idle_cores=0, other_cores=0)  # only the test uses the CPUs
-    text = build_text(build_result(Plan(workload="put"), [worker], host=host))
-    assert advice in text and ("--workers" in text) == (cpu_share > 0.9)
-
-
 def test_text_report_of_an_interrupted_run_begins_with_the_reason():
     text = build_text(make_result(interrupted="http://127.0.0.1:1: connection lost"))
     assert text.startswith("INTERRUPTED: http://127.0.0.1:1: connection lost\n")

@@ -164,6 +164,19 @@ async def test_a_sweep_whose_server_disappears_keeps_its_finished_steps():
     assert (len(curve.steps), curve.knee, curve.is_lower_bound, curve.interrupted) == (2, 200, True, "unreachable")
 
 
+async def test_every_report_of_a_sweep_names_the_number_of_workers():
+    host = replace(BUSY, idle_cores=1, other_cores=0)
+    curve = await sweep_model(lambda plan: make_result(plan, saturated=plan.rate > 300, host=host))
+    report = SweepReport(workload="watch", vary="rate", slo=["p99_ms < 100"], curves=[("a", curve)])
+    for text in (
+        build_sweep_text(report),
+        build_sweep_csv(report),
+        build_sweep_html(report, ""),
+        draw_knee_svg(report),
+    ):
+        assert "Use --workers 2." in text
+
+
 async def test_a_busy_host_gives_only_a_lower_bound_and_every_report_says_why():
     curve = await sweep_model(lambda plan: make_result(plan, p99_ms=plan.rate / 3, host=BUSY))
     assert (curve.knee, curve.is_lower_bound, curve.doubts) == (275, True, ["the host is busy"])

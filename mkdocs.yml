@@ -108,6 +108,7 @@ nav:
           - api/raft.md
       - testing-reference.md
       - failed-tests.md
+      - slow-tests.md
       - simulated-pods.md
       - failover.md
       - bench-reference.md

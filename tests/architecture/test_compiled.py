@@ -9,10 +9,14 @@ import subprocess
 import sys
 import sysconfig
 from importlib.util import cache_from_source
+from inspect import isfunction
 from pathlib import Path
+from typing import Any, get_type_hints
 
+import orjson
 import pytest
 
+from apiserver.objects.protobuf.encoder import memoize
 from tests.helpers.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -93,3 +97,14 @@ def test_a_build_with_one_compiled_package_passes_its_tests(tmp_path: Path):
     pytest_command = ["-m", "pytest", "-p", "no:cacheprovider", "--basetemp", tmp_path / "sample", ROOT / SAMPLE]
     search_path = os.pathsep.join([str(installed), str(ROOT)])
     run_python(*pytest_command, PYTHONPATH=search_path, KVCLUSTER_TEST_WAIT_S=str(WAIT_S))
+
+
+@pytest.mark.skipif(not isfunction(memoize), reason="the compiled function checks its argument itself")
+def test_a_memoized_encoder_is_declared_to_accept_a_pair():
+    """Compiled code raises TypeError for an argument that contradicts its annotation, and mypy cannot see this call.
+
+    OpenAPI in protobuf memoizes each response together with its status code.
+    """
+    encode = memoize(orjson.dumps)
+    assert encode(("200", {})) == b'["200",{}]'
+    assert get_type_hints(encode)["value"] is Any

@@ -119,14 +119,14 @@ def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) 
 
 
 def memoize(write: Body) -> Body:
-    """Returns an encoder that keeps its results. Their key is the object's JSON, which is much cheaper to produce."""
+    """Returns an encoder that keeps its results. Their key is the value's JSON, which is much cheaper to produce."""
     bodies: dict[bytes, bytes] = {}
 
-    def write_once(obj: Object) -> bytes:
-        key = orjson.dumps(obj)
+    def write_once(value: Any) -> bytes:  # not only objects: gnostic.py passes pairs, and compiled code checks types
+        key = orjson.dumps(value)
         body = bodies.get(key)
         if body is None:
-            body = write(obj)
+            body = write(value)
             if len(bodies) >= MAX_MEMOIZED:
                 bodies.clear()
             if len(key) <= MAX_MEMOIZED_BYTES:

@@ -29,7 +29,7 @@ LISTS = {
     "in JSON": ("", JSON),
     "in protobuf": ("", PROTOBUF),
 }
-"""The query and the media type of each list. The selector matches no pod. The first list of all also decodes the pods."""
+"""The query and the media type of each list. The selector matches no pod. The first Table also decodes the pods."""
 
 
 def measure(side: Side) -> Figures:

@@ -410,9 +410,16 @@ def try_(**values: Any) -> None:
     help="Kubernetes version to serve.",
 )
 def explore(
-    steps: Path | None, sample: tuple[Path, ...], setup: tuple[Path, ...], faults: str, properties: str,
-    mask: tuple[str, ...], patience: float, kubernetes_version: KubernetesVersion, **options: Any,
-) -> None:  # fmt: skip
+    steps: Path | None,
+    sample: tuple[Path, ...],
+    setup: tuple[Path, ...],
+    faults: str,
+    properties: str,
+    mask: tuple[str, ...],
+    patience: float,
+    kubernetes_version: KubernetesVersion,
+    **options: Any,
+) -> None:
     """Find bugs in an operator. This checks properties of its samples, and injects a fault at each of its writes.
 
     Exit code 1 if there are alarms, 2 if the exploration could not run, 3 if it is inconclusive, 130 or 143 if it was

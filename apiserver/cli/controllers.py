@@ -71,9 +71,16 @@ def run_controllers(
             raise UsageError(f"--controllers: {cause}") from cause
         features = await read_server_features(client, feature_gates)
         manager = ControllerManager(
-            client, names=split_list(controllers), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
-            others=cloud_controllers, version=features.version, feature_gates=features.overrides, delays=delays,
-        )  # fmt: skip
+            client,
+            names=split_list(controllers),
+            root_ca=root_ca,
+            signing=signing,
+            sign_account_token=sign_account_token,
+            others=cloud_controllers,
+            version=features.version,
+            feature_gates=features.overrides,
+            delays=delays,
+        )
         await run_with_leader_election(client, "kube-controller-manager", leader_elect, manager.run)
 
     return run_client(kubeconfig, log_level, "kube-controller-manager/kvcluster", start, LostLeadershipError)

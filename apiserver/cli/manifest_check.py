@@ -82,9 +82,13 @@ def run_try(
         # Read outside the event loop, so that Ctrl-C interrupts a read from stdin.
         inputs = read_manifests(sources)
         return run_command(
-            command, *KNOWN_ERRORS, ManifestError, prog="apiserver", new_event_loop=clock.new_event_loop,
+            command,
+            *KNOWN_ERRORS,
+            ManifestError,
+            prog="apiserver",
+            new_event_loop=clock.new_event_loop,
             error_code=NOT_RUN,
-        )  # fmt: skip
+        )
     except ManifestError as error:
         return fail(str(error), NOT_RUN)
     except Exception:  # unexpected, so print the traceback

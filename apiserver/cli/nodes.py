@@ -39,15 +39,22 @@ _NO_METRICS = (
 
 
 def run_nodes(
-    kubeconfig: Path, count: int, number: int | None, runtime: str, host: str | None, rules: Path | None,
-    devices: Sequence[str], control_socket: Path | None, log_level: str,
+    kubeconfig: Path,
+    count: int,
+    number: int | None,
+    runtime: str,
+    host: str | None,
+    rules: Path | None,
+    devices: Sequence[str],
+    control_socket: Path | None,
+    log_level: str,
     *,
     extra_mounts: Sequence[str] = (),
     allow_host_namespaces: bool = False,
     assume_success: bool = True,
     feature_gates: str = "",
     delays: Delays = "fast",
-) -> int:  # fmt: skip
+) -> int:
     """Runs the nodes and returns the exit code.
 
     Args:

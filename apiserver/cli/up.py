@@ -111,14 +111,27 @@ def _build_cluster(
     port = _choose_port(options)
     if not options.has_processes:
         cluster = LocalBackend(
-            nodes=options.node_count, devices=options.devices, members=options.members,
-            runtime=options.runtime.kind, runtime_socket=options.runtime.socket, host=server.host, port=port,
-            store_port=options.store_port, socket_dir=directory, scheduler=None if options.is_api_server_only else config,
-            access=access, controllers=options.controllers or None, cloud=options.cloud, time=clock or "real",
-            seed=options.seed, server=server._replace(access=access),
-            extra_mounts=options.runtime.extra_mounts, snapshot=options.from_snapshot, tune_gc=True,
+            nodes=options.node_count,
+            devices=options.devices,
+            members=options.members,
+            runtime=options.runtime.kind,
+            runtime_socket=options.runtime.socket,
+            host=server.host,
+            port=port,
+            store_port=options.store_port,
+            socket_dir=directory,
+            scheduler=None if options.is_api_server_only else config,
+            access=access,
+            controllers=options.controllers or None,
+            cloud=options.cloud,
+            time=clock or "real",
+            seed=options.seed,
+            server=server._replace(access=access),
+            extra_mounts=options.runtime.extra_mounts,
+            snapshot=options.from_snapshot,
+            tune_gc=True,
             allow_host_namespaces=options.runtime.allow_host_namespaces,
-        )  # fmt: skip
+        )
         cluster.may_change_port = options.port is None
         cluster.name_nodes(options.node_names)
         add_extra_mounts(cluster, options.node_mounts)
@@ -202,9 +215,13 @@ async def _start_dashboard(client: Client, stack: AsyncExitStack) -> str:
 
 @asynccontextmanager
 async def _bring_up(
-    cluster: LocalBackend | SupervisedCluster, options: UpOptions, kubeconfig: Path, objects: list[dict[str, Any]],
-    name_lock: ExitStack, prepare: Prepare | None,
-) -> AsyncIterator[RunningCluster]:  # fmt: skip
+    cluster: LocalBackend | SupervisedCluster,
+    options: UpOptions,
+    kubeconfig: Path,
+    objects: list[dict[str, Any]],
+    name_lock: ExitStack,
+    prepare: Prepare | None,
+) -> AsyncIterator[RunningCluster]:
     """Runs the cluster inside the block. Releases `name_lock` once the cluster's files exist."""
     async with AsyncExitStack() as stack:
         with usage_errors():  # the API server validates its settings when it starts
@@ -362,6 +379,10 @@ def run_cluster(
         exit_with_stdin(EXIT_S)
     expected_errors = (*KNOWN_ERRORS, ManifestError, ProcessFailed, PluginError, ValueError)
     return run_command(
-        command, log_level, *expected_errors, stop_s=EXIT_S,
-        new_event_loop=None if clock is None else clock.new_event_loop, fails_on_signal=fails_on_signal,
-    )  # fmt: skip
+        command,
+        log_level,
+        *expected_errors,
+        stop_s=EXIT_S,
+        new_event_loop=None if clock is None else clock.new_event_loop,
+        fails_on_signal=fails_on_signal,
+    )

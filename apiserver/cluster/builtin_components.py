@@ -268,9 +268,15 @@ class BuiltinComponents:
         if isinstance(self.clock, VirtualClock) and self.fault_injector is not None:
             agents = {f"{CONTROLLERS_AGENT}/{name}" for name in self._list_custom_controllers()}
             observers = Observers(
-                self.server, self.fault_injector.faults, self.supervisor, self.clock, CONTROLLERS_AGENT,
-                self.find_custom_inputs, custom_agents=agents, has_real_nodes=settings.runtime != "simulated",
-            )  # fmt: skip
+                self.server,
+                self.fault_injector.faults,
+                self.supervisor,
+                self.clock,
+                CONTROLLERS_AGENT,
+                self.find_custom_inputs,
+                custom_agents=agents,
+                has_real_nodes=settings.runtime != "simulated",
+            )
             observers.start()
             self._skipper = observers.skipper
         dormancy = self.supervisor.dormancy = Dormancy(state.dormant, self._wake, self.server.registry, self.clock)

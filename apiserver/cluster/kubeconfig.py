@@ -26,9 +26,16 @@ IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
 PATH_VARIABLES = ("KUBECONFIG", "KUBE_CONFIG_PATH", "K8S_AUTH_KUBECONFIG")
 """The variables that name a kubeconfig: for most clients, for Terraform's providers, and for Ansible."""
 OVERRIDING_VARIABLES = (
-    *IN_CLUSTER_VARIABLES, "KUBERNETES_MASTER", "KUBE_CONFIG_PATHS", "KUBE_CTX", "KUBE_HOST", "K8S_AUTH_CONTEXT",
-    "K8S_AUTH_HOST", "HELM_KUBEAPISERVER", "HELM_KUBECONTEXT",
-)  # fmt: skip
+    *IN_CLUSTER_VARIABLES,
+    "KUBERNETES_MASTER",
+    "KUBE_CONFIG_PATHS",
+    "KUBE_CTX",
+    "KUBE_HOST",
+    "K8S_AUTH_CONTEXT",
+    "K8S_AUTH_HOST",
+    "HELM_KUBEAPISERVER",
+    "HELM_KUBECONTEXT",
+)
 """With these variables, a client would use another cluster than that of the kubeconfig."""
 
 

@@ -113,9 +113,10 @@ async def wait_devices(client: Client, count: int, devices: DeviceSource, names:
         published = [(resource_slice["spec"]["driver"], resource_slice["spec"]["pool"]) for resource_slice in slices]
         present = Counter((driver, pool["name"]) for driver, pool in published)
         complete = {
-            (driver, pool["name"]) for driver, pool in published
+            (driver, pool["name"])
+            for driver, pool in published
             if present[driver, pool["name"]] == pool["resourceSliceCount"]
-        }  # fmt: skip
+        }
         return pools <= complete
 
     if pools:

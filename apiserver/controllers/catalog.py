@@ -81,14 +81,18 @@ DISABLED_BY_DEFAULT = {
     **EXTERNAL_NODE_CONTROLLERS,
 }
 """Controllers that run only if they are named: "*" does not include them."""
-NOT_IMPLEMENTED = frozenset((
-    "cloud-node-lifecycle-controller",
-    "kube-apiserver-serving-clustertrustbundle-publisher-controller", "legacy-serviceaccount-token-cleaner-controller",
-    "node-route-controller",
-    "selinux-warning-controller",
-    "service-lb-controller", "storageversion-garbage-collector-controller",
-    "ttl-controller",
-))  # fmt: skip
+NOT_IMPLEMENTED = frozenset(
+    (
+        "cloud-node-lifecycle-controller",
+        "kube-apiserver-serving-clustertrustbundle-publisher-controller",
+        "legacy-serviceaccount-token-cleaner-controller",
+        "node-route-controller",
+        "selinux-warning-controller",
+        "service-lb-controller",
+        "storageversion-garbage-collector-controller",
+        "ttl-controller",
+    )
+)
 """The controllers of kube-controller-manager that are not implemented. "-name" is accepted for them."""
 
 

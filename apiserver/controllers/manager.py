@@ -130,9 +130,16 @@ class ControllerManager:
         self._features = find_features(version, feature_gates)
         self.recorders: list[EventRecorder] = []
         self._context = ControllerContext(
-            client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token, delays=delays,
+            client,
+            self._informers,
+            clock,
+            self._recorder,
+            root_ca,
+            signing,
+            sign_account_token,
+            delays=delays,
             gate=gate,
-        )  # fmt: skip
+        )
         self._added: asyncio.Queue[tuple[str, list[Informer]]] = asyncio.Queue()
         chosen = {**choose_controllers(names or ()), **others}
         self.controllers: dict[str, Controller[Any]] = {}

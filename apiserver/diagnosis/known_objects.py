@@ -256,11 +256,12 @@ class KnownObjects:
         ]
         pods = self.of_kind(POD) if not exact else self._labeled.get((namespace, *exact[0]), ())
         return [
-            pod for pod in pods
+            pod
+            for pod in pods
             if pod["metadata"]["namespace"] == namespace
             and not is_finished(pod)
             and selector.matches(pod["metadata"].get("labels"))
-        ]  # fmt: skip
+        ]
 
 
 def order_by_age(obj: KubeObject) -> tuple[str, str]:

@@ -15,9 +15,14 @@ POD, NODE, SECRET, SERVICE = ("", "Pod"), ("", "Node"), ("", "Secret"), ("", "Se
 REPLICA_SET = ("apps", "ReplicaSet")
 VOLUMES = (("", "PersistentVolumeClaim"), ("", "PersistentVolume"), ("storage.k8s.io", "VolumeAttachment"))
 DERIVED_KINDS = frozenset(
-    [("apps", "ReplicaSet"), ("", "Pod"), ("", "Endpoints"), ("discovery.k8s.io", "EndpointSlice"),
-     ("networking.k8s.io", "IPAddress")]
-)  # fmt: skip
+    [
+        ("apps", "ReplicaSet"),
+        ("", "Pod"),
+        ("", "Endpoints"),
+        ("discovery.k8s.io", "EndpointSlice"),
+        ("networking.k8s.io", "IPAddress"),
+    ]
+)
 """The groups and kinds whose differences are often just consequences of others."""
 
 

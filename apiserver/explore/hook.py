@@ -74,9 +74,14 @@ def explore_cluster(
     backend = backend_of(kube)
     backend.check_simulated("explore")
     selection = Selection(
-        faults=faults, properties=properties, has_samples=bool(samples), only=only, skip=skip, shard=shard,
+        faults=faults,
+        properties=properties,
+        has_samples=bool(samples),
+        only=only,
+        skip=skip,
+        shard=shard,
         all_writes=all_writes,
-    )  # fmt: skip
+    )
     _check_limits(jobs, patience_s, budget_s)
     command = build_command(operator, env or {}, clock_rate)
     tolerances = Tolerances(masks, disabled_tolerances)

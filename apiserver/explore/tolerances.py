@@ -29,9 +29,14 @@ from apiserver.testing.operator.permissions import MissingRule
 Facts = ParamSpec("Facts")
 
 _ACTIVITY_KINDS = frozenset(
-    [("", "Event"), ("events.k8s.io", "Event"), ("coordination.k8s.io", "Lease"),
-     ("coordination.k8s.io", "LeaseCandidate"), *PEERING_KINDS]
-)  # fmt: skip
+    [
+        ("", "Event"),
+        ("events.k8s.io", "Event"),
+        ("coordination.k8s.io", "Lease"),
+        ("coordination.k8s.io", "LeaseCandidate"),
+        *PEERING_KINDS,
+    ]
+)
 
 
 class Effect(Enum):

@@ -392,10 +392,12 @@ async def _provide_volumes(cluster: Target, excluded_classes: Collection[str] = 
             continue
         reference = {"namespace": metadata["namespace"], "name": metadata["name"], "uid": metadata["uid"]}
         volume = {
-            "capacity": {"storage": spec["resources"]["requests"]["storage"]}, "accessModes": spec["accessModes"],
-            "volumeMode": spec.get("volumeMode", "Filesystem"), "storageClassName": spec.get("storageClassName", ""),
+            "capacity": {"storage": spec["resources"]["requests"]["storage"]},
+            "accessModes": spec["accessModes"],
+            "volumeMode": spec.get("volumeMode", "Filesystem"),
+            "storageClassName": spec.get("storageClassName", ""),
             "claimRef": reference,
-        }  # fmt: skip
+        }
         if attributes := spec.get("volumeAttributesClassName"):  # only CSI volumes have attributes
             csi = {"driver": VOLUME_DRIVER, "volumeHandle": metadata["uid"]}
             volume |= {"volumeAttributesClassName": attributes, "csi": csi}

@@ -51,12 +51,20 @@ server te trailer transfer-encoding upgrade user-agent vary via warning www-auth
 url public set-cookie keep-alive origin"""
 _CODES = "100 101 201 202 205 206 300 302 303 304 305 306 307 402 405 406 407 408 409 410 411 412 413 414 415 416 417 502 504 505"
 _PHRASES = (
-    "203 Non-Authoritative Information", "204 No Content", "301 Moved Permanently", "400 Bad Request", "401 Unauthorized",
-    "403 Forbidden", "404 Not Found", "500 Internal Server Error", "501 Not Implemented", "503 Service Unavailable",
+    "203 Non-Authoritative Information",
+    "204 No Content",
+    "301 Moved Permanently",
+    "400 Bad Request",
+    "401 Unauthorized",
+    "403 Forbidden",
+    "404 Not Found",
+    "500 Internal Server Error",
+    "501 Not Implemented",
+    "503 Service Unavailable",
     "Jan Feb Mar Apr May Jun Jul Aug Sept Oct Nov Dec 00:00:00 Mon, Tue, Wed, Thu, Fri, Sat, Sun, GMT",
     "chunked,text/html,image/png,image/jpg,image/gif,application/xml,application/xhtml+xml,text/plain,text/javascript,public",
     "privatemax-age=gzip,deflate,sdchcharset=utf-8charset=iso-8859-1,utf-,*,enq=0.",
-)  # fmt: skip
+)
 DICTIONARY = (
     b"".join(struct.pack(">I", len(name)) + name.replace("_", " ").encode() for name in _NAMES.split())
     + (_CODES.replace(" ", "") + "".join(_PHRASES)).encode()

@@ -13,8 +13,15 @@ from collections.abc import Iterable
 from apiserver.objects import api
 
 NODE_AND_POD_EVENTS = (
-    "Node/Add", "Node/Update", "Node/UpdateTaint", "Node/Delete", "Pod/Add", "Pod/Update", "Pod/ScaleDown", "Pod/Delete",
-)  # fmt: skip
+    "Node/Add",
+    "Node/Update",
+    "Node/UpdateTaint",
+    "Node/Delete",
+    "Pod/Add",
+    "Pod/Update",
+    "Pod/ScaleDown",
+    "Pod/Delete",
+)
 """The events of nodes and pods that a plugin can name."""
 
 ANY_POD_UPDATE = "Pod/UpdateAny"
@@ -23,9 +30,15 @@ POLL = "Poll"
 """The end of the pod's own backoff. A plugin asks for it with "*"."""
 
 _OTHER_RESOURCES = (
-    api.PERSISTENT_VOLUMES, api.PERSISTENT_VOLUME_CLAIMS, api.STORAGE_CLASSES, api.CSI_NODES, api.CSI_DRIVERS,
-    api.CSI_STORAGE_CAPACITIES, api.RESOURCE_CLAIMS, api.DEVICE_CLASSES,
-)  # fmt: skip
+    api.PERSISTENT_VOLUMES,
+    api.PERSISTENT_VOLUME_CLAIMS,
+    api.STORAGE_CLASSES,
+    api.CSI_NODES,
+    api.CSI_DRIVERS,
+    api.CSI_STORAGE_CAPACITIES,
+    api.RESOURCE_CLAIMS,
+    api.DEVICE_CLASSES,
+)
 DEFAULT_EVENTS = (
     *NODE_AND_POD_EVENTS,
     ANY_POD_UPDATE,

@@ -29,9 +29,12 @@ BINDINGS = ("RoleBinding", "ClusterRoleBinding")
 CALLERS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration", "APIService")
 """The kinds that make the API server call the operator. Until it runs, they would block other objects."""
 MONITORING_GROUPS = (
-    "monitoring.coreos.com", "monitoring.googleapis.com", "monitoring.grafana.com", "operator.victoriametrics.com",
+    "monitoring.coreos.com",
+    "monitoring.googleapis.com",
+    "monitoring.grafana.com",
+    "operator.victoriametrics.com",
     "grafana.integreatly.org",
-)  # fmt: skip
+)
 """The API groups of scrape targets, alerts and dashboards."""
 
 

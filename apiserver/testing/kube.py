@@ -521,9 +521,15 @@ class KubeCluster(ABC):
     def wait(self, reference: str, until: Until = ..., *, namespace: str = ..., timeout_s: float = ...) -> Object: ...
     @overload
     def wait(
-        self, reference: str, until: Until = ..., *, label_selector: str, count: int = ..., namespace: str = ...,
+        self,
+        reference: str,
+        until: Until = ...,
+        *,
+        label_selector: str,
+        count: int = ...,
+        namespace: str = ...,
         timeout_s: float = ...,
-    ) -> builtins.list[Object]: ...  # fmt: skip
+    ) -> builtins.list[Object]: ...
     @checked
     def wait(
         self,

@@ -288,9 +288,15 @@ class AsyncKubeCluster(ABC):
     ) -> Object: ...
     @overload
     async def wait(
-        self, reference: str, until: Until = ..., *, label_selector: str, count: int = ..., namespace: str = ...,
+        self,
+        reference: str,
+        until: Until = ...,
+        *,
+        label_selector: str,
+        count: int = ...,
+        namespace: str = ...,
         timeout_s: float = ...,
-    ) -> builtins.list[Object]: ...  # fmt: skip
+    ) -> builtins.list[Object]: ...
     @in_cluster_loop
     async def wait(
         self,

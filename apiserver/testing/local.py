@@ -68,9 +68,12 @@ class LocalCluster(KubeCluster):
         clock = build_clock(time)
         backend = LocalBackend(time=clock, **options)
         thread = LoopThread(
-            "the cluster", clock.new_event_loop, backend.lifecycle.timeout_s, self._release_files,
+            "the cluster",
+            clock.new_event_loop,
+            backend.lifecycle.timeout_s,
+            self._release_files,
             before_call=clock.wait_at_rest if clock.mode == "manual" else None,
-        )  # fmt: skip
+        )
         self._aio = AsyncLocalCluster._for_backend(backend, ThreadCaller(thread))
         self._caller = BlockingCaller(thread)
         self._checks = self._aio._checks
@@ -815,8 +818,28 @@ class LocalCluster(KubeCluster):
         __tracebackhide__ = True  # pytest shows the report without this source
         explore: Callable[..., Exploration] = load_hook("explore")
         return explore(
-            self, scenario, operator=operator, samples=samples, properties=properties, all_fields=all_fields, env=env,
-            deployment=deployment, faults=faults, masks=masks, only=only, skip=skip, all_writes=all_writes, shard=shard,
-            budget_s=budget_s, list_only=list_only, jobs=jobs, patience_s=patience_s, clock_rate=clock_rate,
-            disabled_tolerances=disabled_tolerances, accepted=accepted, strict=strict, artifacts=artifacts, check=check,
-        )  # fmt: skip
+            self,
+            scenario,
+            operator=operator,
+            samples=samples,
+            properties=properties,
+            all_fields=all_fields,
+            env=env,
+            deployment=deployment,
+            faults=faults,
+            masks=masks,
+            only=only,
+            skip=skip,
+            all_writes=all_writes,
+            shard=shard,
+            budget_s=budget_s,
+            list_only=list_only,
+            jobs=jobs,
+            patience_s=patience_s,
+            clock_rate=clock_rate,
+            disabled_tolerances=disabled_tolerances,
+            accepted=accepted,
+            strict=strict,
+            artifacts=artifacts,
+            check=check,
+        )

@@ -47,8 +47,13 @@ Result = TypeVar("Result")
 SERVER_SET_METADATA = ("managedFields", "uid", "resourceVersion", "generation", "creationTimestamp")
 """Server-set metadata. `dump` omits it, so that its output can be applied again."""
 PREREQUISITES = (
-    "CustomResourceDefinition", "Namespace", "PriorityClass", "RuntimeClass", "ServiceAccount", "ServiceCIDR",
-)  # fmt: skip
+    "CustomResourceDefinition",
+    "Namespace",
+    "PriorityClass",
+    "RuntimeClass",
+    "ServiceAccount",
+    "ServiceCIDR",
+)
 """Kinds that must exist before the objects that refer to them can be created. `dump` puts them first."""
 
 
@@ -251,9 +256,14 @@ class ObjectCommands:
         return result
 
     async def patch(
-        self, reference: str, patch: Patch, *, namespace: str = "default", patch_type: PatchType | None = None,
+        self,
+        reference: str,
+        patch: Patch,
+        *,
+        namespace: str = "default",
+        patch_type: PatchType | None = None,
         label_selector: str | None = None,
-    ) -> Object:  # fmt: skip
+    ) -> Object:
         """Changes fields of an object, like `kubectl patch`. See `KubeCluster.patch`."""
         return await self._patch_selected(reference, namespace, label_selector, patch, patch_type)
 
@@ -378,9 +388,14 @@ class ObjectCommands:
         return sorted(events, key=lambda event: (time_of_event(event), int(event["metadata"]["resourceVersion"])))
 
     async def delete(
-        self, reference: str, *, namespace: str = "default", wait: bool = True, timeout_s: float = WAIT_S,
+        self,
+        reference: str,
+        *,
+        namespace: str = "default",
+        wait: bool = True,
+        timeout_s: float = WAIT_S,
         label_selector: str | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Deletes an object and waits until it is gone. Does nothing if it does not exist. See `KubeCluster.delete`."""
 
         async def send(target: Reference) -> Object:
@@ -405,9 +420,15 @@ class ObjectCommands:
     ) -> Object: ...
     @overload
     async def wait(
-        self, reference: str, until: Until = ..., *, label_selector: str, count: int = ..., namespace: str = ...,
+        self,
+        reference: str,
+        until: Until = ...,
+        *,
+        label_selector: str,
+        count: int = ...,
+        namespace: str = ...,
         timeout_s: float = ...,
-    ) -> builtins.list[Object]: ...  # fmt: skip
+    ) -> builtins.list[Object]: ...
     async def wait(
         self,
         reference: str,
@@ -491,9 +512,10 @@ class ObjectCommands:
             selected = [await self._resources.resolve(name) for name in resources]
         else:
             selected = [
-                resource for resource in discovery.resources
+                resource
+                for resource in discovery.resources
                 if {"list", "create"} <= resource.verbs and resource.name.plural not in ("nodes", "events", "leases")
-            ]  # fmt: skip
+            ]
         objects = []
         for resource in sorted(selected, key=lambda served: served.kind not in PREREQUISITES):
             items = await self._list(resource, namespace)

@@ -266,9 +266,23 @@ def _describe_rule(id: str, rule: FaultRule[Any] | PodRule) -> dict[str, Any]:
 def _describe_request(request: LoggedRequest) -> dict[str, Any]:
     """Returns the fields of a LoggedRequest. `body` is decoded, or None if it is absent or was dropped."""
     fields = (
-        "number", "time_s", "duration_s", "verb", "group", "resource", "subresource", "namespace", "name", "method", "path",
-        "query", "user", "user_agent", "status", "faults",
-    )  # fmt: skip
+        "number",
+        "time_s",
+        "duration_s",
+        "verb",
+        "group",
+        "resource",
+        "subresource",
+        "namespace",
+        "name",
+        "method",
+        "path",
+        "query",
+        "user",
+        "user_agent",
+        "status",
+        "faults",
+    )
     body, is_body_dropped = None, False
     try:
         body = request.json()

@@ -30,11 +30,21 @@ def encode_put_if(fields: PutFields, mod_revision: int) -> bytes:
     put_size, read_size = encode_varint(len(put)), encode_varint(len(read))
     return b"".join(
         (
-            b"\x0a", encode_varint(len(compare)), compare,
-            b"\x12", encode_varint(1 + len(put_size) + len(put)), b"\x12", put_size, put,
-            b"\x1a", encode_varint(1 + len(read_size) + len(read)), b"\x0a", read_size, read,
+            b"\x0a",
+            encode_varint(len(compare)),
+            compare,
+            b"\x12",
+            encode_varint(1 + len(put_size) + len(put)),
+            b"\x12",
+            put_size,
+            put,
+            b"\x1a",
+            encode_varint(1 + len(read_size) + len(read)),
+            b"\x0a",
+            read_size,
+            read,
         )
-    )  # fmt: skip
+    )
 
 
 def plan_put_if(fields: PutFields, mod_revision: int) -> TxnPlan:

@@ -171,8 +171,22 @@ class Plan:
 
     def __post_init__(self) -> None:
         check_choices(self, PlanError)
-        for name in ("conns", "clients", "workers", "key_size", "key_space_size", "streams", "watch_per_stream",
-                     "watched_keys", "put_total", "leases", "objects", "informers", "txn_ops", "watches_per_conn"):  # fmt: skip
+        for name in (
+            "conns",
+            "clients",
+            "workers",
+            "key_size",
+            "key_space_size",
+            "streams",
+            "watch_per_stream",
+            "watched_keys",
+            "put_total",
+            "leases",
+            "objects",
+            "informers",
+            "txn_ops",
+            "watches_per_conn",
+        ):
             if getattr(self, name) < 1:
                 raise PlanError(f"{name} must be at least 1, not {getattr(self, name)}")
         for name in ("total", "duration_s", "rate", "warm_up_s", "val_size", "range_keys", "range_limit", "max_conns"):

@@ -196,10 +196,17 @@ def up(
             flags = _read_serve_flags(context.args)
             layout = Layout(if_given("members"), if_given("base_port"), if_given("host"))
             cluster = ProcessCluster(
-                members=layout.members, base_port=layout.base_port, host=layout.host, state_dir=state_dir,
-                serve_args=context.args, data_dir=flags.get("data-dir") or None, faults=faults, ready_s=timeout,
-                snapshot=from_snapshot, credentials=credentials,
-            )  # fmt: skip
+                members=layout.members,
+                base_port=layout.base_port,
+                host=layout.host,
+                state_dir=state_dir,
+                serve_args=context.args,
+                data_dir=flags.get("data-dir") or None,
+                faults=faults,
+                ready_s=timeout,
+                snapshot=from_snapshot,
+                credentials=credentials,
+            )
         except ConfigError as error:
             raise UsageError(str(error)) from error
         if from_snapshot or not _should_resume(_open_dir(state_dir), names_data_dir=bool(flags.get("data-dir"))):

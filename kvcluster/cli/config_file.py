@@ -34,9 +34,15 @@ from kvcluster.errors import ConfigError
 from kvcluster.support.files.user_files import read_text_file
 
 _COMMON_TLS_KEYS = (
-    "cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file", "client-cert-auth", "auto-tls",
+    "cert-file",
+    "key-file",
+    "client-cert-file",
+    "client-key-file",
+    "trusted-ca-file",
+    "client-cert-auth",
+    "auto-tls",
     "ca-file",
-)  # fmt: skip
+)
 _DURATIONS = (
     "watch-progress-notify-interval",
     "warning-apply-duration",

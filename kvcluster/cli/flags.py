@@ -103,10 +103,16 @@ REJECTED: dict[str, str] = {
 """Flags that are rejected unless their value turns the feature off, with the reason."""
 
 REMOVED = (
-    "enable-v2", "enable-v2v3", "experimental-enable-v2v3", "enable-lease-checkpoint",
-    "experimental-enable-lease-checkpoint", "experimental-enable-distributed-tracing",
-    "debug", "log-output", "log-package-levels",
-)  # fmt: skip
+    "enable-v2",
+    "enable-v2v3",
+    "experimental-enable-v2v3",
+    "enable-lease-checkpoint",
+    "experimental-enable-lease-checkpoint",
+    "experimental-enable-distributed-tracing",
+    "debug",
+    "log-output",
+    "log-package-levels",
+)
 """Settings of older versions of etcd, by their full names, besides those in IGNORED.
 
 `discovery` and `proxy` were removed too. They stay errors, because a member that ignored them would found a cluster of its own.

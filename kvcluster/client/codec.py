@@ -191,7 +191,16 @@ def decode_members(members: Iterable[pb.Member]) -> list[MemberInfo]:
 def decode_status(response: pb.StatusResponse) -> Status:
     header = response.header
     return Status(
-        header.cluster_id, header.member_id, header.revision, response.raftTerm, response.version, response.dbSize,
-        response.leader, response.raftIndex, response.raftAppliedIndex, response.isLearner, list(response.errors),
+        header.cluster_id,
+        header.member_id,
+        header.revision,
+        response.raftTerm,
+        response.version,
+        response.dbSize,
+        response.leader,
+        response.raftIndex,
+        response.raftAppliedIndex,
+        response.isLearner,
+        list(response.errors),
         response.dbSizeInUse,
-    )  # fmt: skip
+    )

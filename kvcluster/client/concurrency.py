@@ -311,9 +311,13 @@ async def _wait_deleted(client: Client, prefix: bytes, max_create_revision: int)
     """Waits until no key with the prefix has a create revision up to the given one."""
     while True:
         predecessor = await client.range(
-            prefix, prefix_end(prefix), max_create_revision=max_create_revision,
-            sort_target="CREATE", sort_order="DESCEND", limit=1,
-        )  # fmt: skip
+            prefix,
+            prefix_end(prefix),
+            max_create_revision=max_create_revision,
+            sort_target="CREATE",
+            sort_order="DESCEND",
+            limit=1,
+        )
         if not predecessor.kvs:
             return
         with suppress(CompactedError):  # the watch has moved to another member after a compaction: read again

@@ -33,8 +33,17 @@ It is reached before MAX_QUEUED_BYTES if batches average less than 2 KiB.
 class WatchQueue(Generic[T]):
     """A single-consumer queue of batches. `get` calls `on_drained` when a full queue is half empty again."""
 
-    __slots__ = ("_items", "_size_bytes", "_max_bytes", "_max_batches", "_is_full", "_waiter", "_error", "_closed",
-                 "_on_drained")  # fmt: skip
+    __slots__ = (
+        "_items",
+        "_size_bytes",
+        "_max_bytes",
+        "_max_batches",
+        "_is_full",
+        "_waiter",
+        "_error",
+        "_closed",
+        "_on_drained",
+    )
 
     def __init__(
         self,

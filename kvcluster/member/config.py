@@ -112,10 +112,24 @@ class MemberConfig:
             raise ValueError("two members of the cluster have the same id")
         if not 1 <= self.tick_ms <= 1000:
             raise ValueError(f"tick_ms must be from 1 to 1000, not {self.tick_ms}")
-        for name in ("request_timeout_ticks", "max_request_bytes", "max_pending_requests", "snapshot_entries",
-                     "max_catch_up_bytes", "max_log_bytes", "snapshot_step_records", "snapshot_hold_ticks",
-                     "read_retry_ticks", "lease_check_ticks", "max_expired_leases", "max_lease_revokes",
-                     "max_silent_ticks", "max_append_bytes", "step_records", "turn_cost"):  # fmt: skip
+        for name in (
+            "request_timeout_ticks",
+            "max_request_bytes",
+            "max_pending_requests",
+            "snapshot_entries",
+            "max_catch_up_bytes",
+            "max_log_bytes",
+            "snapshot_step_records",
+            "snapshot_hold_ticks",
+            "read_retry_ticks",
+            "lease_check_ticks",
+            "max_expired_leases",
+            "max_lease_revokes",
+            "max_silent_ticks",
+            "max_append_bytes",
+            "step_records",
+            "turn_cost",
+        ):
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} must be at least 1")
         if self.max_log_bytes < 2 * self.max_catch_up_bytes:

@@ -83,9 +83,26 @@ class LeaderRequests:
     `max_pending_requests` are pending.
     """
 
-    __slots__ = ("outbox", "_config", "_member", "_lessor", "_in_sync", "_respond", "_when_applied", "_read_barrier", "_number",
-                 "_pending", "_now_tick", "_leader", "_timeout_tick", "_stopped", "_unreachable", "pending_revocations",
-                 "is_stalled", "_late_renewals")  # fmt: skip
+    __slots__ = (
+        "outbox",
+        "_config",
+        "_member",
+        "_lessor",
+        "_in_sync",
+        "_respond",
+        "_when_applied",
+        "_read_barrier",
+        "_number",
+        "_pending",
+        "_now_tick",
+        "_leader",
+        "_timeout_tick",
+        "_stopped",
+        "_unreachable",
+        "pending_revocations",
+        "is_stalled",
+        "_late_renewals",
+    )
 
     def __init__(
         self,

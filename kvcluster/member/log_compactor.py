@@ -62,9 +62,26 @@ _NEVER_TICK: Final = 1 << 62
 class LogCompactor:
     """Controls the snapshots and compaction of a member's storage. The member reports what it has applied."""
 
-    __slots__ = ("applied_index", "log_bytes", "created_index", "_config", "_storage", "_state", "_spans", "_encoder",
-                 "_encoder_index", "_encoder_members", "_leadership", "_snapshot_bytes", "_is_retaining",
-                 "snapshot_index", "_snapshot_tick", "_idle_until_tick", "_is_requested", "is_write_paused")  # fmt: skip
+    __slots__ = (
+        "applied_index",
+        "log_bytes",
+        "created_index",
+        "_config",
+        "_storage",
+        "_state",
+        "_spans",
+        "_encoder",
+        "_encoder_index",
+        "_encoder_members",
+        "_leadership",
+        "_snapshot_bytes",
+        "_is_retaining",
+        "snapshot_index",
+        "_snapshot_tick",
+        "_idle_until_tick",
+        "_is_requested",
+        "is_write_paused",
+    )
 
     def __init__(
         self, config: MemberConfig, storage: LogStorage, state: State, snapshot: Snapshot, leadership: Leadership

@@ -40,8 +40,17 @@ Until then, the member drops the appends of a new leader (`is_early`). It is Raf
 class SnapshotReceiver:
     """Decodes at most one snapshot at a time, and keeps the last decoded one until it is loaded."""
 
-    __slots__ = ("_store", "_message", "_index", "_incoming", "_missing_bytes", "_stalled_ticks", "_decoder", "_encoder",
-                 "_decoded")  # fmt: skip
+    __slots__ = (
+        "_store",
+        "_message",
+        "_index",
+        "_incoming",
+        "_missing_bytes",
+        "_stalled_ticks",
+        "_decoder",
+        "_encoder",
+        "_decoded",
+    )
 
     def __init__(self, store: Store) -> None:
         self._store = store

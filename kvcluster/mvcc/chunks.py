@@ -59,8 +59,17 @@ class ChunkReader:
         is_waiting: Whether the last `has` found that bytes have yet to arrive. Read only.
     """
 
-    __slots__ = ("remaining_bytes", "is_waiting", "_chunks", "_ahead", "_ahead_bytes", "_chunk", "_offset", "_checked_to",
-                 "_checksum")  # fmt: skip
+    __slots__ = (
+        "remaining_bytes",
+        "is_waiting",
+        "_chunks",
+        "_ahead",
+        "_ahead_bytes",
+        "_chunk",
+        "_offset",
+        "_checked_to",
+        "_checksum",
+    )
 
     def __init__(self, chunks: Iterable[bytes | None]) -> None:
         self.remaining_bytes = 0

@@ -68,12 +68,20 @@ def encode_key_value(
     """Encodes one mvccpb.KeyValue, without tag and length."""
     if key and value and version and mod_revision >= create_revision >= 0x80:
         # Nearly all records have these fields, and the tables halve the cost of a catch-up's events.
-        return b"".join((
-            KEY[len(key)], key,
-            CREATED_LOW[create_revision & 0x7F], REVISION_HIGH[create_revision >> 7],
-            MODIFIED_LOW[mod_revision & 0x7F], REVISION_HIGH[mod_revision >> 7],
-            VERSION[version], VALUE[len(value)], value, LEASE[lease] if lease else b"",
-        ))  # fmt: skip
+        return b"".join(
+            (
+                KEY[len(key)],
+                key,
+                CREATED_LOW[create_revision & 0x7F],
+                REVISION_HIGH[create_revision >> 7],
+                MODIFIED_LOW[mod_revision & 0x7F],
+                REVISION_HIGH[mod_revision >> 7],
+                VERSION[version],
+                VALUE[len(value)],
+                value,
+                LEASE[lease] if lease else b"",
+            )
+        )
     fields: list[bytes] = []
     if key:
         fields += (b"\x0a", _encode_repeated(len(key)), key)

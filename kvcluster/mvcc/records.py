@@ -295,12 +295,17 @@ def encode_pairs(
         if head is None:
             key, created, modified = kv.key, kv.create_revision, kv.mod_revision
             if created >= 0x80 and modified >= 0x80 and key and kv.version:
-                head = b"".join((
-                    KEY[len(key)], key,
-                    CREATED_LOW[created & 0x7F], REVISION_HIGH[created >> 7],
-                    MODIFIED_LOW[modified & 0x7F], REVISION_HIGH[modified >> 7],
-                    VERSION[kv.version],
-                ))  # fmt: skip
+                head = b"".join(
+                    (
+                        KEY[len(key)],
+                        key,
+                        CREATED_LOW[created & 0x7F],
+                        REVISION_HIGH[created >> 7],
+                        MODIFIED_LOW[modified & 0x7F],
+                        REVISION_HIGH[modified >> 7],
+                        VERSION[kv.version],
+                    )
+                )
             else:
                 head = encode_key_value(key, b"", created, modified, kv.version, 0)
             if len(head) <= MAX_HEAD_BYTES:

@@ -214,8 +214,19 @@ class Cursor:
         cost: The cost of the last `read`.
     """
 
-    __slots__ = ("is_done", "count", "cost", "_index", "_key", "_end", "_revision", "_limit", "_step_records",
-                 "_skipped", "_history")  # fmt: skip
+    __slots__ = (
+        "is_done",
+        "count",
+        "cost",
+        "_index",
+        "_key",
+        "_end",
+        "_revision",
+        "_limit",
+        "_step_records",
+        "_skipped",
+        "_history",
+    )
 
     def __init__(
         self,

@@ -85,8 +85,22 @@ class Role(IntEnum):
 
 
 # Python 3.11 reads MessageType.APP ten times slower than APP, and handling a message takes many such reads.
-(PROP, APP, APP_RESP, PRE_VOTE, PRE_VOTE_RESP, VOTE, VOTE_RESP, HEARTBEAT, HEARTBEAT_RESP, SNAP, READ_INDEX, READ_INDEX_RESP,
- TRANSFER_LEADER, TIMEOUT_NOW) = MessageType  # fmt: skip
+(
+    PROP,
+    APP,
+    APP_RESP,
+    PRE_VOTE,
+    PRE_VOTE_RESP,
+    VOTE,
+    VOTE_RESP,
+    HEARTBEAT,
+    HEARTBEAT_RESP,
+    SNAP,
+    READ_INDEX,
+    READ_INDEX_RESP,
+    TRANSFER_LEADER,
+    TIMEOUT_NOW,
+) = MessageType
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = Role
 
 

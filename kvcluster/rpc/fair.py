@@ -77,8 +77,19 @@ class QueuedRequest:
 class FairQueue:
     """The fair queue of one member."""
 
-    __slots__ = ("left", "_is_due", "_member", "_number", "_order", "_spent", "_start", "_turns", "_waiting",
-                 "_long_count", "_held_lanes")  # fmt: skip
+    __slots__ = (
+        "left",
+        "_is_due",
+        "_member",
+        "_number",
+        "_order",
+        "_spent",
+        "_start",
+        "_turns",
+        "_waiting",
+        "_long_count",
+        "_held_lanes",
+    )
 
     def __init__(self, member: Member) -> None:
         self.left = member.config.turn_cost

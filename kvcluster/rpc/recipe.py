@@ -324,9 +324,13 @@ class RecipeSession:
             raise CallCancelled
         self.is_waiter = True
         newest = pb.RangeRequest(
-            key=prefix, range_end=prefix_end, max_create_revision=max_create_revision, limit=1,
-            sort_target=pb.RangeRequest.CREATE, sort_order=pb.RangeRequest.DESCEND,
-        )  # fmt: skip
+            key=prefix,
+            range_end=prefix_end,
+            max_create_revision=max_create_revision,
+            limit=1,
+            sort_target=pb.RangeRequest.CREATE,
+            sort_order=pb.RangeRequest.DESCEND,
+        )
         while True:
             predecessor = await self.range(newest)
             if not predecessor.kvs:

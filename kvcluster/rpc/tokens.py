@@ -32,8 +32,21 @@ PREFIX_LENGTH: Final = 16
 MAX_INDEX_DIGITS: Final = 20
 """The digits of the highest 64-bit index. A longer number is no index of ours, and is not parsed."""
 
-ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "HS256", "HS384",
-              "HS512", "EdDSA")  # fmt: skip
+ALGORITHMS: Final = (
+    "RS256",
+    "RS384",
+    "RS512",
+    "PS256",
+    "PS384",
+    "PS512",
+    "ES256",
+    "ES384",
+    "ES512",
+    "HS256",
+    "HS384",
+    "HS512",
+    "EdDSA",
+)
 MAX_CACHED: Final = 10_000
 """Limit on verified JWTs: one for each of 10,000 clients.
 

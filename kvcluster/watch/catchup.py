@@ -51,8 +51,22 @@ class EventBatch:
         is_out_of_room: Whether it was closed because the bytes of revision `end` do not fit into the response.
     """
 
-    __slots__ = ("start", "end", "count", "revisions", "last_revision", "is_closed", "is_out_of_room", "_room", "_pieces",
-                 "_size_bytes", "_current", "_count_before", "_revision_before", "_joined")  # fmt: skip
+    __slots__ = (
+        "start",
+        "end",
+        "count",
+        "revisions",
+        "last_revision",
+        "is_closed",
+        "is_out_of_room",
+        "_room",
+        "_pieces",
+        "_size_bytes",
+        "_current",
+        "_count_before",
+        "_revision_before",
+        "_joined",
+    )
 
     def __init__(self, start: int, end: int, room: Room) -> None:
         self.start = start

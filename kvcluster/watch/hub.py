@@ -72,10 +72,31 @@ class WatchHub:
         unsent: The chunks of the catch-ups that are being collected. Receivers add those that their clients have not read.
     """
 
-    __slots__ = ("revision", "_store", "_limits", "_groups", "_table", "_all", "_future", "_ready", "_created",
-                 "_touched", "_pending_bytes", "_flushed", "_parked", "_parked_steps", "_latecomers",
-                 "_large", "_last_served", "_holds", "_now_tick", "_hold_end_tick", "unsent", "_collectors",
-                 "on_compacted")  # fmt: skip
+    __slots__ = (
+        "revision",
+        "_store",
+        "_limits",
+        "_groups",
+        "_table",
+        "_all",
+        "_future",
+        "_ready",
+        "_created",
+        "_touched",
+        "_pending_bytes",
+        "_flushed",
+        "_parked",
+        "_parked_steps",
+        "_latecomers",
+        "_large",
+        "_last_served",
+        "_holds",
+        "_now_tick",
+        "_hold_end_tick",
+        "unsent",
+        "_collectors",
+        "on_compacted",
+    )
 
     def __init__(self, store: Store, *, limits: CatchUpLimits | None = None) -> None:
         self.revision = store.revision

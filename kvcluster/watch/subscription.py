@@ -87,8 +87,20 @@ class Subscription:
             up to it may still follow. It is 0 for a watcher that is served as a synced one.
     """
 
-    __slots__ = ("receiver", "tag", "group", "order", "start_revision", "state", "next_revision", "is_full", "hold",
-                 "queued_revisions", "response", "catch_up_revision")  # fmt: skip
+    __slots__ = (
+        "receiver",
+        "tag",
+        "group",
+        "order",
+        "start_revision",
+        "state",
+        "next_revision",
+        "is_full",
+        "hold",
+        "queued_revisions",
+        "response",
+        "catch_up_revision",
+    )
 
     def __init__(
         self,
@@ -120,9 +132,18 @@ class WatcherGroup:
     """Subscriptions that receive the same events in the same form: bytes, or the store's Events with `as_records`."""
 
     __slots__ = (
-        "key", "range_end", "prev_kv", "no_put", "no_delete", "as_records", "synced", "size", "pending",
-        "pending_revision", "identity",
-    )  # fmt: skip
+        "key",
+        "range_end",
+        "prev_kv",
+        "no_put",
+        "no_delete",
+        "as_records",
+        "synced",
+        "size",
+        "pending",
+        "pending_revision",
+        "identity",
+    )
 
     def __init__(
         self, key: bytes, range_end: bytes, prev_kv: bool, no_put: bool, no_delete: bool, as_records: bool = False

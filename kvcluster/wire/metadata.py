@@ -19,9 +19,20 @@ Metadata = Mapping[str, str | bytes]
 """gRPC metadata. Keys are in lower case. Values are bytes for keys that end in "-bin", otherwise strings."""
 
 RESERVED: Final = frozenset(
-    ("te", "content-type", "content-length", "user-agent", "grpc-timeout", "grpc-encoding", "grpc-accept-encoding",
-     "accept-encoding", "grpc-message-type", "grpc-status", "grpc-message")
-)  # fmt: skip
+    (
+        "te",
+        "content-type",
+        "content-length",
+        "user-agent",
+        "grpc-timeout",
+        "grpc-encoding",
+        "grpc-accept-encoding",
+        "accept-encoding",
+        "grpc-message-type",
+        "grpc-status",
+        "grpc-message",
+    )
+)
 """Headers of the protocol itself, which are not metadata."""
 
 _NAME: Final = re.compile(r"[0-9a-z_.\-]+")

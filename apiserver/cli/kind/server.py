@@ -64,9 +64,17 @@ DEFAULTS = {
 }
 """The flags of `apiserver up` that have other defaults here: those of kubeadm, no load balancers, and real delays."""
 UNAVAILABLE_FLAGS = (
-    "nodes", "processes", "data-dir", "from-snapshot", "kubeconfig", "json", "ready-file", "exit-with-stdin", "test-api",
+    "nodes",
+    "processes",
+    "data-dir",
+    "from-snapshot",
+    "kubeconfig",
+    "json",
+    "ready-file",
+    "exit-with-stdin",
+    "test-api",
     "time",
-)  # fmt: skip
+)
 """The flags of `apiserver up` that kind's own flags replace, or that need another kind of cluster."""
 
 

@@ -60,9 +60,13 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
             await asyncio.Event().wait()
 
     return run_command(
-        command, options.effective_log_level, KvClusterError, StatusError, OSError,
+        command,
+        options.effective_log_level,
+        KvClusterError,
+        StatusError,
+        OSError,
         new_event_loop=None if clock is None else clock.new_event_loop,
-    )  # fmt: skip
+    )
 
 
 def _with_prefix(kv: KvClient, prefix: str) -> KvClient:

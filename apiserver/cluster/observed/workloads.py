@@ -19,10 +19,16 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http import Request, Response
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
-WORKLOADS = frozenset((
-    ("", "replicationcontrollers"), ("apps", "daemonsets"), ("apps", "deployments"), ("apps", "replicasets"),
-    ("apps", "statefulsets"), ("batch", "jobs"),
-))  # fmt: skip
+WORKLOADS = frozenset(
+    (
+        ("", "replicationcontrollers"),
+        ("apps", "daemonsets"),
+        ("apps", "deployments"),
+        ("apps", "replicasets"),
+        ("apps", "statefulsets"),
+        ("batch", "jobs"),
+    )
+)
 UNREAD_S = 1.0
 """How long a change waits for a read, in real time. After a second, the status is new in Kubernetes too."""
 

@@ -248,9 +248,14 @@ def _parse_id(run_id: str, planned: Sequence[PlannedFault]) -> list[PlannedFault
         return []
     name, namespace = (parts[field] or "" for field in ("name", "namespace"))
     point = Point(
-        parts["verb"], parts["resource"], name.replace("%", "*"), int(parts["occurrence"]),
-        namespace.replace("%", "*"), parts["effect"] or "", int(parts["step"] or 0),
-    )  # fmt: skip
+        parts["verb"],
+        parts["resource"],
+        name.replace("%", "*"),
+        int(parts["occurrence"]),
+        namespace.replace("%", "*"),
+        parts["effect"] or "",
+        int(parts["step"] or 0),
+    )
     fault = PlannedFault(cast(FaultKind, parts["kind"]), point, parts["held"] or "")
     is_known = any(isinstance(other.at, Point) and other.at[:3] == point[:3] for other in planned)
     return [fault] if is_known and fault.id == run_id else []

@@ -219,8 +219,11 @@ def compare_within_run(before: EndState, after: EndState, tolerances: Tolerances
     """Returns what has changed in one run. With `before` as the only reference, random values count too."""
     comparison = ExpectedState([before], tolerances).compare(after)
     # A rollout creates each new pod before it deletes an old one, so by their numbers, the pods only look transient.
-    lost = {change.name.group_kind for change in after.history[len(before.history) :]
-            if not change.is_create and change.name in before.objects}  # fmt: skip
+    lost = {
+        change.name.group_kind
+        for change in after.history[len(before.history) :]
+        if not change.is_create and change.name in before.objects
+    }
     replaced = [
         one._replace(kind="recreated", text=f"{one.name} was replaced")
         for one in comparison.transient

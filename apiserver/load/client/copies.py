@@ -224,9 +224,15 @@ class Copies:
         for value in change.values:
             try:
                 changed = await client.patch(
-                    resource, self.name_of(0), [{"op": operation, "path": pointer, "value": value}],
-                    self.namespace or None, patch_type="json", subresource=subresource, dry_run=True, strict=True,
-                )  # fmt: skip
+                    resource,
+                    self.name_of(0),
+                    [{"op": operation, "path": pointer, "value": value}],
+                    self.namespace or None,
+                    patch_type="json",
+                    subresource=subresource,
+                    dry_run=True,
+                    strict=True,
+                )
             except StatusError as error:
                 message = f"the API server rejects the change of {field} to {value!r}: {_shorten(error)}"
                 raise PlanError(message) from None

@@ -198,9 +198,16 @@ class _Session:
         """The settings in the form that results, comparisons and sweeps use."""
         load, copies = self._load, self._copies
         return Plan(
-            workload=CLIENT_WORKLOAD, endpoints=[self._cluster.url], resource=copies.resource.plural, objects=load.objects,
-            val_size=copies.size_bytes, rate=load.rate, duration_s=load.duration_s, warm_up_s=0, timeout_s=load.timeout_s,
-        )  # fmt: skip
+            workload=CLIENT_WORKLOAD,
+            endpoints=[self._cluster.url],
+            resource=copies.resource.plural,
+            objects=load.objects,
+            val_size=copies.size_bytes,
+            rate=load.rate,
+            duration_s=load.duration_s,
+            warm_up_s=0,
+            timeout_s=load.timeout_s,
+        )
 
     async def store_copies(self) -> None:
         # The client may serve the webhooks that admit the sample. It then runs once for that, before there are copies.

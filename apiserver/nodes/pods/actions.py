@@ -10,9 +10,19 @@ RETRY_S = 10.0
 """The default backoff after a failed action. It is the backOffPeriod of the kubelet's pod workers."""
 
 Verb = Literal[
-    "mount", "run_sandbox", "pull", "start", "hook", "probe", "resize", "stop", "stop_sandbox", "remove_container",
-    "remove_sandbox", "remove_pod",
-]  # fmt: skip
+    "mount",
+    "run_sandbox",
+    "pull",
+    "start",
+    "hook",
+    "probe",
+    "resize",
+    "stop",
+    "stop_sandbox",
+    "remove_container",
+    "remove_sandbox",
+    "remove_pod",
+]
 
 
 class PodAction(NamedTuple):

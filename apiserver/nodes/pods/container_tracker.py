@@ -110,7 +110,7 @@ class ContainerTracker:
         "starts",
         "termination",
         "waiting",
-    )  # fmt: skip
+    )
 
     def __init__(
         self, spec: api.Container, role: Role, pod_policy: str, status: api.ContainerStatus | None, read_time: ReadTime
@@ -269,9 +269,15 @@ class ContainerTracker:
             return
         self._discarded_attempt, self.kill_deadline_s = self.current.attempt, None
         self.current = Container(
-            "", "", self.name, self._discarded_attempt, "exited", exit_code=RESTARTING_ALL_CODE, reason=RESTARTING_ALL,
+            "",
+            "",
+            self.name,
+            self._discarded_attempt,
+            "exited",
+            exit_code=RESTARTING_ALL_CODE,
+            reason=RESTARTING_ALL,
             message=RESTARTING_ALL_MESSAGE,
-        )  # fmt: skip
+        )
         self.waiting = WaitingState(RESTARTING_ALL, RESTARTING_ALL_MESSAGE)
         self.starts = BackOff()
         self.not_before_s = next_s

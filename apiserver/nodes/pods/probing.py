@@ -41,8 +41,17 @@ class ProbeState:
     """
 
     __slots__ = (
-        "_count", "_extra_s", "_is_extra", "_last", "_tick_s", "is_running", "kind", "next_s", "result", "spec"
-    )  # fmt: skip
+        "_count",
+        "_extra_s",
+        "_is_extra",
+        "_last",
+        "_tick_s",
+        "is_running",
+        "kind",
+        "next_s",
+        "result",
+        "spec",
+    )
 
     def __init__(self, kind: ProbeKind, spec: api.Probe, started_s: float) -> None:
         self.kind = kind

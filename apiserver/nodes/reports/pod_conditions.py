@@ -19,9 +19,15 @@ _TERMINAL = ("Succeeded", "Failed")
 _OWN_CONDITIONS = ("PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled")
 _ADDRESS_LISTS: Final = ("hostIPs", "podIPs")
 _OWN_FIELDS: Final = (
-    "phase", "startTime", "hostIP", "podIP", *_ADDRESS_LISTS, "containerStatuses", "initContainerStatuses",
+    "phase",
+    "startTime",
+    "hostIP",
+    "podIP",
+    *_ADDRESS_LISTS,
+    "containerStatuses",
+    "initContainerStatuses",
     "ephemeralContainerStatuses",
-)  # fmt: skip
+)
 
 
 def go_list(names: Iterable[str]) -> str:

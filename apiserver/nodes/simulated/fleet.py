@@ -150,10 +150,19 @@ class Fleet:
         self._pods = self._informers.informer(api.PODS, field_selector="spec.nodeName!=")
         nodes = self._informers.informer(api.NODES)
         self._nodes = SimulatedNodes(
-            client, self._clock, self._informers, range(first, first + count), capacity, seed,
-            devices or DeviceSource(), renew_leases, self._features, variant, self._skipper,
+            client,
+            self._clock,
+            self._informers,
+            range(first, first + count),
+            capacity,
+            seed,
+            devices or DeviceSource(),
+            renew_leases,
+            self._features,
+            variant,
+            self._skipper,
             are_reactions_delayed=DELAY_TABLES[delays].controller_reaction_s > 0,
-        )  # fmt: skip
+        )
         if node_specs is not None:
             self._nodes.replace(node_specs)
         self.node_specs = self._nodes.node_specs
@@ -164,9 +173,14 @@ class Fleet:
             ledger.are_optional = True
         self._ledger = ledger
         self.rules = PodRules(
-            self._rule_changed, self._check_running, self._pods.list, self._is_simulated, self._write_log, ledger,
+            self._rule_changed,
+            self._check_running,
+            self._pods.list,
+            self._is_simulated,
+            self._write_log,
+            ledger,
             assume_success=assume_success,
-        )  # fmt: skip
+        )
         self.assumptions = assumptions or AssumptionRecord()
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)
         self._sources = Sources(client, self._clock)
@@ -183,9 +197,15 @@ class Fleet:
         references = PodReferenceChecker(client, self._sources, self._attachments)
         steady = SteadyTime(self._clock)
         self._inputs = ContainerInputs(
-            self._informers, self._pods, self._sources, references, steady, self._nodes.allocatable_of,
-            self._inputs_changed, self._nodes.failure.set,
-        )  # fmt: skip
+            self._informers,
+            self._pods,
+            self._sources,
+            references,
+            steady,
+            self._nodes.allocatable_of,
+            self._inputs_changed,
+            self._nodes.failure.set,
+        )
         self._logs = ContainerLogs(
             self._clock, steady, self._find_behaviors, self._inputs.find, max_log_lines, self._record_failure
         )
@@ -193,11 +213,25 @@ class Fleet:
         self._stand_ins = stand_ins or StandIns()
         self._stand_ins.nodes = self
         context = RunContext(
-            client, self._clock, steady, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
-            self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
-            nodes, self._inputs, self._logs.read_running, self.rules.record_effect,
-            partial(self.rules.offer_on_demand, "handle_term"), self._stand_ins, gate, assume_success,
-        )  # fmt: skip
+            client,
+            self._clock,
+            steady,
+            self._recorder,
+            references,
+            asyncio.Semaphore(MAX_REQUESTS),
+            self._sizes.find_rejection,
+            self._find_rejection,
+            DELAY_TABLES[delays],
+            self.assumptions,
+            nodes,
+            self._inputs,
+            self._logs.read_running,
+            self.rules.record_effect,
+            partial(self.rules.offer_on_demand, "handle_term"),
+            self._stand_ins,
+            gate,
+            assume_success,
+        )
         self._runs = PodRuns(
             context, Random(seed).random, self._find_behaviors, self._pods.owned_by, self._nodes.failure.set
         )
@@ -232,9 +266,16 @@ class Fleet:
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
         pods = SimulatedPods(
-            self._pods, self.rules, self._logs, self._requests, self._clock, self._inputs.build_exec_environment,
-            self._has_failed, self._record_failure, self.log_followers,
-        )  # fmt: skip
+            self._pods,
+            self.rules,
+            self._logs,
+            self._requests,
+            self._clock,
+            self._inputs.build_exec_environment,
+            self._has_failed,
+            self._record_failure,
+            self.log_followers,
+        )
         return KubeletServer(pods, self._find_pod, on_not_found=pods.on_not_found, list_nodes=self._nodes.list_working)
 
     async def run(self) -> None:
@@ -274,9 +315,15 @@ class Fleet:
         """Returns a handle to fail, recover or drain a node. Raises ValueError if the fleet has no such node."""
         node = self._nodes.get(name)
         return NodeHandle(
-            node, self._nodes, self._client, self._clock, self._recorder, self._node_health_changed, self._lose_sandboxes,
+            node,
+            self._nodes,
+            self._client,
+            self._clock,
+            self._recorder,
+            self._node_health_changed,
+            self._lose_sandboxes,
             self._check_running,
-        )  # fmt: skip
+        )
 
     def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> PodSelection:
         """Selects existing and future pods for fault injection. `LocalCluster.pods` documents the arguments."""

@@ -36,10 +36,16 @@ from apiserver.objects.meta import AnyObject, check_dns1123_subdomain, deep_copy
 
 _Kind = TypeVar("_Kind", bound=AnyObject)
 
-_ANY_FINALIZER = frozenset((
-    "admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io", "coordination.k8s.io", "node.k8s.io",
-    "policy",
-))  # fmt: skip
+_ANY_FINALIZER = frozenset(
+    (
+        "admissionregistration.k8s.io",
+        "apiextensions.k8s.io",
+        "apiregistration.k8s.io",
+        "coordination.k8s.io",
+        "node.k8s.io",
+        "policy",
+    )
+)
 """The groups whose objects may have finalizers without a domain."""
 _ANY_PREFIX_ON_UPDATE = frozenset((
     "CertificateSigningRequest", "CronJob", "CSIDriver", "CustomResourceDefinition", "DaemonSet", "Deployment",

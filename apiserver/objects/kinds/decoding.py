@@ -59,9 +59,16 @@ def decode_body(
     `known` is the stored object, as in `decode_object`.
     """
     decoded = decode_body_of(
-        body, resource.schema, resource.group, resource.version, resource.kind,
-        yaml=yaml, field_validation=field_validation, is_custom=resource.is_custom, known=known,
-    )  # fmt: skip
+        body,
+        resource.schema,
+        resource.group,
+        resource.version,
+        resource.kind,
+        yaml=yaml,
+        field_validation=field_validation,
+        is_custom=resource.is_custom,
+        known=known,
+    )
     decoded.obj.setdefault("metadata", {})
     return decoded
 

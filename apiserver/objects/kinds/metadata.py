@@ -167,9 +167,20 @@ def validate_annotations(annotations: dict[str, str], path: str) -> list[Cause]:
 
 
 _NOT_IN_TEMPLATES = (
-    "name", "generateName", "namespace", "selfLink", "uid", "resourceVersion", "generation", "creationTimestamp",
-    "deletionTimestamp", "deletionGracePeriodSeconds", "ownerReferences", "finalizers", "managedFields",
-)  # fmt: skip
+    "name",
+    "generateName",
+    "namespace",
+    "selfLink",
+    "uid",
+    "resourceVersion",
+    "generation",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "ownerReferences",
+    "finalizers",
+    "managedFields",
+)
 
 
 def validate_template_metadata(metadata: api.ObjectMeta, path: str) -> list[Cause]:

@@ -22,13 +22,27 @@ from apiserver.objects.placement.resources import HUGE_PAGES, is_native
 
 CONTAINER_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 _COUNTED = (
-    "pods", "resourcequotas", "services", "replicationcontrollers", "secrets", "configmaps", "persistentvolumeclaims",
-    "services.nodeports", "services.loadbalancers",
-)  # fmt: skip
+    "pods",
+    "resourcequotas",
+    "services",
+    "replicationcontrollers",
+    "secrets",
+    "configmaps",
+    "persistentvolumeclaims",
+    "services.nodeports",
+    "services.loadbalancers",
+)
 _QUOTA_RESOURCES = (
-    *CONTAINER_RESOURCES, "requests.cpu", "requests.memory", "requests.storage", "requests.ephemeral-storage",
-    "limits.cpu", "limits.memory", "limits.ephemeral-storage", *_COUNTED,
-)  # fmt: skip
+    *CONTAINER_RESOURCES,
+    "requests.cpu",
+    "requests.memory",
+    "requests.storage",
+    "requests.ephemeral-storage",
+    "limits.cpu",
+    "limits.memory",
+    "limits.ephemeral-storage",
+    *_COUNTED,
+)
 
 _MILLI = Decimal("0.001")
 

@@ -205,9 +205,14 @@ def reencode(value: Any) -> Any:
 
 
 _GO_TYPES = {
-    type(None): "<nil>", str: "string", bool: "bool", int: "int64", float: "float64", list: "[]interface {}",
+    type(None): "<nil>",
+    str: "string",
+    bool: "bool",
+    int: "int64",
+    float: "float64",
+    list: "[]interface {}",
     dict: "map[string]interface {}",
-}  # fmt: skip
+}
 
 
 def go_type(value: Any) -> str:
@@ -330,8 +335,14 @@ def parse_json(body: bytes, error: Callable[[str], Exception] = bad_request) -> 
 
 
 JSON_NAMES = {
-    dict: "object", list: "array", str: "string", int: "number", float: "number", bool: "bool", type(None): "null",
-}  # fmt: skip
+    dict: "object",
+    list: "array",
+    str: "string",
+    int: "number",
+    float: "number",
+    bool: "bool",
+    type(None): "null",
+}
 """Go's names for the types of JSON values, in errors."""
 
 

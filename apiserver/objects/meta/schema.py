@@ -47,8 +47,18 @@ ANY_SCALAR = "scalar"
 """A string with a format in a custom resource, for which server-side apply accepts any scalar."""
 
 PRIMITIVES = (
-    STRING, BYTES, INT32, INT64, DOUBLE, BOOLEAN, QUANTITY, TIME, MICRO_TIME, INT_OR_STRING, RAW,
-)  # fmt: skip
+    STRING,
+    BYTES,
+    INT32,
+    INT64,
+    DOUBLE,
+    BOOLEAN,
+    QUANTITY,
+    TIME,
+    MICRO_TIME,
+    INT_OR_STRING,
+    RAW,
+)
 
 _ZEROS = {STRING: "", INT32: 0, INT64: 0, DOUBLE: 0, BOOLEAN: False, QUANTITY: "0", INT_OR_STRING: 0}
 _GO_NAMES = {
@@ -75,9 +85,23 @@ class Type:
     """
 
     __slots__ = (
-        "decode", "drops_zero", "fields", "go_name", "is_atomic", "item", "keeps_empty", "keeps_zero_times",
-        "kept_empty_fields", "kind", "list_map_keys", "list_type", "name", "pointers", "present", "required",
-    )  # fmt: skip
+        "decode",
+        "drops_zero",
+        "fields",
+        "go_name",
+        "is_atomic",
+        "item",
+        "keeps_empty",
+        "keeps_zero_times",
+        "kept_empty_fields",
+        "kind",
+        "list_map_keys",
+        "list_type",
+        "name",
+        "pointers",
+        "present",
+        "required",
+    )
 
     def __init__(self, kind: str, name: str, go_name: str, item: Type | None = None) -> None:
         self.kind = kind
@@ -120,8 +144,17 @@ class Field:
     """A field of a struct, and how strategic merge patches and server-side apply merge it."""
 
     __slots__ = (
-        "default", "embedded", "go_name", "list_map_keys", "list_type", "merge_key", "merges", "name", "patch_strategy", "type",
-    )  # fmt: skip
+        "default",
+        "embedded",
+        "go_name",
+        "list_map_keys",
+        "list_type",
+        "merge_key",
+        "merges",
+        "name",
+        "patch_strategy",
+        "type",
+    )
 
     def __init__(self, name: str, type_: Type, options: Mapping[str, Any]) -> None:
         self.name = name

@@ -193,8 +193,9 @@ def _parse_requirement(tokens: _Tokens) -> Requirement:
         raise ValueError(f"found '{word}', expected: {_EXPECTED_OPERATORS}")
     values = _parse_set(tokens) if word in ("in", "notin") else [_parse_exact(tokens)]
     if operator in (GREATER_THAN, LESS_THAN) and find_integer(values[0]) is None:
-        raise ValueError(f'values[0][{key}]: Invalid value: "{values[0]}": for \'Gt\', \'Lt\' operators, the value '
-                         "must be an integer")  # fmt: skip
+        raise ValueError(
+            f"values[0][{key}]: Invalid value: \"{values[0]}\": for 'Gt', 'Lt' operators, the value must be an integer"
+        )
     for index, value in enumerate(values):
         _require(check_label_value(value), f"values[{index}][{key}]", value)
     return Requirement(key, operator, tuple(sorted(dict.fromkeys(values))))

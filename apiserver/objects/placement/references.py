@@ -177,8 +177,11 @@ REFERENCE_FIELDS: Mapping[str, Sequence[_Field]] = {
 """The fields that name another object, by the kind that has them."""
 
 _KUBELET_RESOURCES = {
-    "ConfigMap": "configmaps", "ResourceClaim": "resourceclaims", "Secret": "secrets", "ServiceAccount": "serviceaccounts",
-}  # fmt: skip
+    "ConfigMap": "configmaps",
+    "ResourceClaim": "resourceclaims",
+    "Secret": "secrets",
+    "ServiceAccount": "serviceaccounts",
+}
 
 
 def find_references(kind: str, obj: AnyObject) -> Iterator[Reference]:

@@ -259,9 +259,11 @@ class DevicePlugins:
                 allocation_size=count,
             )
             response = await _call(
-                resource, "GetPreferredAllocation", pb.PreferredAllocationRequest(container_requests=[request]),
+                resource,
+                "GetPreferredAllocation",
+                pb.PreferredAllocationRequest(container_requests=[request]),
                 pb.PreferredAllocationResponse,
-            )  # fmt: skip
+            )
             preferred = [id for preference in response.container_responses[:1] for id in preference.ids]
         free = self._free_devices(resource, healthy)  # Recomputed, because other pods may have taken some meanwhile.
         if len(kept) + len(free) < count:

@@ -177,9 +177,20 @@ class Kubelet:
             Nursery(expected=KUBELET_ERRORS) as nursery,
         ):
             self._context = PodWorkerContext(
-                self._client, self.runtime, self._clock, recorder, sources, services, view, self._root, self._files,
-                HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity,
-            )  # fmt: skip
+                self._client,
+                self.runtime,
+                self._clock,
+                recorder,
+                sources,
+                services,
+                view,
+                self._root,
+                self._files,
+                HostInfo(self._identity.address, runtime_name),
+                self._dns,
+                devices,
+                capacity,
+            )
             self._nursery = nursery
             nursery.start(view.run(), "container list")
             nursery.start(agent.run(), "node heartbeat")

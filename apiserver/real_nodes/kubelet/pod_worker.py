@@ -115,9 +115,14 @@ class PodWorker:
         self._context = context
         self._on_end = on_end
         self._volumes = Volumes(
-            self.directory / "volumes", context.client, context.sources, context.clock,
-            lambda: self._background.start(self._refresh(), "volume update"), context.runtime, context.files,
-        )  # fmt: skip
+            self.directory / "volumes",
+            context.client,
+            context.sources,
+            context.clock,
+            lambda: self._background.start(self._refresh(), "volume update"),
+            context.runtime,
+            context.files,
+        )
         self.tasks: dict[PodAction, asyncio.Task[None]] = {}
         self._background = Tasks(self._on_task_failed)
         self._recovery: asyncio.Task[None] | None = None

@@ -45,10 +45,13 @@ def _parse(term: api.PodAffinityTerm, namespace: str, is_anti: bool, weight: int
     if not names and namespace_selector is None:
         names = (namespace,)
     return AffinityTerm(
-        is_anti, -weight if is_anti else weight, term.get("topologyKey") or "",
-        label_selector_of(term.get("labelSelector")), names,
+        is_anti,
+        -weight if is_anti else weight,
+        term.get("topologyKey") or "",
+        label_selector_of(term.get("labelSelector")),
+        names,
         None if namespace_selector is None else label_selector_of(namespace_selector),
-    )  # fmt: skip
+    )
 
 
 def affinity_terms(affinity: api.Affinity, namespace: str) -> tuple[AffinityTerm, ...]:

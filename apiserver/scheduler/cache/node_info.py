@@ -32,9 +32,17 @@ class NodeInfo:
     """
 
     __slots__ = (
-        "node", "name", "labels", "taints", "unschedulable", "allocatable", "requested", "scored", "pods",
+        "node",
+        "name",
+        "labels",
+        "taints",
+        "unschedulable",
+        "allocatable",
+        "requested",
+        "scored",
+        "pods",
         "pods_with_terms",
-    )  # fmt: skip
+    )
 
     def __init__(self, node: api.Node | Object, before: NodeInfo | None = None) -> None:
         self.node: api.Node = node  # type: ignore[assignment]  # a user's dict gets its type here; `cast` would cost a call

@@ -109,10 +109,25 @@ class PodInfo:
     """
 
     __slots__ = (
-        "pod", "key", "labels", "spec", "priority", "scheduler_name", "node_name", "requests", "scored",
-        "tolerations", "host_ports", "claims", "owner", "owner_kind", "gates", "is_terminating", "terms",
+        "pod",
+        "key",
+        "labels",
+        "spec",
+        "priority",
+        "scheduler_name",
+        "node_name",
+        "requests",
+        "scored",
+        "tolerations",
+        "host_ports",
+        "claims",
+        "owner",
+        "owner_kind",
+        "gates",
+        "is_terminating",
+        "terms",
         "selects",
-    )  # fmt: skip
+    )
 
     def __init__(self, pod: api.Pod | Object, equal: PodInfo | None = None) -> None:
         # `equal` is the same pod with another node. Its parsed fields are reused.

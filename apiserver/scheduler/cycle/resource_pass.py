@@ -41,9 +41,16 @@ def score_usage(
     doubled_fit = []
     doubled_balance = []
     for (
-        cpu_room, memory_room, cpu_capacity, memory_capacity, cpu_requested, memory_requested,
-        cpu_left_100, memory_left_100, old_balance,
-    ) in nodes:  # fmt: skip
+        cpu_room,
+        memory_room,
+        cpu_capacity,
+        memory_capacity,
+        cpu_requested,
+        memory_requested,
+        cpu_left_100,
+        memory_left_100,
+        old_balance,
+    ) in nodes:
         if needed_cpu > cpu_room or needed_memory > memory_room:
             doubled_fit.append(2 * NO_ROOM)
             doubled_balance.append(2 * NO_ROOM)

@@ -66,10 +66,15 @@ class DynamicResources:
 
     name = "DynamicResources"
     events: tuple[str, ...] = (
-        "Node/Add", "Node/Update", f"{api.RESOURCE_SLICES}/Add", f"{api.RESOURCE_SLICES}/Update",
-        f"{api.DEVICE_CLASSES}/Add", f"{api.DEVICE_CLASSES}/Update",
-        f"{api.RESOURCE_CLAIMS}/Update", f"{api.RESOURCE_CLAIMS}/Delete",
-    )  # fmt: skip
+        "Node/Add",
+        "Node/Update",
+        f"{api.RESOURCE_SLICES}/Add",
+        f"{api.RESOURCE_SLICES}/Update",
+        f"{api.DEVICE_CLASSES}/Add",
+        f"{api.DEVICE_CLASSES}/Update",
+        f"{api.RESOURCE_CLAIMS}/Update",
+        f"{api.RESOURCE_CLAIMS}/Delete",
+    )
 
     def __init__(
         self,

@@ -27,9 +27,14 @@ _NODE_INDEX = "node of attachments"
 class NodeVolumeLimits:
     name = "NodeVolumeLimits"
     events = (
-        "Node/Add", "Pod/Delete", f"{api.CSI_NODES}/Add", f"{api.CSI_NODES}/Update",
-        f"{api.CSI_DRIVERS}/Update", f"{api.VOLUME_ATTACHMENTS}/Delete", *CLAIM_EVENTS,
-    )  # fmt: skip
+        "Node/Add",
+        "Pod/Delete",
+        f"{api.CSI_NODES}/Add",
+        f"{api.CSI_NODES}/Update",
+        f"{api.CSI_DRIVERS}/Update",
+        f"{api.VOLUME_ATTACHMENTS}/Delete",
+        *CLAIM_EVENTS,
+    )
 
     def __init__(self) -> None:
         self._storage: Storage | None = None

@@ -119,9 +119,13 @@ class VolumeBinding:
 
     name = "VolumeBinding"
     events = (
-        "Node/Add", "Node/Update", f"{api.CSI_DRIVERS}/Update",
-        f"{api.CSI_STORAGE_CAPACITIES}/Add", f"{api.CSI_STORAGE_CAPACITIES}/Update", *CLAIM_EVENTS,
-    )  # fmt: skip
+        "Node/Add",
+        "Node/Update",
+        f"{api.CSI_DRIVERS}/Update",
+        f"{api.CSI_STORAGE_CAPACITIES}/Add",
+        f"{api.CSI_STORAGE_CAPACITIES}/Update",
+        *CLAIM_EVENTS,
+    )
 
     def __init__(self, client: Client | None = None, bind_timeout_seconds: float = 600.0) -> None:
         self.binding_limit_s = float(bind_timeout_seconds)
@@ -184,10 +188,13 @@ class VolumeBinding:
         for volume in volumes:
             by_host.setdefault(_host_of(volume), []).append(volume)
         return UnboundClaim(
-            claim, selected, by_host,
-            storage_class.get("provisioner") != NO_PROVISIONER, storage_class.get("allowedTopologies") or [],
+            claim,
+            selected,
+            by_host,
+            storage_class.get("provisioner") != NO_PROVISIONER,
+            storage_class.get("allowedTopologies") or [],
             storage.nodes_with_capacity(claim),
-        )  # fmt: skip
+        )
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         needs: PodVolumes = state[self.name]

@@ -50,11 +50,19 @@ def _build(
 
 
 DEFAULT_STORAGE_CLASS = _build(
-    "DefaultStorageClass", "persistentvolumeclaims", STORAGE_CLASSES, "storageClassName",
+    "DefaultStorageClass",
+    "persistentvolumeclaims",
+    STORAGE_CLASSES,
+    "storageClassName",
     "volume.beta.kubernetes.io/storage-class",
-    "storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class",
-)  # fmt: skip
+    "storageclass.kubernetes.io/is-default-class",
+    "storageclass.beta.kubernetes.io/is-default-class",
+)
 DEFAULT_INGRESS_CLASS = _build(
-    "DefaultIngressClass", "ingresses.networking.k8s.io", INGRESS_CLASSES, "ingressClassName",
-    "kubernetes.io/ingress.class", "ingressclass.kubernetes.io/is-default-class",
-)  # fmt: skip
+    "DefaultIngressClass",
+    "ingresses.networking.k8s.io",
+    INGRESS_CLASSES,
+    "ingressClassName",
+    "kubernetes.io/ingress.class",
+    "ingressclass.kubernetes.io/is-default-class",
+)

@@ -70,11 +70,15 @@ def _matches_resource(pattern: str, plural: str, subresource: str) -> bool:
 def _parse_rules(rules: Iterable[api.NamedRuleWithOperations] | None) -> tuple[MatchRule, ...]:
     return tuple(
         MatchRule(
-            rule.get("operations") or (), rule.get("apiGroups") or (), rule.get("apiVersions") or (),
-            rule.get("resources") or (), rule.get("scope") or "*", rule.get("resourceNames") or (),
+            rule.get("operations") or (),
+            rule.get("apiGroups") or (),
+            rule.get("apiVersions") or (),
+            rule.get("resources") or (),
+            rule.get("scope") or "*",
+            rule.get("resourceNames") or (),
         )
         for rule in rules or ()
-    )  # fmt: skip
+    )
 
 
 class AdmissionMatcher:

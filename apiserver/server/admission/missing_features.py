@@ -18,9 +18,18 @@ from apiserver.server.admission.options import WriteOptions
 MISSING_FEATURE = "this cluster lacks a part of the feature"
 """What each of these warnings contains."""
 RESOURCES = (
-    "pods", "pods/ephemeralcontainers", "podtemplates", "replicationcontrollers", "daemonsets.apps", "deployments.apps",
-    "replicasets.apps", "statefulsets.apps", "cronjobs.batch", "jobs.batch", "csidrivers.storage.k8s.io",
-)  # fmt: skip
+    "pods",
+    "pods/ephemeralcontainers",
+    "podtemplates",
+    "replicationcontrollers",
+    "daemonsets.apps",
+    "deployments.apps",
+    "replicasets.apps",
+    "statefulsets.apps",
+    "cronjobs.batch",
+    "jobs.batch",
+    "csidrivers.storage.k8s.io",
+)
 """The resources that have such fields. Their kinds would also match custom resources, such as another project's Job."""
 
 

@@ -36,11 +36,18 @@ Check = Callable[[Attributes, str], Awaitable[None]]
 
 _DOMAINS = ("kubernetes.io", "k8s.io")
 _OWN_LABELS = {
-    "kubernetes.io/hostname", "kubernetes.io/arch", "kubernetes.io/os", "beta.kubernetes.io/arch", "beta.kubernetes.io/os",
-    "node.kubernetes.io/instance-type", "beta.kubernetes.io/instance-type",
-    "topology.kubernetes.io/region", "topology.kubernetes.io/zone",
-    "failure-domain.beta.kubernetes.io/region", "failure-domain.beta.kubernetes.io/zone",
-}  # fmt: skip
+    "kubernetes.io/hostname",
+    "kubernetes.io/arch",
+    "kubernetes.io/os",
+    "beta.kubernetes.io/arch",
+    "beta.kubernetes.io/os",
+    "node.kubernetes.io/instance-type",
+    "beta.kubernetes.io/instance-type",
+    "topology.kubernetes.io/region",
+    "topology.kubernetes.io/zone",
+    "failure-domain.beta.kubernetes.io/region",
+    "failure-domain.beta.kubernetes.io/zone",
+}
 _OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 """The Kubernetes label domains in which a kubelet may set labels on its node."""
 

@@ -49,9 +49,15 @@ async def _find_deletion_denial(attributes: Attributes, decide: Decide) -> Statu
     """Returns Forbidden, or None if the user may delete the object."""
     resource = attributes.requested
     request = AuthorizationRequest(
-        attributes.options.user, "delete", resource.group, resource.plural, attributes.request_namespace,
-        attributes.name, attributes.subresource, resource.version,
-    )  # fmt: skip
+        attributes.options.user,
+        "delete",
+        resource.group,
+        resource.plural,
+        attributes.request_namespace,
+        attributes.name,
+        attributes.subresource,
+        resource.version,
+    )
     decision = await decide(request)
     if not decision.allowed:
         return reject(attributes, f"cannot set an ownerRef on a resource you can't delete: {_explain(decision)}")

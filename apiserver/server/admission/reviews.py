@@ -122,8 +122,14 @@ class UndecodablePatchError(WebhookResponseError):
 
 
 _FIELDS = {
-    "allowed": bool, "auditAnnotations": dict, "patch": str, "patchType": str, "status": dict, "uid": str, "warnings": list,
-}  # fmt: skip
+    "allowed": bool,
+    "auditAnnotations": dict,
+    "patch": str,
+    "patchType": str,
+    "status": dict,
+    "uid": str,
+    "warnings": list,
+}
 _STATUS_FIELDS = {"code": int, "details": dict, "message": str, "reason": str}
 
 

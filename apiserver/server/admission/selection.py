@@ -54,9 +54,13 @@ ORDER = (
 )
 """The order of all plugins, whether they are on by default or not. kube-apiserver logs it at its start with `-v=2`."""
 NOT_IMPLEMENTED = (
-    "AlwaysDeny", "EventRateLimit", "ImagePolicyWebhook", "NamespaceAutoProvision", "PodNodeSelector",
+    "AlwaysDeny",
+    "EventRateLimit",
+    "ImagePolicyWebhook",
+    "NamespaceAutoProvision",
+    "PodNodeSelector",
     "PodTolerationRestriction",
-)  # fmt: skip
+)
 """The plugins of kube-apiserver that are not implemented. All are off by default. They can be disabled, but not enabled."""
 _WITHOUT_EFFECT = ("JobValidation", "PodGroupProtection", "PodGroupWorkloadExists")
 """The plugins that are on by default, but act only on pod groups, which are not served."""

@@ -92,10 +92,15 @@ class ValidatingPolicies(Policies[api.ValidatingAdmissionPolicySpec]):
                     )
                     attributes.options.warn(message)
                 if "Audit" in actions and binding is not None:
-                    audited_failures.append({
-                        "message": failure.message, "policy": policy.name, "binding": binding.name,
-                        "expressionIndex": failure.expression_index, "validationActions": actions,
-                    })  # fmt: skip
+                    audited_failures.append(
+                        {
+                            "message": failure.message,
+                            "policy": policy.name,
+                            "binding": binding.name,
+                            "expressionIndex": failure.expression_index,
+                            "validationActions": actions,
+                        }
+                    )
         if attributes.options.annotations is not None:
             attributes.options.annotations.update({key: ", ".join(values) for key, values in audit_annotations.items()})
             if audited_failures:

@@ -145,9 +145,12 @@ def _config_map(name: str, data: Mapping[str, str]) -> Object:
 
 def _service_cidr(network: ServerNetwork, now: str) -> Object:
     ready = {
-        "type": "Ready", "status": "True", "lastTransitionTime": now, "reason": "",
+        "type": "Ready",
+        "status": "True",
+        "lastTransitionTime": now,
+        "reason": "",
         "message": "Kubernetes default Service CIDR is ready",
-    }  # fmt: skip
+    }
     # The controller would add the finalizer. This saves a write at every start.
     metadata = {"name": "kubernetes", "finalizers": [SERVICE_CIDR_FINALIZER]}
     spec = {"cidrs": list(network.service_networks)}
@@ -157,8 +160,11 @@ def _service_cidr(network: ServerNetwork, now: str) -> Object:
 def _kubernetes_service(network: ServerNetwork) -> InitialObject:
     labels = {"component": "apiserver", "provider": "kubernetes"}
     port = {
-        "name": network.port_name, "port": network.service_port, "protocol": "TCP", "targetPort": network.port,
-    }  # fmt: skip
+        "name": network.port_name,
+        "port": network.service_port,
+        "protocol": "TCP",
+        "targetPort": network.port,
+    }
     spec = {"clusterIP": network.service_address, "ports": [port], "type": "ClusterIP", "sessionAffinity": "None"}
     metadata = {"name": "kubernetes", "namespace": "default", "labels": labels}
     return InitialObject("", "services", {"metadata": metadata, "spec": spec}, _merge_ports)

@@ -28,8 +28,10 @@ def node_join_objects(network: ServerNetwork, ca: bytes) -> Iterator[InitialObje
     server = {"certificate-authority-data": b64encode(ca).decode(), "server": f"https://{host}:{network.port}"}
     kubeconfig = {"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": server}]}
     networking = {
-        "dnsDomain": "cluster.local", "podSubnet": POD_NETWORK, "serviceSubnet": ",".join(network.service_networks)
-    }  # fmt: skip
+        "dnsDomain": "cluster.local",
+        "podSubnet": POD_NETWORK,
+        "serviceSubnet": ",".join(network.service_networks),
+    }
     cluster = {
         "apiVersion": "kubeadm.k8s.io/v1beta4",
         "kind": "ClusterConfiguration",

@@ -270,12 +270,19 @@ class ApiServer:
             )
             kubelets = Kubelets(self.registry, config.kubelets, partial(self._access.kubelet_certificate, identity))
             self._pipeline = Pipeline(
-                self.registry, listener.address, self._check_store, self._access.auth, scheme=listener.scheme,
+                self.registry,
+                listener.address,
+                self._check_store,
+                self._access.auth,
+                scheme=listener.scheme,
                 handlers=cache(partial(self._build_handlers, kubelets)),
                 in_flight=InFlightLimiter(config.max_requests_in_flight, config.max_mutating_in_flight),
-                interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
-                delegated=self._aggregator.delegated, cold_caches=self._cold_caches,
-            )  # fmt: skip
+                interceptor=self._interceptor,
+                auditor=self._auditor,
+                extension=self._serve_extensions,
+                delegated=self._aggregator.delegated,
+                cold_caches=self._cold_caches,
+            )
             self._access.trust_clients(identity.client_ca)
             now = format_time(self.registry.clock.now_s())
             objects = [*initial_objects(network, self._access.authentication_data(identity), now, config)]

@@ -188,9 +188,13 @@ class _AuditedStream:
 def _reference(request: Request) -> Object:
     info = request.info
     fields = {
-        "resource": info.resource, "namespace": info.namespace, "name": info.name, "apiGroup": info.group,
-        "apiVersion": info.version, "subresource": info.subresource,
-    }  # fmt: skip
+        "resource": info.resource,
+        "namespace": info.namespace,
+        "name": info.name,
+        "apiGroup": info.group,
+        "apiVersion": info.version,
+        "subresource": info.subresource,
+    }
     return {name: value for name, value in fields.items() if value}
 
 

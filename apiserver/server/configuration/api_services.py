@@ -109,10 +109,14 @@ def local_api_services(catalog: Catalog) -> list[Object]:
                 if is_custom
                 else _VERSION_PRIORITIES.get((group, version), _VERSION_PRIORITY),
             }
-            services.append({
-                "apiVersion": join_api_version(GROUP, "v1"), "kind": "APIService", "metadata": metadata,
-                "spec": {key: value for key, value in spec.items() if value != ""},
-            })  # fmt: skip
+            services.append(
+                {
+                    "apiVersion": join_api_version(GROUP, "v1"),
+                    "kind": "APIService",
+                    "metadata": metadata,
+                    "spec": {key: value for key, value in spec.items() if value != ""},
+                }
+            )
     return services
 
 

@@ -95,9 +95,20 @@ class RequestMatcher:
     """
 
     __slots__ = (
-        "description", "needs_object_name", "problem", "_agent", "_checks_verb", "_fields", "_name", "_namespace",
-        "_process", "_resource", "_subresource", "_user", "_verb",
-    )  # fmt: skip
+        "description",
+        "needs_object_name",
+        "problem",
+        "_agent",
+        "_checks_verb",
+        "_fields",
+        "_name",
+        "_namespace",
+        "_process",
+        "_resource",
+        "_subresource",
+        "_user",
+        "_verb",
+    )
 
     def __init__(
         self,
@@ -121,9 +132,15 @@ class RequestMatcher:
         if self._verb is not None and not any(map(self._verb, VERBS)):
             raise ValueError(f"unknown verb {verb!r}; expected one of {', '.join(VERBS)}")
         fields = self._fields = {
-            "verb": verb, "resource": resource, "subresource": subresource, "namespace": namespace, "name": name,
-            "user_agent": user_agent, "user": user, "process": process,
-        }  # fmt: skip
+            "verb": verb,
+            "resource": resource,
+            "subresource": subresource,
+            "namespace": namespace,
+            "name": name,
+            "user_agent": user_agent,
+            "user": user,
+            "process": process,
+        }
         self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
         self.needs_object_name = bool(name)
         """Whether the matcher needs the name of the object."""

@@ -76,10 +76,31 @@ class LoggedRequest:
     """
 
     __slots__ = (
-        "number", "time_s", "duration_s", "status", "method", "path", "query", "user", "user_agent", "info", "faults",
-        "verb", "group", "resource", "namespace", "subresource", "_body", "_media_type", "_response_body",
-        "_features", "process", "warnings", "_error_body", "_names",
-    )  # fmt: skip
+        "number",
+        "time_s",
+        "duration_s",
+        "status",
+        "method",
+        "path",
+        "query",
+        "user",
+        "user_agent",
+        "info",
+        "faults",
+        "verb",
+        "group",
+        "resource",
+        "namespace",
+        "subresource",
+        "_body",
+        "_media_type",
+        "_response_body",
+        "_features",
+        "process",
+        "warnings",
+        "_error_body",
+        "_names",
+    )
 
     def __init__(
         self,
@@ -247,9 +268,15 @@ class LoggedRequest:
         name = f"{self.namespace}/{self.name}" if self.namespace else self.name
         api_version = f"{self.group}/{self.info.version}".removeprefix("/")
         return (
-            format_local_time(self.time_s)[11:], self.client, api_version, self.verb, self.resource_path or self.path,
-            name, str(self.status or "none"), ", ".join(self.faults),
-        )  # fmt: skip
+            format_local_time(self.time_s)[11:],
+            self.client,
+            api_version,
+            self.verb,
+            self.resource_path or self.path,
+            name,
+            str(self.status or "none"),
+            ", ".join(self.faults),
+        )
 
     def __repr__(self) -> str:
         """Formats the request as a line of an access log."""

@@ -155,11 +155,36 @@ class Request:
     """
 
     __slots__ = (
-        "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
-        "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
-        "transport", "http2_connection", "served", "_url", "authentication_error",
-        "lag", "waited_s", "is_during_startup", "dropped_parameter", "segments",
-    )  # fmt: skip
+        "method",
+        "path",
+        "query",
+        "headers",
+        "body",
+        "unread",
+        "user",
+        "certificate",
+        "is_from_pod",
+        "auth",
+        "info",
+        "faults",
+        "warnings",
+        "annotations",
+        "address",
+        "shares_objects",
+        "impersonation_constraint",
+        "is_from_component",
+        "process",
+        "transport",
+        "http2_connection",
+        "served",
+        "_url",
+        "authentication_error",
+        "lag",
+        "waited_s",
+        "is_during_startup",
+        "dropped_parameter",
+        "segments",
+    )
 
     def __init__(
         self,

@@ -187,9 +187,23 @@ class Stored:
     """
 
     __slots__ = (
-        "key", "revision", "origin", "message", "spec_message", "_value", "is_checked", "_encoded", "_obj", "_shared",
-        "_content", "_labels", "_fields", "_views", "_metadata_bytes", "__weakref__",
-    )  # fmt: skip
+        "key",
+        "revision",
+        "origin",
+        "message",
+        "spec_message",
+        "_value",
+        "is_checked",
+        "_encoded",
+        "_obj",
+        "_shared",
+        "_content",
+        "_labels",
+        "_fields",
+        "_views",
+        "_metadata_bytes",
+        "__weakref__",
+    )
 
     def __init__(self, key: bytes, value: bytes, revision: int, origin: Stored | None = None) -> None:
         self.key = key

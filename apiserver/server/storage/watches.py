@@ -178,9 +178,20 @@ class Subscriber:
     """
 
     __slots__ = (
-        "group", "after", "is_first", "deliver", "_missed", "_is_missed_first", "_queue", "_lines", "_bytes", "_limits",
-        "_on_close", "_is_closed", "_error",
-    )  # fmt: skip
+        "group",
+        "after",
+        "is_first",
+        "deliver",
+        "_missed",
+        "_is_missed_first",
+        "_queue",
+        "_lines",
+        "_bytes",
+        "_limits",
+        "_on_close",
+        "_is_closed",
+        "_error",
+    )
 
     def __init__(
         self,
@@ -325,9 +336,18 @@ class WatchGroup:
     """
 
     __slots__ = (
-        "key", "accepts", "render", "term", "members", "newcomers", "delay_s", "next_flush_s", "_pending", "_revision",
+        "key",
+        "accepts",
+        "render",
+        "term",
+        "members",
+        "newcomers",
+        "delay_s",
+        "next_flush_s",
+        "_pending",
+        "_revision",
         "_on_drop",
-    )  # fmt: skip
+    )
 
     def __init__(
         self,

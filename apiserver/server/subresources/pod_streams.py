@@ -29,8 +29,13 @@ _FLAGS = {"stdin": "input", "stdout": "output", "stderr": "error", "tty": "tty"}
 _KUBECTL_PROTOCOLS = re.compile(r"v5\.channel\.k8s\.io|SPDY/3\.1\+")
 """The WebSocket protocols of kubectl, which shows nothing of a rejection in plain text if that contains a colon."""
 _FORWARDED_HEADERS = (
-    "connection", "upgrade", "sec-websocket-key", "sec-websocket-version", "sec-websocket-protocol", "x-stream-protocol-version"
-)  # fmt: skip
+    "connection",
+    "upgrade",
+    "sec-websocket-key",
+    "sec-websocket-version",
+    "sec-websocket-protocol",
+    "x-stream-protocol-version",
+)
 
 
 async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:

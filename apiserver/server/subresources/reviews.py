@@ -112,10 +112,20 @@ def _authorization_request(user: User, spec: Object) -> AuthorizationRequest:
     verb, group, resource, namespace, name, subresource, version = (attributes.get(field) or "" for field in fields)
     node = _selected_node(attributes.get("fieldSelector") or {})
     return AuthorizationRequest(
-        user, verb, group, resource, namespace, name, subresource, version or "*", "", node,
-        _read_selector(attributes.get("fieldSelector") or {}), _read_selector(attributes.get("labelSelector") or {}),
+        user,
+        verb,
+        group,
+        resource,
+        namespace,
+        name,
+        subresource,
+        version or "*",
+        "",
+        node,
+        _read_selector(attributes.get("fieldSelector") or {}),
+        _read_selector(attributes.get("labelSelector") or {}),
         needs_reason=True,
-    )  # fmt: skip
+    )
 
 
 def _read_selector(selector: Object) -> str | tuple[Requirement, ...]:
@@ -224,12 +234,16 @@ async def review_rules(registry: Registry, request: Request, target: RequestTarg
     review = await _read(registry, request, target, partial(_require, "namespace", "no namespace on request"))
     resolved = request.auth.authorizer.rules(request.user, review["spec"]["namespace"])
     status: Object = {
-        "resourceRules": [_pick(rule, ("verbs", "apiGroups", "resources", "resourceNames")) for rule in resolved.rules
-                          if rule.get("resources")],
-        "nonResourceRules": [_pick(rule, ("verbs", "nonResourceURLs")) for rule in resolved.rules
-                             if rule.get("nonResourceURLs")],
+        "resourceRules": [
+            _pick(rule, ("verbs", "apiGroups", "resources", "resourceNames"))
+            for rule in resolved.rules
+            if rule.get("resources")
+        ],
+        "nonResourceRules": [
+            _pick(rule, ("verbs", "nonResourceURLs")) for rule in resolved.rules if rule.get("nonResourceURLs")
+        ],
         "incomplete": resolved.is_incomplete,
-    }  # fmt: skip
+    }
     if resolved.error:
         status["evaluationError"] = resolved.error
     obj = {"kind": target.resource.kind, "apiVersion": target.resource.api_version, "metadata": {}, "spec": {}}

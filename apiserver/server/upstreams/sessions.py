@@ -33,10 +33,13 @@ def new_session(connect: Connect, *, keeps_connections: bool = False) -> aiohttp
     A write is sent at most once, also if its connection breaks.
     """
     return aiohttp.ClientSession(
-        connector=_Connector(connect, keeps_connections=keeps_connections), cookie_jar=aiohttp.DummyCookieJar(),
-        timeout=aiohttp.ClientTimeout(total=None), auto_decompress=False, skip_auto_headers=("accept-encoding",),
+        connector=_Connector(connect, keeps_connections=keeps_connections),
+        cookie_jar=aiohttp.DummyCookieJar(),
+        timeout=aiohttp.ClientTimeout(total=None),
+        auto_decompress=False,
+        skip_auto_headers=("accept-encoding",),
         middlewares=(send_writes_once,),
-    )  # fmt: skip
+    )
 
 
 class _ProxyConnector(IdleCheckingConnector, aiohttp.TCPConnector):

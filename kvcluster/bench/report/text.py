@@ -20,9 +20,25 @@ from kvcluster.support.terminal import align
 BAR_WIDTH = 40
 ROWS = 10
 DISTRIBUTION = (10, 25, 50, 75, 90, 95, 99, 99.9, 99.99)
-WATCH_METRICS = ("puts_per_s", "fan_out", "events_per_response", "skew_p99_ms", "lost", "duplicates",
-                 "out_of_order", "wrong", "undelivered", "wrong_lists", "compacted", "compacted_events",
-                 "sync_p50_ms", "sync_ms", "expiry_p50_ms", "expiry_p99_ms", "expiry_max_ms")  # fmt: skip
+WATCH_METRICS = (
+    "puts_per_s",
+    "fan_out",
+    "events_per_response",
+    "skew_p99_ms",
+    "lost",
+    "duplicates",
+    "out_of_order",
+    "wrong",
+    "undelivered",
+    "wrong_lists",
+    "compacted",
+    "compacted_events",
+    "sync_p50_ms",
+    "sync_ms",
+    "expiry_p50_ms",
+    "expiry_p99_ms",
+    "expiry_max_ms",
+)
 RARE_WATCH_METRICS = ("foreign_events", "terminated", "relists")
 """The metrics that are printed only if they are not 0, or if the watchers have listed, as those of Kubernetes do."""
 

@@ -38,9 +38,13 @@ def build_range_request(plan: Plan, number: int) -> bytes:
 
 def build_read(plan: Plan, key: bytes, range_end: bytes) -> pb.RangeRequest:
     return pb.RangeRequest(
-        key=key, range_end=range_end, limit=plan.range_limit, serializable=plan.consistency == "s",
-        count_only=plan.count_only, keys_only=plan.keys_only,
-    )  # fmt: skip
+        key=key,
+        range_end=range_end,
+        limit=plan.range_limit,
+        serializable=plan.consistency == "s",
+        count_only=plan.count_only,
+        keys_only=plan.keys_only,
+    )
 
 
 def fill_requests(plan: Plan) -> Iterator[bytes]:

@@ -14,10 +14,24 @@ from kvcluster.cluster.in_process.request_matching import Logged, is_read_only_t
 from kvcluster.errors import RequestTimeoutError
 from kvcluster.member import Member
 
-READS = frozenset({
-    "Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "Leader", "Observe",
-    "Status", "Hash", "HashKV", "Snapshot", "Defragment", "Authenticate",
-})  # fmt: skip
+READS = frozenset(
+    {
+        "Range",
+        "RangeStream",
+        "Watch",
+        "LeaseKeepAlive",
+        "LeaseTimeToLive",
+        "LeaseLeases",
+        "Leader",
+        "Observe",
+        "Status",
+        "Hash",
+        "HashKV",
+        "Snapshot",
+        "Defragment",
+        "Authenticate",
+    }
+)
 """The methods that wait without a timeout."""
 PROPOSED_READS = frozenset({"AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList"})
 """The reads that etcd passes through its log, as it does the list of alarms. They time out like writes."""

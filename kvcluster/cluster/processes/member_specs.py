@@ -118,9 +118,12 @@ class MemberPlanner:
         try:
             for spec in specs:
                 config = ServerConfig(
-                    name=spec.name, data_dir=str(member_data_dir(self.data_dir, spec.name)), initial_cluster=cluster,
-                    initial_advertise_peer_urls=(spec.peer_url,), initial_cluster_token=token,
-                )  # fmt: skip
+                    name=spec.name,
+                    data_dir=str(member_data_dir(self.data_dir, spec.name)),
+                    initial_cluster=cluster,
+                    initial_advertise_peer_urls=(spec.peer_url,),
+                    initial_cluster_token=token,
+                )
                 restore_snapshot(config, database)
             self.save([spec._replace(has_data=True) for spec in specs])
         except BaseException:

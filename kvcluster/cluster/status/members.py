@@ -201,10 +201,16 @@ async def query_published(url: str, tls: TlsConfig, base: MemberStatus) -> tuple
         errors.append(f"disk: {status.disk_problem}")
     row = base._replace(
         state=describe_state(status.id, status.leader, is_learner=status.is_learner),
-        id=status.id, is_leader=status.leader == status.id, leader=status.leader, term=status.term,
-        index=status.commit_index, revision=status.revision, db_size_bytes=status.db_size_bytes,
-        alarms=status.alarms, error="; ".join(errors),
-    )  # fmt: skip
+        id=status.id,
+        is_leader=status.leader == status.id,
+        leader=status.leader,
+        term=status.term,
+        index=status.commit_index,
+        revision=status.revision,
+        db_size_bytes=status.db_size_bytes,
+        alarms=status.alarms,
+        error="; ".join(errors),
+    )
     return row, status.applied_index
 
 
@@ -221,11 +227,16 @@ async def query_status(client: UnaryCalls, base: MemberStatus) -> tuple[MemberSt
     errors = [error for error in status.errors if not _ALARM.fullmatch(error)]
     row = base._replace(
         state=describe_state(status.member_id, status.leader, is_learner=status.is_learner),
-        id=status.member_id, is_leader=is_leader, leader=status.leader, term=status.raft_term, index=status.raft_index,
-        revision=status.revision, db_size_bytes=status.db_size_bytes,
+        id=status.member_id,
+        is_leader=is_leader,
+        leader=status.leader,
+        term=status.raft_term,
+        index=status.raft_index,
+        revision=status.revision,
+        db_size_bytes=status.db_size_bytes,
         alarms=tuple(dict.fromkeys(match[1] for error in status.errors if (match := _ALARM.fullmatch(error)))),
         error="; ".join(errors),
-    )  # fmt: skip
+    )
     return row, status.raft_applied_index
 
 

@@ -20,8 +20,14 @@ from kvcluster.support.timing import unpatched
 MIN_RSA_BITS = 1024
 """The smallest key of a CA, as in Go and in the other connections (trust.py)."""
 
-_UNREADABLE = (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension,
-               x509.UnsupportedGeneralNameType)  # fmt: skip
+_UNREADABLE = (
+    ValueError,
+    TypeError,
+    UnsupportedAlgorithm,
+    x509.InvalidVersion,
+    x509.DuplicateExtension,
+    x509.UnsupportedGeneralNameType,
+)
 
 
 def is_issued_by_bundle(certificate_der: bytes, ca_bundle: bytes) -> bool:

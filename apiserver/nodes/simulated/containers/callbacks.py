@@ -141,9 +141,14 @@ class LogCall:
     """
 
     def __init__(
-        self, callback: LogFunction, pod: api.Pod, container: str, log: RunLog, clock: TimerClock,
+        self,
+        callback: LogFunction,
+        pod: api.Pod,
+        container: str,
+        log: RunLog,
+        clock: TimerClock,
         record_failure: RecordFailure,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.callback = callback
         self._record_failure = record_failure
         self._log = log

@@ -81,7 +81,11 @@ class Gpu(NamedTuple):
 
 
 H100 = Gpu(
-    "NVIDIA H100 80GB HBM3", "Hopper", "9.0.0", 81559, 132,
+    "NVIDIA H100 80GB HBM3",
+    "Hopper",
+    "9.0.0",
+    81559,
+    132,
     (
         Partition("1g.10gb", 19, 16, "9984Mi", 1, range(7)),
         Partition("1g.20gb", 15, 26, "20096Mi", 2, range(0, 8, 2)),
@@ -90,9 +94,13 @@ H100 = Gpu(
         Partition("4g.40gb", 5, 64, "40448Mi", 4, range(1)),
         Partition("7g.80gb", 0, 132, "81152Mi", 8, range(1)),
     ),
-)  # fmt: skip
+)
 A100 = Gpu(
-    "NVIDIA A100-SXM4-40GB", "Ampere", "8.0.0", 40960, 108,
+    "NVIDIA A100-SXM4-40GB",
+    "Ampere",
+    "8.0.0",
+    40960,
+    108,
     (
         Partition("1g.5gb", 19, 14, "4864Mi", 1, range(7)),
         Partition("1g.10gb", 15, 14, "9856Mi", 2, range(0, 8, 2)),
@@ -101,7 +109,7 @@ A100 = Gpu(
         Partition("4g.20gb", 5, 56, "20096Mi", 4, range(1)),
         Partition("7g.40gb", 0, 98, "40448Mi", 8, range(1)),
     ),
-)  # fmt: skip
+)
 
 
 def _gpu_node(model: Gpu, index: int, **capacity: str) -> api.Node:

@@ -200,8 +200,10 @@ class NodeDevices:
         }
         consumed = {
             _key(spec, device): {used["counterSet"]: used["counters"] for used in device.get("consumesCounters") or ()}
-            for spec in self._specs if spec["driver"] == key.driver for device in spec.get("devices") or ()
-        }  # fmt: skip
+            for spec in self._specs
+            if spec["driver"] == key.driver
+            for device in spec.get("devices") or ()
+        }
         whole = {name for name, quantities in consumed[key].items() if quantities == counters.get(name)}
         return frozenset([key, *(other for other, sets in consumed.items() if whole & sets.keys())])
 

@@ -212,9 +212,13 @@ class InterpretedCommand:
     """
 
     def __init__(
-        self, request: ExecRequest, environment: shell.Environment, first_result: shell.Result | None, budget: shell.Budget,
+        self,
+        request: ExecRequest,
+        environment: shell.Environment,
+        first_result: shell.Result | None,
+        budget: shell.Budget,
         clock: TimerClock,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._request = request
         self._environment = environment
         self._first_result = first_result

@@ -105,9 +105,15 @@ class SimulatedPods:
         callback = self._rules.find_callback("on_exec", pod, container) if is_running(pod, container) else None
         with self._requests.track(pod, container) as tracked:
             running = run_command(
-                request, pod, container, callback, self._clock, self._build_environment, tracked.container_exit,
+                request,
+                pod,
+                container,
+                callback,
+                self._clock,
+                self._build_environment,
+                tracked.container_exit,
                 self._record_failure,
-            )  # fmt: skip
+            )
             return await _serve_while_node_works(tracked, running)
 
     async def attach(self, request: web.BaseRequest, pod: api.Pod, container: str) -> web.StreamResponse:

@@ -126,9 +126,26 @@ class SimulatedNode:
     """
 
     __slots__ = (
-        "address", "capacity", "detection_timer", "devices", "failed", "group", "index", "labels", "lost_sandboxes", "name",
-        "pods", "present", "pressure", "published", "reboots", "registration", "taints", "uid", "unwritten_s",
-    )  # fmt: skip
+        "address",
+        "capacity",
+        "detection_timer",
+        "devices",
+        "failed",
+        "group",
+        "index",
+        "labels",
+        "lost_sandboxes",
+        "name",
+        "pods",
+        "present",
+        "pressure",
+        "published",
+        "reboots",
+        "registration",
+        "taints",
+        "uid",
+        "unwritten_s",
+    )
 
     def __init__(self, spec: NodeSpec, registration: NodeRegistration, variant: int) -> None:
         self.name = spec.name
@@ -156,9 +173,16 @@ class SimulatedNode:
     def describe(self) -> NodeSpec:
         """Returns the spec of the node as it is now. The spec shares the node's devices."""
         return NodeSpec(
-            self.name, self.index, self.labels, self.capacity, self.devices, self.pressure, self.reboots, self.lost_sandboxes,
+            self.name,
+            self.index,
+            self.labels,
+            self.capacity,
+            self.devices,
+            self.pressure,
+            self.reboots,
+            self.lost_sandboxes,
             self.taints,
-        )  # fmt: skip
+        )
 
 
 class _GroupTimes(NamedTuple):
@@ -206,10 +230,21 @@ class SimulatedNodes:
     """
 
     def __init__(
-        self, client: Client, clock: TimerClock, informers: InformerFactory, indexes: Iterable[int],
-        capacity: Mapping[str, str], seed: int, devices: DeviceSource, renew: RenewLeases, features: FeatureSet,
-        variant: int, skipper: Skipper, *, are_reactions_delayed: bool,
-    ) -> None:  # fmt: skip
+        self,
+        client: Client,
+        clock: TimerClock,
+        informers: InformerFactory,
+        indexes: Iterable[int],
+        capacity: Mapping[str, str],
+        seed: int,
+        devices: DeviceSource,
+        renew: RenewLeases,
+        features: FeatureSet,
+        variant: int,
+        skipper: Skipper,
+        *,
+        are_reactions_delayed: bool,
+    ) -> None:
         self._skipper = skipper
         self._are_reactions_delayed = are_reactions_delayed
         self._client = client

@@ -106,10 +106,16 @@ class ContainerInputs:
     """
 
     def __init__(
-        self, informers: InformerFactory, pods: Informer[api.Pod], sources: Sources, references: PodReferenceChecker,
-        steady: SteadyTime, find_allocatable: Callable[[str], Mapping[str,str]], on_change: Callable[[api.Pod], object],
+        self,
+        informers: InformerFactory,
+        pods: Informer[api.Pod],
+        sources: Sources,
+        references: PodReferenceChecker,
+        steady: SteadyTime,
+        find_allocatable: Callable[[str], Mapping[str, str]],
+        on_change: Callable[[api.Pod], object],
         on_failure: Callable[[Exception], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._pods = pods
         self._sources = sources
         self._references = references

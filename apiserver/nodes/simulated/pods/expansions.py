@@ -52,9 +52,15 @@ class VolumeExpansions:
     """
 
     def __init__(
-        self, client: Client, clock: TimerClock, informers: InformerFactory, pods: Informer[api.Pod],
-        recorder: EventRecorder, is_simulated: Callable[[api.Pod], bool], on_failure: Callable[[Exception], None],
-    ) -> None:  # fmt: skip
+        self,
+        client: Client,
+        clock: TimerClock,
+        informers: InformerFactory,
+        pods: Informer[api.Pod],
+        recorder: EventRecorder,
+        is_simulated: Callable[[api.Pod], bool],
+        on_failure: Callable[[Exception], None],
+    ) -> None:
         self._client = client
         self._informers = informers
         self._pods = pods

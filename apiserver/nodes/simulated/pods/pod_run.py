@@ -86,9 +86,15 @@ class PodRun:
     """
 
     def __init__(
-        self, pod: api.Pod, node: SimulatedNode, context: RunContext, find_behaviors: Callable[[api.Pod], Mapping[str, Behavior]],
-        done: set[object], on_written: Callable[[PodRun], None], jitter_s: Callable[[], float],
-    ) -> None:  # fmt: skip
+        self,
+        pod: api.Pod,
+        node: SimulatedNode,
+        context: RunContext,
+        find_behaviors: Callable[[api.Pod], Mapping[str, Behavior]],
+        done: set[object],
+        on_written: Callable[[PodRun], None],
+        jitter_s: Callable[[], float],
+    ) -> None:
         now_s = context.steady.now_s()
         self._context = context
         self.state_machine = PodStateMachine(pod, now_s, partial(_read_time, context.steady))

@@ -248,9 +248,16 @@ class PodRuntime:
         granted, image = self._pod.machine.size.allocated_resources(tracker), tracker.requested_image
         differs_from_spec = granted != (tracker.spec.get("resources") or {})
         self._containers[id] = Container(
-            id, sandbox_id, action.name, action.attempt, "running", action.detail, now_s, now_s,
+            id,
+            sandbox_id,
+            action.name,
+            action.attempt,
+            "running",
+            action.detail,
+            now_s,
+            now_s,
             annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if differs_from_spec else {IMAGE: image},
-        )  # fmt: skip
+        )
         if is_too_little_memory(granted):
             self._starved += (id,)
         if stages := plan_stages(

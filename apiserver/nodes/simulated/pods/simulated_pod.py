@@ -67,8 +67,15 @@ class SimulatedPod:
     """
 
     __slots__ = (
-        "behaviors", "context", "find_behaviors", "has_start_events", "machine", "node", "pull_warning", "shows_every_state",
-    )  # fmt: skip
+        "behaviors",
+        "context",
+        "find_behaviors",
+        "has_start_events",
+        "machine",
+        "node",
+        "pull_warning",
+        "shows_every_state",
+    )
 
     def __init__(
         self,

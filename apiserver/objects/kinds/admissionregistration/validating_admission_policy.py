@@ -173,7 +173,8 @@ RESOURCE = declare(
     "admissionregistration.k8s.io/v1 validatingadmissionpolicies",
     api.ValidatingAdmissionPolicy,
     table=policy_table(
-        "Validations", "validations",
+        "Validations",
+        "validations",
         "Validations indicates the number of validation rules defined in this configuration",
     ),
     tracks_generation=True,
@@ -184,4 +185,4 @@ RESOURCE = declare(
     prepare_status_update=replace_only_status,
     validate=_validate,
     validate_status=_validate_status,
-)  # fmt: skip
+)

@@ -31,9 +31,11 @@ ESTABLISHED = _condition("Established", "True", "InitialNamesAccepted", "the ini
 NOT_ACCEPTED = _condition("Established", "False", "NotAccepted", "not all names are accepted")
 _INVALID_CA = _condition("Established", "False", "InvalidCABundle", "The conversion webhook CABundle is invalid")
 DELETION_PENDING = _condition(
-    "Terminating", "True", "InstanceDeletionPending",
+    "Terminating",
+    "True",
+    "InstanceDeletionPending",
     "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
-)  # fmt: skip
+)
 INSTALLING = _condition("Established", "False", "Installing", "the initial names have been accepted")
 DELETION_IN_PROGRESS = _condition(
     "Terminating", "True", "InstanceDeletionInProgress", "CustomResource deletion is in progress"

@@ -60,8 +60,14 @@ _NEVER_EMPTY = frozenset({"dependencies"})
 _NEVER_EMPTY_IN_METADATA = _NEVER_EMPTY | {"required", "x-kubernetes-list-map-keys", "x-kubernetes-validations"}
 _NEVER_EMPTY_IN_INT_OR_STRING = _NEVER_EMPTY_IN_METADATA | {"properties"}
 _NEVER_EMPTY_IN_ROOT_WITH_STATUS = _NEVER_EMPTY | {
-    "allOf", "anyOf", "definitions", "enum", "oneOf", "patternProperties", "x-kubernetes-list-map-keys",
-}  # fmt: skip
+    "allOf",
+    "anyOf",
+    "definitions",
+    "enum",
+    "oneOf",
+    "patternProperties",
+    "x-kubernetes-list-map-keys",
+}
 _COLLECTIONS = _NEVER_EMPTY_IN_INT_OR_STRING | _NEVER_EMPTY_IN_ROOT_WITH_STATUS
 
 

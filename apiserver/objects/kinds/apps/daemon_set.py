@@ -127,7 +127,8 @@ def _warn(daemon_set: api.DaemonSet, old: api.DaemonSet | None) -> list[str]:
 RESOURCE = declare(
     "apps/v1 daemonsets",
     api.DaemonSet,
-    table=table_of(NAME,
+    table=table_of(
+        NAME,
         column("Desired", "status.desiredNumberScheduled", 0, "integer"),
         column("Current", "status.currentNumberScheduled", 0, "integer"),
         column("Ready", "status.numberReady", 0, "integer"),
@@ -135,7 +136,8 @@ RESOURCE = declare(
         column("Available", "status.numberAvailable", 0, "integer"),
         column("Node Selector", "spec.template.spec.nodeSelector", show=format_labels),
         AGE,
-        *workload_columns(),),
+        *workload_columns(),
+    ),
     tracks_generation=True,
     field_annotations=(TEMPLATE_GENERATION,),
     empty_fields={"metadata": {"annotations": {TEMPLATE_GENERATION: "0"}}},
@@ -146,8 +148,15 @@ RESOURCE = declare(
     validate_update=immutable_fields("spec.selector"),
     prepare_status_update=_prepare_status_update,
     validate_status=status_counts_validator(
-        "currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady", "observedGeneration",
-        "updatedNumberScheduled", "numberAvailable", "numberUnavailable", "collisionCount",
+        "currentNumberScheduled",
+        "numberMisscheduled",
+        "desiredNumberScheduled",
+        "numberReady",
+        "observedGeneration",
+        "updatedNumberScheduled",
+        "numberAvailable",
+        "numberUnavailable",
+        "collisionCount",
     ),
     warn=_warn,
-)  # fmt: skip
+)

@@ -115,13 +115,15 @@ def _format_selector(selector: api.LabelSelector | None) -> str:
 RESOURCE = declare(
     "apps/v1 deployments",
     api.Deployment,
-    table=table_of(NAME,
+    table=table_of(
+        NAME,
         READY,
         column("Up-to-date", "status.updatedReplicas", 0),
         column("Available", "status.availableReplicas", 0),
         AGE,
         *container_columns(),
-        wide("Selector", "spec.selector", None, show=_format_selector),),
+        wide("Selector", "spec.selector", None, show=_format_selector),
+    ),
     tracks_generation=True,
     empty_fields={"spec": {"replicas": 0}},
     scale=ScalePaths(),
@@ -134,9 +136,15 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=immutable_fields("spec.selector"),
     validate_status=status_counts_validator(
-        "observedGeneration", "replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas",
-        "terminatingReplicas", "collisionCount",
+        "observedGeneration",
+        "replicas",
+        "updatedReplicas",
+        "readyReplicas",
+        "availableReplicas",
+        "unavailableReplicas",
+        "terminatingReplicas",
+        "collisionCount",
     ),
     warn=warnings_for_template(names_pods=True),
     client_timestamps=("status.conditions.*.lastUpdateTime",),  # for progressDeadlineSeconds
-)  # fmt: skip
+)

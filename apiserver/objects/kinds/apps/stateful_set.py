@@ -126,9 +126,14 @@ def _validate_strategy(strategy: api.StatefulSetUpdateStrategy) -> list[Cause]:
 
 
 _MUTABLE_FIELDS = (
-    "replicas", "ordinals", "template", "updateStrategy", "revisionHistoryLimit", "persistentVolumeClaimRetentionPolicy",
+    "replicas",
+    "ordinals",
+    "template",
+    "updateStrategy",
+    "revisionHistoryLimit",
+    "persistentVolumeClaimRetentionPolicy",
     "minReadySeconds",
-)  # fmt: skip
+)
 _IMMUTABLE_MESSAGE = (
     "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', "
     "'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden"
@@ -174,8 +179,13 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=_validate_update,
     validate_status=status_counts_validator(
-        "observedGeneration", "replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "currentReplicas",
+        "observedGeneration",
+        "replicas",
+        "updatedReplicas",
+        "readyReplicas",
+        "availableReplicas",
+        "currentReplicas",
         "collisionCount",
     ),
     warn=_warn,
-)  # fmt: skip
+)

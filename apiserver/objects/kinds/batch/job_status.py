@@ -233,7 +233,12 @@ def _validate_changes(update: _StatusUpdate) -> Iterator[Cause]:
 
 
 _RULES = (
-    _validate_values, _validate_terminal_state, _validate_finished, _validate_indexes, _validate_pods, _validate_success,
+    _validate_values,
+    _validate_terminal_state,
+    _validate_finished,
+    _validate_indexes,
+    _validate_pods,
+    _validate_success,
     _validate_changes,
-)  # fmt: skip
+)
 """The status validators, in the order in which Kubernetes runs them."""

@@ -46,8 +46,13 @@ def validate_common_event_fields(event: api.Event, controller: str) -> Causes:
 
 
 _TIMES = (
-    "eventTime", "firstTimestamp", "lastTimestamp", "deprecatedFirstTimestamp", "deprecatedLastTimestamp", "lastObservedTime",
-)  # fmt: skip
+    "eventTime",
+    "firstTimestamp",
+    "lastTimestamp",
+    "deprecatedFirstTimestamp",
+    "deprecatedLastTimestamp",
+    "lastObservedTime",
+)
 
 
 def without_zero_times(event: MutableObject) -> MutableObject:

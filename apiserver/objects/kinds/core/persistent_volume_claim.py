@@ -40,8 +40,11 @@ from apiserver.objects.placement.volumes import BETA_CLASS, storage_class_of
 
 # Access modes and their short names.
 _ACCESS_MODES = {
-    "ReadWriteOnce": "RWO", "ReadOnlyMany": "ROX", "ReadWriteMany": "RWX", "ReadWriteOncePod": "RWOP",
-}  # fmt: skip
+    "ReadWriteOnce": "RWO",
+    "ReadOnlyMany": "ROX",
+    "ReadWriteMany": "RWX",
+    "ReadWriteOncePod": "RWOP",
+}
 VOLUME_MODES = enum("v1.PersistentVolumeMode")
 
 
@@ -198,9 +201,12 @@ def _validate_attributes_class(claim: api.PersistentVolumeClaim, old: api.Persis
 
 
 _RESIZE_STATES = (
-    "ControllerResizeInProgress", "ControllerResizeInfeasible", "NodeResizeInProgress", "NodeResizeInfeasible",
+    "ControllerResizeInProgress",
+    "ControllerResizeInfeasible",
+    "NodeResizeInProgress",
+    "NodeResizeInfeasible",
     "NodeResizePending",
-)  # fmt: skip
+)
 
 
 def _validate_status(claim: api.PersistentVolumeClaim, old: api.PersistentVolumeClaim) -> Causes:

@@ -44,8 +44,13 @@ _RESOURCE = Schema({"properties": {"apiVersion": _STRING, "kind": _STRING, "meta
 """The properties that rules can read in every resource. Upstream: WithTypeAndObjectMeta."""
 _JSON_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", list: "array", dict: "object"}
 _GO_TYPES = {
-    str: "string", int: "int64", float: "float64", bool: "bool", list: "[]interface {}", dict: "map[string]interface {}",
-}  # fmt: skip
+    str: "string",
+    int: "int64",
+    float: "float64",
+    bool: "bool",
+    list: "[]interface {}",
+    dict: "map[string]interface {}",
+}
 _CONVERTED_GO_TYPES = {
     type(None): "structpb.NullValue",
     Timestamp: "time.Time",

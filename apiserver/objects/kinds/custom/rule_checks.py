@@ -42,8 +42,13 @@ _NO_TYPE = (
     "unable to convert structural schema to CEL declarations"
 )
 _GO_FIELDS = {
-    "rule": "", "message": "", "messageExpression": "", "reason": None, "fieldPath": "", "optionalOldSelf": None,
-}  # fmt: skip
+    "rule": "",
+    "message": "",
+    "messageExpression": "",
+    "reason": None,
+    "fieldPath": "",
+    "optionalOldSelf": None,
+}
 
 _Costs = list[tuple[int, str]]
 """The cost and the field path of each expression."""

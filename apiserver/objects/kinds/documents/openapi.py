@@ -261,10 +261,19 @@ def _start_digest() -> hashlib._Hash:
 
 def _digest_input(resource: Resource) -> bytes:
     inputs = [
-        resource.group, resource.version, resource.plural, resource.kind, resource.list_kind, resource.schema_name,
-        resource.namespaced, resource.is_deleted_gracefully, resource.verbs, *map(list, resource.subresources),
-        resource.openapi_schema, resource.field_label_names,
-    ]  # fmt: skip
+        resource.group,
+        resource.version,
+        resource.plural,
+        resource.kind,
+        resource.list_kind,
+        resource.schema_name,
+        resource.namespaced,
+        resource.is_deleted_gracefully,
+        resource.verbs,
+        *map(list, resource.subresources),
+        resource.openapi_schema,
+        resource.field_label_names,
+    ]
     return orjson.dumps(inputs, option=orjson.OPT_SORT_KEYS)
 
 

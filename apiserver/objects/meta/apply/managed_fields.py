@@ -174,9 +174,17 @@ def _without_time(entry: Object) -> Object:
 # Fields without an owner ----------------------------------------------------------------------------------------------
 
 _STRIPPED_METADATA = (
-    SELF, "f:name", "f:namespace", "f:creationTimestamp", "f:selfLink", "f:uid", "f:clusterName", "f:generation",
-    "f:managedFields", "f:resourceVersion",
-)  # fmt: skip
+    SELF,
+    "f:name",
+    "f:namespace",
+    "f:creationTimestamp",
+    "f:selfLink",
+    "f:uid",
+    "f:clusterName",
+    "f:generation",
+    "f:managedFields",
+    "f:resourceVersion",
+)
 _SERVER_METADATA = frozenset(label[2:] for label in _STRIPPED_METADATA)
 _STRIPPED_ROOT = ("f:apiVersion", "f:kind")
 

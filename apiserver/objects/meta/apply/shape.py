@@ -73,9 +73,22 @@ class Shape:
     """
 
     __slots__ = (
-        "fields", "fitting", "has_floats", "has_optional_keys", "item", "keys", "key_defaults", "kind", "labels", "layouts",
-        "name", "scalar_class", "steps", "type", "usual_class",
-    )  # fmt: skip
+        "fields",
+        "fitting",
+        "has_floats",
+        "has_optional_keys",
+        "item",
+        "keys",
+        "key_defaults",
+        "kind",
+        "labels",
+        "layouts",
+        "name",
+        "scalar_class",
+        "steps",
+        "type",
+        "usual_class",
+    )
 
     def __init__(self, kind: int, type_: Type) -> None:
         self.kind = kind

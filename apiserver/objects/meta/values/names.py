@@ -54,38 +54,45 @@ def _rule(pattern: re.Pattern[str], examples: str, text: str) -> str:
 
 
 _LABEL_RULE = _rule(
-    _DNS1123_LABEL, "my-name 123-abc",
+    _DNS1123_LABEL,
+    "my-name 123-abc",
     "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end "
     "with an alphanumeric character",
-)  # fmt: skip
+)
 _SUBDOMAIN_RULE = _rule(
-    _DNS1123_SUBDOMAIN, "example.com",
+    _DNS1123_SUBDOMAIN,
+    "example.com",
     "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start "
     "and end with an alphanumeric character",
-)  # fmt: skip
+)
 _DNS_SEARCH_RULE = _rule(
-    _DNS_SEARCH, "example.com",
+    _DNS_SEARCH,
+    "example.com",
     "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and must "
     "start and end with an alphanumeric character",
-)  # fmt: skip
+)
 _DNS1035_RULE = _rule(
-    _DNS1035_LABEL, "my-name abc-123",
+    _DNS1035_LABEL,
+    "my-name abc-123",
     "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, "
     "and end with an alphanumeric character",
-)  # fmt: skip
+)
 _QUALIFIED_RULE = _rule(
-    _QUALIFIED, "MyName my.name 123-abc",
+    _QUALIFIED,
+    "MyName my.name 123-abc",
     "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character",
-)  # fmt: skip
+)
 _LABEL_VALUE_RULE = _rule(
-    _LABEL_VALUE, "MyValue my_value 12345",
+    _LABEL_VALUE,
+    "MyValue my_value 12345",
     "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and "
     "end with an alphanumeric character",
-)  # fmt: skip
+)
 _CONFIG_KEY_RULE = _rule(
-    _CONFIG_KEY, "key.name KEY_NAME key-name",
+    _CONFIG_KEY,
+    "key.name KEY_NAME key-name",
     "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
-)  # fmt: skip
+)
 
 
 def _problems(value: str, limit: int, pattern: re.Pattern[str], rule: str, unit: str = "characters") -> list[str]:

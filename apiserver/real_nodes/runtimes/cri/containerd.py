@@ -349,8 +349,10 @@ class Containerd:
         """Runs containerd's own client, because CRI cannot load archives."""
         process = await asyncio.create_subprocess_exec(
             *_ctr_command(self.socket, *arguments),
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-        )  # fmt: skip
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
         output, _ = await process.communicate()
         if process.returncode:
             raise RuntimeFailure("ErrImagePull", output.decode(errors="replace").strip())

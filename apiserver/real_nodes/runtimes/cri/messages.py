@@ -53,7 +53,7 @@ def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
                 container_port=port.container_port,
                 host_port=port.host_port,
                 host_ip=port.host_ip,
-            )  # fmt: skip
+            )
             for port in config.ports
         ],
         linux=pb.LinuxPodSandboxConfig(
@@ -83,9 +83,17 @@ def _namespaces(config: SandboxConfig) -> pb.NamespaceOption:
 def read_sandbox(sandbox: pb.PodSandbox, ip: str) -> Sandbox:
     metadata = sandbox.metadata
     return Sandbox(
-        sandbox.id, metadata.name, metadata.namespace, metadata.uid, ip, sandbox.state == 0, sandbox.created_at / 1e9,
-        metadata.attempt, _without(sandbox.labels, NODE_LABEL), _without(sandbox.annotations, CONFIG_ANNOTATION),
-    )  # fmt: skip
+        sandbox.id,
+        metadata.name,
+        metadata.namespace,
+        metadata.uid,
+        ip,
+        sandbox.state == 0,
+        sandbox.created_at / 1e9,
+        metadata.attempt,
+        _without(sandbox.labels, NODE_LABEL),
+        _without(sandbox.annotations, CONFIG_ANNOTATION),
+    )
 
 
 def _without(entries: Mapping[str, str], own: str) -> dict[str, str]:
@@ -119,7 +127,7 @@ def build_container(
                 host_path=mount.host_path,
                 readonly=mount.read_only,
                 propagation=_PROPAGATIONS[mount.propagation],
-            )  # fmt: skip
+            )
             for mount in config.mounts
         ],
         devices=[
@@ -199,11 +207,21 @@ def read_container(container: pb.CriContainer, status: pb.CriContainerStatus) ->
     """
     finished_ns = status.finished_at and max(status.started_at, status.finished_at)
     return Container(
-        container.id, container.pod_sandbox_id, container.metadata.name, container.metadata.attempt, _STATES[status.state],  # type: ignore[arg-type]
-        container.image_ref, container.created_at / 1e9, status.started_at / 1e9, finished_ns / 1e9, status.exit_code,
-        "" if status.reason in ("Completed", "Error") else status.reason, status.message,
-        _without(container.labels, NODE_LABEL), _without(container.annotations, STREAMS_ANNOTATION),
-    )  # fmt: skip
+        container.id,
+        container.pod_sandbox_id,
+        container.metadata.name,
+        container.metadata.attempt,
+        _STATES[status.state],  # type: ignore[arg-type]
+        container.image_ref,
+        container.created_at / 1e9,
+        status.started_at / 1e9,
+        finished_ns / 1e9,
+        status.exit_code,
+        "" if status.reason in ("Completed", "Error") else status.reason,
+        status.message,
+        _without(container.labels, NODE_LABEL),
+        _without(container.annotations, STREAMS_ANNOTATION),
+    )
 
 
 def read_image(image: pb.CriImage) -> Image:

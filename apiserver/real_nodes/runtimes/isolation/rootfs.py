@@ -34,9 +34,20 @@ _NEW_DIR, _NEW_FILE = _LAYERS + "/new-directory", _LAYERS + "/new-file"
 _NEW = ("dev", "proc", "run", "sys")
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
 _SYSTEM = (
-    "/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr", "/usr/local",
-    "/var", "/var/cache", "/var/lib", "/var/log", "/var/tmp",
-)  # fmt: skip
+    "/etc",
+    "/home",
+    "/opt",
+    "/root",
+    "/srv",
+    "/tmp",
+    "/usr",
+    "/usr/local",
+    "/var",
+    "/var/cache",
+    "/var/lib",
+    "/var/log",
+    "/var/tmp",
+)
 """The host mounts that become overlays, as do those that contain the user's home directory.
 
 All other mounts become symlinks, because an overlay would keep a file system in use when the host unmounts it.

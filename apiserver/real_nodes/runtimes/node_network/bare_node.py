@@ -131,10 +131,15 @@ class BareNode:
                 descriptors = self._lifeline, file.fileno(), error_pipe_writer
                 allowed = environment.allowed
                 supervisor = await asyncio.create_subprocess_exec(
-                    *_SUPERVISOR, *map(str, descriptors), json.dumps(allowed),
+                    *_SUPERVISOR,
+                    *map(str, descriptors),
+                    json.dumps(allowed),
                     pass_fds=(*descriptors, *allowed.opened),
-                    stdin=streams.stdin, stdout=streams.stdout, stderr=streams.stderr, start_new_session=True,
-                )  # fmt: skip
+                    stdin=streams.stdin,
+                    stdout=streams.stdout,
+                    stderr=streams.stderr,
+                    start_new_session=True,
+                )
         except BaseException:
             os.close(error_pipe)
             if not container_of:

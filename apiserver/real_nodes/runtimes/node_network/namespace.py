@@ -121,10 +121,15 @@ class NodeNamespace:
             fds = requests.fileno(), sockets.fileno()
             try:
                 self._init_process = await asyncio.create_subprocess_exec(
-                    *self._command(), *map(str, fds), *(["has-mounts"] if self._runs_images else []), pass_fds=fds,
-                    stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
+                    *self._command(),
+                    *map(str, fds),
+                    *(["has-mounts"] if self._runs_images else []),
+                    pass_fds=fds,
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.DEVNULL,
+                    stderr=subprocess.PIPE,
                     start_new_session=True,  # so that Ctrl-C only reaches this process
-                )  # fmt: skip
+                )
             except FileNotFoundError as error:
                 await self.close()
                 raise NamespacesRejectedError("the binary `unshare` is missing (package util-linux)") from error

@@ -160,9 +160,17 @@ class ProcessRuntime:
         await host_ports.forward_to(address)
         ip = "" if config.host_network else address
         sandbox = Sandbox(
-            sandbox_id, config.name, config.namespace, config.uid, ip, True, self._clock.now_s(), config.attempt, config.labels,
+            sandbox_id,
+            config.name,
+            config.namespace,
+            config.uid,
+            ip,
+            True,
+            self._clock.now_s(),
+            config.attempt,
+            config.labels,
             config.annotations,
-        )  # fmt: skip
+        )
         self._pods[sandbox_id] = _Pod(config, sandbox, host_ports)
         if config.shares_pid_namespace:
             try:
@@ -241,9 +249,16 @@ class ProcessRuntime:
         pod = self._pod(sandbox_id)
         spec = build_process_spec(pod.config, pod.sandbox.ip, config, find_image(config, self._known_images))
         container = Container(
-            secrets.token_hex(16), sandbox_id, config.name, config.attempt, "created", config.image, self._clock.now_s(),
-            labels=config.labels, annotations=config.annotations,
-        )  # fmt: skip
+            secrets.token_hex(16),
+            sandbox_id,
+            config.name,
+            config.attempt,
+            "created",
+            config.image,
+            self._clock.now_s(),
+            labels=config.labels,
+            annotations=config.annotations,
+        )
         self._runs[container.id] = _Run(config, container, spec)
         return container.id
 

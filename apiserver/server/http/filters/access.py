@@ -118,9 +118,19 @@ def authorization_request(request: Request, verb: str = "") -> AuthorizationRequ
         if verb != "deletecollection":
             name = selected_field_value(request.query, "metadata.name")
     return AuthorizationRequest(
-        request.user, verb, info.group, info.resource, info.namespace, name, info.subresource, info.version, "", node,
-        fields, labels,
-    )  # fmt: skip
+        request.user,
+        verb,
+        info.group,
+        info.resource,
+        info.namespace,
+        name,
+        info.subresource,
+        info.version,
+        "",
+        node,
+        fields,
+        labels,
+    )
 
 
 def selected_field_value(query: Mapping[str, str], field: str) -> str:

@@ -98,10 +98,17 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
         partial(find_denial, request, "create") if needs_authorization and request.method != "POST" else None
     )
     options = WriteOptions(
-        bool(dry_run), manager or _default_manager(request), request.user, find_create_denial,
-        warn=request.warnings.append, annotations=request.annotations, verb=request.info.verb, query=query,
-        content_type=request.headers.get("content-type", ""), body=request.body,
-    )  # fmt: skip
+        bool(dry_run),
+        manager or _default_manager(request),
+        request.user,
+        find_create_denial,
+        warn=request.warnings.append,
+        annotations=request.annotations,
+        verb=request.info.verb,
+        query=query,
+        content_type=request.headers.get("content-type", ""),
+        body=request.body,
+    )
     return WriteParameters(options, field_validation or WARN)
 
 
@@ -221,9 +228,17 @@ async def read_subresource_body(
         check_type_meta(obj, group, version, kind, other_versions)
         return with_zero_values(obj, schema)
     decoded = await offload(
-        weight, decode_body_of, request.body, schema, group, version, kind,
-        yaml=media == YAML, field_validation=field_validation, other_versions=other_versions,
-    )  # fmt: skip
+        weight,
+        decode_body_of,
+        request.body,
+        schema,
+        group,
+        version,
+        kind,
+        yaml=media == YAML,
+        field_validation=field_validation,
+        other_versions=other_versions,
+    )
     request.warnings.extend(decoded.warnings)
     return decoded.obj
 

@@ -62,17 +62,19 @@ class ServerCollector(Collector):
 
     def _request_metrics(self) -> Iterator[Metric]:
         totals = CounterMetricFamily(
-            "apiserver_request", "Counter of apiserver requests broken out for each verb, resource and HTTP code.",
+            "apiserver_request",
+            "Counter of apiserver requests broken out for each verb, resource and HTTP code.",
             labels=(*Labels._fields, "code"),
-        )  # fmt: skip
+        )
         for key, series in self._requests.series.items():
             for code, count in series.codes.items():
                 totals.add_metric((*key, str(code)), count)
         yield totals
         durations = HistogramMetricFamily(
-            "apiserver_request_duration_seconds", "Response latency distribution in seconds for each verb and resource.",
+            "apiserver_request_duration_seconds",
+            "Response latency distribution in seconds for each verb and resource.",
             labels=Labels._fields,
-        )  # fmt: skip
+        )
         for key, series in self._requests.series.items():
             buckets, total = series.durations, 0.0
             rows = []
@@ -88,9 +90,10 @@ class ServerCollector(Collector):
         objects = GaugeMetricFamily("apiserver_storage_objects", "Stored objects, by kind.", labels=("resource",))
         by_group = GaugeMetricFamily("apiserver_resource_objects", "Stored objects.", labels=("group", "resource"))
         watches = GaugeMetricFamily(
-            "apiserver_longrunning_requests", "Active long-running requests.",
+            "apiserver_longrunning_requests",
+            "Active long-running requests.",
             labels=("verb", "group", "version", "resource", "subresource", "scope", "component"),
-        )  # fmt: skip
+        )
         events = CounterMetricFamily("apiserver_watch_events", "Events sent in watches.", labels=labels)
         terminated = CounterMetricFamily(
             "apiserver_terminated_watchers", "Watches closed because of a slow client.", labels=("group", "resource")

@@ -116,9 +116,14 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
         read = LaggingRead(target.resource, cache, target.namespace, selection.namespace_filter)
         page_request = await request.lag.resolve(page_request, read, may_use_store=True)
     page = await registry.list(
-        target.resource, target.namespace, page_request,
-        accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms, lag=request.lag,
-    )  # fmt: skip
+        target.resource,
+        target.namespace,
+        page_request,
+        accepts=selection.namespace_filter,
+        accepts_view=selection.accepts_view,
+        terms=selection.terms,
+        lag=request.lag,
+    )
     request.served = page
     if request.shares_objects:  # the caller takes the items from `served`
         return await responder.page(Page([], page.revision))
@@ -221,9 +226,15 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
             ):
                 check_type_meta(obj, resource.group, resource.version, resource.kind)
             warnings = decode_object(
-                obj, resource.schema, resource.version, resource.kind, decoded_patch.duplicates, options.field_validation,
-                is_custom=resource.is_custom, known=old,
-            )  # fmt: skip
+                obj,
+                resource.schema,
+                resource.version,
+                resource.kind,
+                decoded_patch.duplicates,
+                options.field_validation,
+                is_custom=resource.is_custom,
+                known=old,
+            )
         except StatusError as error:
             raise decoded_patch.rejection(error, old) from None
         if obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version:
@@ -243,9 +254,15 @@ async def _apply(
 ) -> Response:
     config = await read_apply_configuration(request, options.field_validation)
     stored, created = await apply_object(
-        registry, target.resource, target.namespace, target.name, config, options.write,
-        force=parse_bool(request.query, "force"), subresource=target.subresource,
-    )  # fmt: skip
+        registry,
+        target.resource,
+        target.namespace,
+        target.name,
+        config,
+        options.write,
+        force=parse_bool(request.query, "force"),
+        subresource=target.subresource,
+    )
     return responder.object(stored, 201 if created else 200)
 
 

@@ -38,10 +38,22 @@ MAX_BUFFERED_BYTES = 1024 * 1024
 
 A larger one is streamed, so a proxied request holds little memory.
 """
-_HOP_BY_HOP_HEADERS = frozenset((
-    "connection", "keep-alive", "proxy-authenticate", "proxy-authorization", "proxy-connection", "te", "trailer",
-    "transfer-encoding", "upgrade", "content-length", "expect", "host",
-))  # fmt: skip
+_HOP_BY_HOP_HEADERS = frozenset(
+    (
+        "connection",
+        "keep-alive",
+        "proxy-authenticate",
+        "proxy-authorization",
+        "proxy-connection",
+        "te",
+        "trailer",
+        "transfer-encoding",
+        "upgrade",
+        "content-length",
+        "expect",
+        "host",
+    )
+)
 """Headers that are not forwarded: hop-by-hop headers (RFC 9110 7.6.1), and those that are regenerated."""
 _CREDENTIAL_PREFIXES = ("authorization", "cookie", "impersonate-", "x-remote-")
 """Prefixes of credential headers, which are not forwarded either. Cookies are shared by all servers on localhost."""
@@ -174,9 +186,13 @@ async def _send(
     body: ProxiedBody | None = None
     try:
         response = await session.request(
-            request.method, URL(upstream.url + target, encoded=True), headers=headers, data=request.body or None,
-            allow_redirects=False, skip_auto_headers=("accept", "content-type", "user-agent"),
-        )  # fmt: skip
+            request.method,
+            URL(upstream.url + target, encoded=True),
+            headers=headers,
+            data=request.body or None,
+            allow_redirects=False,
+            skip_auto_headers=("accept", "content-type", "user-agent"),
+        )
         response_headers = _forwarded_headers(response.headers.items())
         has_no_body = request.method == "HEAD" or response.status in (204, 304)
         length = 0 if has_no_body else response.content_length

@@ -67,9 +67,23 @@ class Http1Connection(web.RequestHandler):
     """
 
     __slots__ = (
-        "expires_s", "certificate", "is_from_pod", "exchange", "_shared", "_drained", "_now", "_content", "_version",
-        "_keeps_alive", "_is_chunked", "has_body", "is_body_complete", "grants", "_is_body_rejected", "_body_wait",
-    )  # fmt: skip
+        "expires_s",
+        "certificate",
+        "is_from_pod",
+        "exchange",
+        "_shared",
+        "_drained",
+        "_now",
+        "_content",
+        "_version",
+        "_keeps_alive",
+        "_is_chunked",
+        "has_body",
+        "is_body_complete",
+        "grants",
+        "_is_body_rejected",
+        "_body_wait",
+    )
 
     http2_connection = None
     has_body: bool

@@ -488,10 +488,25 @@ class Http2Channel:
     """
 
     __slots__ = (
-        "stream", "exchange", "transport", "expires_s", "certificate", "is_from_pod", "task", "missing_body_bytes", "has_body",
-        "http2_connection", "grants", "is_body_rejected",
-        "_uploads", "_outbox", "_body", "_is_body_wanted", "_changed", "_is_cancelled",
-    )  # fmt: skip
+        "stream",
+        "exchange",
+        "transport",
+        "expires_s",
+        "certificate",
+        "is_from_pod",
+        "task",
+        "missing_body_bytes",
+        "has_body",
+        "http2_connection",
+        "grants",
+        "is_body_rejected",
+        "_uploads",
+        "_outbox",
+        "_body",
+        "_is_body_wanted",
+        "_changed",
+        "_is_cancelled",
+    )
 
     def __init__(self, connection: Http2Connection, stream: RequestStream) -> None:
         self.stream = stream

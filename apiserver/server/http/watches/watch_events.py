@@ -70,10 +70,14 @@ class _TableRenderer:
     def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
         resource, obj = self._resource, stored.obj
         table = build_table(
-            [obj], *resource.table, self._clock.now_s(),
+            [obj],
+            *resource.table,
+            self._clock.now_s(),
             metadata={"resourceVersion": obj["metadata"].get("resourceVersion", "")},
-            include_object=self._include, with_columns=first, conditions=resource.row_conditions,
-        )  # fmt: skip
+            include_object=self._include,
+            with_columns=first,
+            conditions=resource.row_conditions,
+        )
         hide_annotations(table, resource.field_annotations)
         return _encode_event(type, in_requested_version(self._format, table), self._format.media)
 

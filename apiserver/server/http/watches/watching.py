@@ -437,7 +437,13 @@ async def open_watch(
     clocks = _choose_clocks(registry, request)
     timers = [WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks and has_cache(resource)) for clock in clocks]
     watch = WatchBodyStream(
-        cache, resource, format, subscriber, page=page, sends_initial_events_end=marks_end and wants_bookmarks,
-        timers=timers, lag=request.lag,
-    )  # fmt: skip
+        cache,
+        resource,
+        format,
+        subscriber,
+        page=page,
+        sends_initial_events_end=marks_end and wants_bookmarks,
+        timers=timers,
+        lag=request.lag,
+    )
     return Response(200, headers, stream=watch, is_upgradable=True)

@@ -195,9 +195,17 @@ class OperatorPod:
                 raise OperatorStartError(f"the operator's pod cannot start: {error.message}") from None
         self.has_webhooks = await self.serves_webhooks()
         self.process = OperatorProcess(
-            command, env, kubeconfig, self._directory, self._log, clock=clock, now_s=self._cluster.timers.now_s(),
-            token=token, container_env=variables, namespaces=self._namespaces,
-        )  # fmt: skip
+            command,
+            env,
+            kubeconfig,
+            self._directory,
+            self._log,
+            clock=clock,
+            now_s=self._cluster.timers.now_s(),
+            token=token,
+            container_env=variables,
+            namespaces=self._namespaces,
+        )
         self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
         self._tasks.keep_running(partial(self._await_webhooks, services), "wait for the operator's webhooks")
         return self.process

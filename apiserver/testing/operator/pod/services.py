@@ -186,10 +186,14 @@ class PodServices:
                 entries.append((f"the conversion webhook of {kind.plural}.{kind.group}", kind.conversion))
         return [
             Webhook(
-                title, service["namespace"], service["name"], service.get("port") or 443,
-                entry["clientConfig"].get("caBundle") or "", entry.get("failurePolicy") != "Ignore",
+                title,
+                service["namespace"],
+                service["name"],
+                service.get("port") or 443,
+                entry["clientConfig"].get("caBundle") or "",
+                entry.get("failurePolicy") != "Ignore",
             )
             for title, entry in entries
             if (service := (entry.get("clientConfig") or {}).get("service"))
             and self._addresses.find_override(service["namespace"], service["name"]) is None
-        ]  # fmt: skip
+        ]

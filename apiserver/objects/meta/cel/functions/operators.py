@@ -177,9 +177,12 @@ def _concatenate(left: list[Any], right: list[Any]) -> list[Any]:
 def _arithmetic() -> list[Overload]:
     overloads = []
     for symbol, function, on_integers in (
-        ("+", operator.add, operator.add), ("-", operator.sub, operator.sub), ("*", operator.mul, operator.mul),
-        ("/", _divide, _quotient), ("%", None, _remainder),
-    ):  # fmt: skip
+        ("+", operator.add, operator.add),
+        ("-", operator.sub, operator.sub),
+        ("*", operator.mul, operator.mul),
+        ("/", _divide, _quotient),
+        ("%", None, _remainder),
+    ):
         for type_, bound in (("int", _int), ("uint", _uint)):
             overloads.append(declare(f"_{symbol}_({type_}, {type_}) {type_}", _with_overflow_check(on_integers, bound)))
         if function is not None:

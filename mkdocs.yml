@@ -51,7 +51,7 @@ plugins:
             signature_crossrefs: true
 
 nav:
-  - Home: [index.md, installation.md, comparison.md]
+  - Home: [index.md, all-pages.md, installation.md, comparison.md]
   - Tutorials: [testing.md, explore.md, explore-scenario.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md]
   - How-to guides:
       - Tests:

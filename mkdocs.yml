@@ -92,6 +92,7 @@ nav:
           - scheduler.md
           - trace-replay.md
           - adding-a-kind.md
+          - contributor-recipes.md
   - Reference:
       - commands.md
       - Python API:

@@ -21,8 +21,6 @@ from apiserver.server.registry import Registry
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-"""Maps the stages of feature gates to their labels."""
-
 
 class ServerCollector(Collector):
     """The metrics of one server."""

@@ -56,6 +56,7 @@ nav:
   - How-to guides:
       - Tests:
           - virtual-time.md
+          - delays.md
           - faults.md
           - launching-pods.md
           - custom-resources.md
@@ -120,7 +121,7 @@ nav:
       - kube-apiserver-flags.md
       - admission.md
       - compatibility.md
-      - limits.md
+      - Limits: [limits.md, limits-kubernetes.md, limits-requests.md, limits-etcd.md]
       - glossary.md
       - releasing.md
   - Explanation: [security.md, how-it-is-tested.md, decisions/index.md]

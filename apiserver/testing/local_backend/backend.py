@@ -158,7 +158,7 @@ class LocalBackend:
                 the clients have been quiet for this many seconds of real time. A wait lasts at most 20 times as long; a
                 resource that still changes then is ignored until it pauses. 0 turns the waits off.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
-                missing wait fails (docs/limits.md). With "observed", a pod also keeps each state until the client under
+                missing wait fails (docs/delays.md). With "observed", a pod also keeps each state until the client under
                 test, the observer, has seen it (docs/simulated-pods.md). A shorthand for `server`.
             observer_user_agent: The observer's User-Agent, as `user_agent` of a fault. By default, every client counts.
             observer_user: The observer's user name, as `user` of a fault.

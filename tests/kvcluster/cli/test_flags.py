@@ -109,7 +109,7 @@ def test_every_flag_of_etcd_is_known() -> None:
 
 
 def test_the_unsupported_flags_are_documented() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "limits.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "limits-etcd.md").read_text()
     assert [name for name in REJECTED if f"`--{name}`" not in page] == []
 
 

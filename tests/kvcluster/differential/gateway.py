@@ -169,7 +169,7 @@ async def play_both(kind: str, requests: Sequence[Request]) -> dict[str, list[Ou
 
 
 def find_cause(protocol: str, request: Request, theirs: Outcome, ours: Outcome) -> str | None:
-    """Returns the cause of a difference that docs/limits.md lists, or None. None of them excuses a success or a write."""
+    """Returns the cause of a difference that docs/limits-etcd.md lists, or None. None of them excuses a success or a write."""
     if ours.changes or 200 <= ours.status < 300:
         return None
     headers = dict(request.headers)

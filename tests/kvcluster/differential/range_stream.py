@@ -5,7 +5,7 @@
 The etcd that the tests install has no RangeStream. So they use range_stream.jsonl, which `--record` writes: the responses of
 etcd 3.7.1 for the first seed.
 
-The generator leaves out the requests for which we differ on purpose (docs/limits.md): a `sort_target` without a `sort_order`,
+The generator leaves out the requests that differ on purpose (docs/limits-etcd.md): a `sort_target` without a `sort_order`,
 and a negative `limit` in a range of more than one chunk.
 """
 

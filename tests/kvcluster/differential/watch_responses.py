@@ -4,7 +4,7 @@
 
 The tests use watch_responses.jsonl, which `--record` writes: the responses of etcd 3.7.1, one in each line.
 
-The scenarios leave out where we differ on purpose (docs/limits.md): responses above 16 MiB, and small concurrent writes for a
+The scenarios leave out our intended differences (docs/limits-etcd.md): responses above 16 MiB, and small concurrent writes for a
 synced watcher on gRPC.
 """
 

@@ -41,7 +41,7 @@ async def start_one_of_two(**changes: Any) -> AsyncIterator[tuple[MemberServer, 
 @pytest.mark.parametrize("changes", [{}, {"transport": "grpcio"}], ids=["own", "grpcio"])
 async def test_a_watch_that_requires_a_leader_waits_for_the_first_one(changes: dict[str, str]):
     async with start_one_of_two(**changes) as (first, second), grpc_channel(first) as channel:
-        must_reconnect = changes.get("transport") == "grpcio"  # docs/limits.md
+        must_reconnect = changes.get("transport") == "grpcio"  # docs/limits-etcd.md
         watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(
             metadata=[("hasleader", "true")], wait_for_ready=must_reconnect
         )

@@ -29,7 +29,7 @@ DAILY_TARGETS := up test integration lint docs
 TEST_TARGETS := slow third-party test-core test-fast test-oldest real-images repeat
 SEARCH_TARGETS := sim torture fuzz mutants
 COMPARE_TARGETS := differential decisions conformance bench
-GENERATE_TARGETS := kinds proto compatibility constraints pictures explore-recordings load-recordings
+GENERATE_TARGETS := reference kinds proto compatibility constraints pictures explore-recordings load-recordings
 OTHER_TARGETS := demo fast dist clean help
 
 .PHONY: $(DAILY_TARGETS) $(TEST_TARGETS) $(SEARCH_TARGETS) $(COMPARE_TARGETS) $(GENERATE_TARGETS) $(OTHER_TARGETS)
@@ -167,6 +167,10 @@ lint: $(LINT_STAMP) docs  ## Check style, types, layers, the public API and the 
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/python tools/check_api.py
+	$(BIN)/python -m tools.reference --check
+
+reference: $(LINT_STAMP)  ## Rebuild the pages of the commands and the fixtures, in docs/commands and docs/fixtures
+	$(BIN)/python -m tools.reference
 
 proto: $(INTEGRATION_STAMP)  ## Rebuild kvcluster/pb from proto/*.proto
 	$(BIN)/python proto/build.py

@@ -18,7 +18,10 @@ validation:
   absolute_links: warn
   unrecognized_links: warn
   anchors: warn
-not_in_nav: /decisions/0*.md
+not_in_nav: |
+  /decisions/0*.md
+  /commands/*.md
+  /fixtures/*.md
 
 markdown_extensions:
   - admonition
@@ -96,6 +99,7 @@ nav:
           - contributor-recipes.md
   - Reference:
       - commands.md
+      - fixtures.md
       - Python API:
           - reference.md
           - api/apiserver.md

@@ -389,11 +389,13 @@ class ApiServerConfig(NamedTuple):
     observer_user_agent: Annotated[
         str, Flag("With --delays observed: User-Agent of the client that must see each state. Default: any client.")
     ] = ""
-    observer_user: Annotated[str, Flag("With --delays observed: user name of that client. Default: any user.")] = ""
+    observer_user: Annotated[
+        str, Flag("With --delays observed: user name of the client that must see each state. Default: any user.")
+    ] = ""
     observer_timeout_s: Annotated[
         float,
         Flag(
-            "With --delays observed: how long a state waits for that client, such as 10s.",
+            "With --delays observed: how long a pod's state waits for a client to see it, such as 10s.",
             DURATION,
             name="observer-timeout",
         ),

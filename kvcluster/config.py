@@ -221,7 +221,9 @@ class ServerConfig:
     ] = False
     cors: Annotated[
         tuple[str, ...],
-        Flag("Comma-separated origins allowed by CORS. Empty: none (etcd: all, which is * here).", LIST),
+        Flag(
+            "Comma-separated origins allowed by CORS. Empty: none. etcd allows all by default; for that, pass *.", LIST
+        ),
     ] = ()
     host_whitelist: Annotated[
         tuple[str, ...],

@@ -70,7 +70,7 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     group = parser.getgroup("kvcluster", "the fixture kube")
     for name, metavar, description in (
         (KUBECONFIG, "FILE", "Run the tests on the real cluster of this file, each in a namespace of its own."),
-        (CONTEXT, "NAME", "Run them on the real cluster of this context; by default, of your own kubeconfig."),
+        (CONTEXT, "NAME", "Run the tests on the real cluster of this context; by default, of your kubeconfig."),
         (VERSION, "VERSION", "The Kubernetes version of the fake cluster, such as 1.34."),
     ):
         group.addoption(name, metavar=metavar, help=description)

@@ -32,11 +32,19 @@ INTERNAL = (
     "apiserver.cluster.snapshots.ClusterSnapshot.store",
     "apiserver.controllers.controller.ControllerContext.resumption",
     "apiserver.controllers.manager.ControllerManager.resume",
+    "apiserver.diagnosis.history.History.about",
+    "apiserver.diagnosis.history.History.is_mentioned_in",
     "apiserver.scheduler.scheduler.Scheduler.is_watching",
     "apiserver.testing.objects.ObjectCommands.reference",
     "apiserver.scheduler.scheduler.Scheduler.schedule_one",
     "apiserver.server.fault_injection.request_log.LoggedRequest.__init__",
+    "apiserver.server.fault_injection.request_log.LoggedRequest.cells",
+    "apiserver.server.fault_injection.request_log.LoggedRequest.drop_bodies",
+    "apiserver.server.fault_injection.request_log.LoggedRequest.has_body",
+    "apiserver.server.fault_injection.request_log.LoggedRequest.info",
+    "apiserver.server.fault_injection.request_log.LoggedRequest.kept_bytes",
     "apiserver.server.fault_injection.request_log.LoggedRequest.kept_metadata",
+    "apiserver.server.fault_injection.request_log.LoggedRequest.returned",
     "apiserver.server.fault_injection.request_log.LoggedRequest.kind",
     "apiserver.server.fault_injection.request_log.LoggedRequest.summary",
     "apiserver.server.fault_injection.request_log.RequestLog.find_number",
@@ -149,7 +157,9 @@ def _forward_arguments(owner: griffe.Class) -> None:
     for decorator in init.decorators if init else ():
         if decorator.callable_path.endswith(".with_arguments_of"):
             source = owner.modules_collection[decorator.value.arguments[0].canonical_path]["__init__"]
-            init.parameters = griffe.Parameters(*map(copy.copy, source.parameters))
+            own = {parameter.name: parameter for parameter in init.parameters}  # they may have other defaults
+            parameters = (own.get(parameter.name, parameter) for parameter in source.parameters)
+            init.parameters = griffe.Parameters(*map(copy.copy, parameters))
             init.docstring = griffe.Docstring(source.docstring.value, parent=init, parser=source.docstring.parser)
 
 

@@ -348,7 +348,7 @@ def try_(**values: Any) -> None:
     "--env",
     multiple=True,
     metavar="NAME=VALUE",
-    help="Variable for the operator, with the same placeholders. Can be repeated.",
+    help="Environment variable for the operator; it may contain {kubeconfig} and {port}. Can be repeated.",
 )
 @list_option(
     "--faults",
@@ -378,11 +378,15 @@ def try_(**values: Any) -> None:
 @option("--skip", multiple=True, metavar="PATTERN", help="Leave out the faults whose ids match. Can be repeated.")
 @option("--list", "list_only", is_flag=True, help="Print the faults that would be tried, and inject none.")
 @option("--all-writes", is_flag=True, help="Try each write, and not only one of each class of equal writes.")
-@option("--budget", metavar="DURATION", help="Start no check or fault this long after the references, such as 5m.")
+@option(
+    "--budget",
+    metavar="DURATION",
+    help="Time for checks and faults, such as 5m, counted from the end of the reference runs.",
+)
 @option("--shard", metavar="N/COUNT", help="Try only one share of the faults, such as 2/4, for a CI matrix.")
 @option("--accepted", type=PATH, metavar="FILE", help="The alarms that do not fail: a YAML list, each with a reason.")
 @option("--strict", is_flag=True, help="Treat each warning as an alarm.")
-@option("--artifacts", type=PATH, metavar="DIR", help="Keep the logs, requests and states of all runs there.")
+@option("--artifacts", type=PATH, metavar="DIR", help="Directory to keep the logs, requests and states of all runs in.")
 @option("--jobs", "-j", type=click.IntRange(min=1), help="Number of runs in parallel. Default: one for each core.")
 @option(
     "--clock-rate",
@@ -492,14 +496,14 @@ def explore(
     metavar="NAME",
     help="The Deployment whose pod the command replaces, or none. Default: the only one that has RBAC rules.",
 )
-@option("--env", multiple=True, metavar="NAME=VALUE", help="Variable for the client. Can be repeated.")
+@option("--env", multiple=True, metavar="NAME=VALUE", help="Environment variable for the client. Can be repeated.")
 @option(
     "--timeout",
     default="2m",
     metavar="DURATION",
     help="Longest wait for the client to watch, to become idle and to catch up; a quarter of it if it does nothing.",
 )
-@option("--log", type=PATH, metavar="FILE", help="Write the client's output there.")
+@option("--log", type=PATH, metavar="FILE", help="File to write the client's output to.")
 @option(
     "--fail-if",
     multiple=True,
@@ -594,7 +598,11 @@ def serve(context: click.Context) -> None:
     default=DEFAULT_VERSION,
     help="Kubernetes version whose API and behavior are served.",
 )
-@option("--bin-dir", type=PATH, help="Directory to create the new one in. Default: $XDG_CACHE_HOME/kvcluster/envtest.")
+@option(
+    "--bin-dir",
+    type=PATH,
+    help="Parent of the directory with the binaries. Default: $XDG_CACHE_HOME/kvcluster/envtest.",
+)
 @click.pass_context
 def envtest(
     context: click.Context, components: ComponentOptions, kubernetes_version: KubernetesVersion, bin_dir: Path | None
@@ -612,7 +620,9 @@ def envtest(
 
 
 @app.command(epilog=EXPERIMENTAL)
-@option("--bin-dir", type=PATH, help="Directory to create the new one in. Default: $XDG_CACHE_HOME/kvcluster/kind.")
+@option(
+    "--bin-dir", type=PATH, help="Parent of the directory with the stand-in. Default: $XDG_CACHE_HOME/kvcluster/kind."
+)
 def kind(bin_dir: Path | None) -> None:
     """Write a stand-in for kind, which needs no Docker. Its directory is printed.
 
@@ -686,7 +696,7 @@ def simulate(
     type=PATH,
     help="CA certificate for signing certificate requests. Default: requests are not signed.",
 )
-@option("--cluster-signing-key-file", type=PATH, help="Private key of that CA.")
+@option("--cluster-signing-key-file", type=PATH, help="Private key file for --cluster-signing-cert-file.")
 @option(
     "--service-account-private-key-file",
     type=PATH,

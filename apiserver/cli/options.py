@@ -155,9 +155,9 @@ class UpOptions(NamedTuple):
         bool, Flag("Serve the test API: inject faults, advance the clock and reset the cluster over HTTP.")
     ] = False
     json: Annotated[bool, Flag("Print only one line when the nodes are Ready: the addresses, as JSON.")] = False
-    ready_file: Annotated[Path | None, Flag("File to write that JSON to. It exists while the cluster is usable.")] = (
-        None
-    )
+    ready_file: Annotated[
+        Path | None, Flag("File to write the addresses to, as JSON. It exists while the cluster is usable.")
+    ] = None
     exits_with_stdin: Annotated[
         bool,
         Flag(

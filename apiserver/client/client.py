@@ -88,7 +88,9 @@ class Client:
 
     def __init__(self, transport: Transport, *, clock: TimerClock | None = None, user_agent: str = "") -> None:
         self.transport = transport
+        """The transport that carries the requests to the API server, over HTTP or in process."""
         self.user_agent = user_agent
+        """The User-Agent header of each request; "" if the client sets none."""
         self._headers = [("User-Agent", user_agent)] if user_agent else []
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self.on_warning: Callable[[str], object] | None = None

@@ -94,7 +94,7 @@ class History(list[HistoryEntry]):
     """
 
     gap = ""
-    """Says which changes are missing. A result of `kube.history` that has a gap can only be printed."""
+    """A sentence that says which changes were dropped, or "". A result of `kube.history` that has a gap can only be printed."""
 
     def __str__(self) -> str:
         return self._join([line for lines in self._by_object().values() for line in lines])

@@ -38,7 +38,7 @@ class AsyncRequests(AsyncLogHandle[LoggedRequest]):
     async def wait(
         self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
-        """Waits until enough requests match. Requests from before the call count too. See `Requests.wait`."""
+        """Waits until `count` logged requests match. Requests from before the call count too. See `Requests.wait`."""
         return await self._find_log().wait(count, timeout_s, since=since, **match)
 
     @in_cluster_loop
@@ -105,7 +105,7 @@ class Requests(LogHandle[LoggedRequest]):
     def wait(
         self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
-        """Waits until enough requests match. Requests from before the call count too.
+        """Waits until `count` logged requests match. Requests from before the call count too.
 
         Args:
             count: The number of requests to wait for.

@@ -258,7 +258,7 @@ class LocalCluster(KubeCluster):
 
     @checked
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> Fault:
-        """Delays matching requests before they are served, at most until the rule ends.
+        """Delays matching requests before they are served, at most until the fault ends.
 
         Use it to test a client against a slow server.
 
@@ -277,7 +277,7 @@ class LocalCluster(KubeCluster):
 
     @checked
     def hang(self, **requests: Unpack[FaultMatch]) -> Fault:
-        """Blocks matching requests until the rule ends, and then serves them.
+        """Blocks matching requests until the fault ends, and then serves them.
 
         Use it to test client timeouts, or to force a race. After a minute of real time, the server responds with 504.
 
@@ -337,7 +337,7 @@ class LocalCluster(KubeCluster):
         """Serves one request without responding, and then blocks all further requests from its process.
 
         Use it to test a crash at an exact point: wait for the rule, and then kill the client. To the cluster, the client
-        has died right after this request, however long the kill takes. Its requests hang until the rule ends; then their
+        has died right after this request, however long the kill takes. Its requests hang until the fault ends; then their
         connections break, and they are never served. Requests that were already being served are completed.
 
         Args:
@@ -357,7 +357,7 @@ class LocalCluster(KubeCluster):
 
     @checked
     def outage(self, *, optional: bool = False) -> Fault:
-        """Takes the API server away from its clients, until the rule ends.
+        """Takes the API server away from its clients, until the fault ends.
 
         Use it to test that a client survives a restart of the server. Watches end, connections close, and new ones are
         refused. On other systems than Linux, new connections break instead. The cluster's own components and commands are
@@ -400,7 +400,7 @@ class LocalCluster(KubeCluster):
 
     @checked
     def silence_connections(self, **watches: Unpack[WatchMatch]) -> Fault:
-        """Silences the connections on which a matching watch, log or exec is open now, until the rule ends.
+        """Silences the connections on which a matching watch, log or exec is open now, until the fault ends.
 
         Use it to test that a client notices a dead connection, as behind a load balancer that has forgotten it. The
         connection stays open, but sends no events and no responses, and responds to no ping. New connections work.
@@ -466,7 +466,7 @@ class LocalCluster(KubeCluster):
         """Expires every resourceVersion up to now for matching watches, as a compaction does.
 
         Use it to test that a client relists. Open watches fail with 410, and so do new watches that start at an expired
-        resourceVersion, until the rule ends. Unless the fault is optional, it first waits up to 5 s for an open watch.
+        resourceVersion, until the fault ends. Unless the fault is optional, it first waits up to 5 s for an open watch.
 
         Args:
             **watches: The `WatchMatch` fields, which select the watches.
@@ -502,7 +502,7 @@ class LocalCluster(KubeCluster):
 
     @checked
     def hold_events(self, *, after: FaultMatch | None = None, **watches: Unpack[WatchMatch]) -> Fault:
-        """Holds back the events of matching watches until the rule ends, and then sends them all, in order.
+        """Holds back the events of matching watches until the fault ends, and then sends them all, in order.
 
         Use it to test a controller with a stale informer cache.
 
@@ -551,7 +551,7 @@ class LocalCluster(KubeCluster):
 
     @checked
     def end_faults(self) -> None:
-        """Ends all fault rules. Delayed and hanging requests are then served.
+        """Ends all faults that were injected into the API server. Delayed and hanging requests are then served.
 
         It neither ends nor checks pod rules, and no node recovers. `reset` does all that.
 
@@ -668,7 +668,7 @@ class LocalCluster(KubeCluster):
 
     @checked
     def reset(self) -> None:
-        """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
+        """Restores the state of the start or the last `set_baseline`, with its faults, pod rules and failed nodes.
 
         Use it between tests that need the same address. The first baseline is the state after the start.
 
@@ -746,7 +746,7 @@ class LocalCluster(KubeCluster):
         artifacts: str | os.PathLike[str] | None = None,
         check: bool = True,
     ) -> Exploration:
-        """Checks properties of samples, and runs a scenario repeatedly, each time with one fault at another write.
+        """Finds bugs in an operator: checks its properties, and reruns a scenario with a fault at each of its writes.
 
         From each sample and its CRD, it derives scenarios that need no knowledge of the operator. For example, a restart
         of the operator must change no object. Creating a resource and then changing it must lead to the same state as

@@ -285,14 +285,14 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> AsyncFault:
-        """Delays matching requests before they are served, at most until the rule ends. See `LocalCluster.delay`."""
+        """Delays matching requests before they are served, at most until the fault ends. See `LocalCluster.delay`."""
         faults = await self._prepare_faults(requests)
         rule = faults.delay(seconds, **requests)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop
     async def hang(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
-        """Blocks matching requests until the rule ends, and then serves them. See `LocalCluster.hang`."""
+        """Blocks matching requests until the fault ends, and then serves them. See `LocalCluster.hang`."""
         faults = await self._prepare_faults(requests)
         rule = faults.hang(**requests)
         return AsyncFault(self._caller, rule)
@@ -326,7 +326,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def outage(self, *, optional: bool = False) -> AsyncFault:
-        """Takes the API server away from its clients, until the rule ends. See `LocalCluster.outage`."""
+        """Takes the API server away from its clients, until the fault ends. See `LocalCluster.outage`."""
         rule = await self._backend.planes.begin_outage()
         return AsyncFault(self._caller, rule)
 
@@ -342,7 +342,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def silence_connections(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
-        """Silences the connections on which a matching watch, log or exec is open now, until the rule ends.
+        """Silences the connections on which a matching watch, log or exec is open now, until the fault ends.
 
         See `LocalCluster.silence_connections`.
         """
@@ -383,7 +383,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def hold_events(self, *, after: FaultMatch | None = None, **watches: Unpack[WatchMatch]) -> AsyncFault:
-        """Holds back the events of matching watches until the rule ends, and then sends them all, in order.
+        """Holds back the events of matching watches until the fault ends, and then sends them all, in order.
 
         See `LocalCluster.hold_events`.
         """
@@ -400,7 +400,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def end_faults(self) -> None:
-        """Ends all fault rules. Delayed and hanging requests are then served. See `LocalCluster.end_faults`."""
+        """Restores the state of the start or the last `set_baseline`. See `LocalCluster.end_faults`."""
         self._backend.fault_injector.faults.clear()
 
     # -- time and snapshots ---------------------------------------------------------------------------------------------
@@ -454,7 +454,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def reset(self) -> None:
-        """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
+        """Restores the state of the start or the last `set_baseline`, with its faults, pod rules and failed nodes.
 
         See `LocalCluster.reset`.
         """

@@ -31,7 +31,7 @@ class WebhookEndpoint(NamedTuple):
         host: The address at which the API server calls the server.
         port: The port that the server must listen on.
         cert_file: The serving certificate, tls.crt.
-        key_file: Its private key, tls.key.
+        key_file: The private key of the serving certificate, tls.key.
     """
 
     host: str

@@ -131,7 +131,7 @@ STREAMS: dict[str, Flag] = {
     "watchers": (
         int,
         0,
-        "Number of watchers in all, divided evenly between the streams. 0: as the next two flags say.",
+        "Number of watchers in all, divided evenly between the streams. 0: --streams times --watch-per-stream.",
     ),
     "streams": (int, 10, "Number of watch streams."),
     "watch_per_stream": (int, 10, "Number of watchers on each stream."),

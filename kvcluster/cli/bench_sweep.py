@@ -55,7 +55,7 @@ SWEEP: dict[str, Flag] = {
     "vary": (str, "rate", "The load to raise: rate, watchers or val-size."),
     "start": (int, 0, "First load. 0: the value of the workload's flags."),
     "maximum": (int, 0, "Highest load. 0: a rate of 1,000,000, 100,000 watchers, or values of 256 KiB."),
-    "precision": (float, 0.1, "Stop when the knee is known to within this fraction."),
+    "precision": (float, 0.1, "Stop when the highest load that meets the SLO is known to within this fraction."),
     "max_steps": (int, 20, "Maximum number of steps for each curve."),
 }
 """The fields of Sweep."""

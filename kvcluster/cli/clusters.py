@@ -556,7 +556,7 @@ async def move_leader(cluster: ProcessCluster, name: str) -> Done:
 
 
 @_admin_command
-@option("--learner", is_flag=True, help="Add it as a non-voting learner, until `promote`.")
+@option("--learner", is_flag=True, help="Add the member as a non-voting learner, until `promote`.")
 async def add(cluster: ProcessCluster, learner: bool) -> Done:
     """Add a member to the cluster and start it."""
     name = await cluster.add_member(learner=learner)

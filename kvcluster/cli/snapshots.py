@@ -116,7 +116,11 @@ def save(file: Path, connection: ConnectionFlags) -> None:
     default=0,
     help="Increase the revision by this amount, so that watchers notice the restore.",
 )
-@option("--mark-compacted", is_flag=True, help="Accepted as in etcdutl; --bump-revision always does it.")
+@option(
+    "--mark-compacted",
+    is_flag=True,
+    help="Accepted as in etcdutl. --bump-revision always marks the history as compacted.",
+)
 @skip_hash_check_option
 def restore(
     file: Path,

@@ -74,7 +74,9 @@ def _name_option(default: str = DEFAULT_NAME) -> Callable[[Callable[..., Any]], 
     return click.option("-n", "--name", default="", envvar="KIND_CLUSTER_NAME", type=convert, help="Cluster name.")
 
 
-kubeconfig_option = click.option("--kubeconfig", default="", help="File to use, and not $KUBECONFIG or ~/.kube/config.")
+kubeconfig_option = click.option(
+    "--kubeconfig", default="", help="Kubeconfig file to use instead of $KUBECONFIG or ~/.kube/config."
+)
 internal_option = click.option("--internal", is_flag=True, help="Not supported.")
 nodes_option = click.option("--nodes", multiple=True, help="Nodes to load into, separated by commas.")
 

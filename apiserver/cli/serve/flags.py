@@ -17,7 +17,7 @@ from apiserver.cli.serve.upstream_flags import UPSTREAM_FLAGS, ValueType
 from apiserver.config import AUTHORIZATION_CONFLICT, IP_ADDRESS, ApiServerConfig, find_oidc_flags_problem
 from apiserver.features import RELEASES
 from kvcluster.client import TlsConfig
-from kvcluster.support.configuration.go_flags import parse_bool, parse_int, read_flags
+from kvcluster.support.configuration.go_flags import Value, parse_bool, parse_int, read_flags
 from kvcluster.support.configuration.settings import (
     LIST,
     Flag,
@@ -115,7 +115,11 @@ class ServeOptions(NamedTuple):
     )
     verbosity: Annotated[
         int,
-        Flag(f"Log verbosity: warnings, from {INFO_VERBOSITY} info, from {DEBUG_VERBOSITY} debug.", name="v", min=0),
+        Flag(
+            f"Log verbosity: {INFO_VERBOSITY} adds info messages, and {DEBUG_VERBOSITY} adds debug messages.",
+            name="v",
+            min=0,
+        ),
     ] = 0
     shows_all_help: Annotated[bool, Flag("Show all flags and exit.", name="help-all")] = False
     shows_version: Annotated[bool, Flag("Show the Kubernetes version and exit.", name="version")] = False
@@ -272,15 +276,22 @@ def _parse_value(setting: Setting, raw: str) -> object:
     return raw
 
 
+def describe_flags() -> dict[str, tuple[Value, str]]:
+    """Returns the default and the description of each flag that has an effect, by its name."""
+    supported = {}
+    for name, setting in _settings().items():
+        default = DEFAULTS.get(name, setting.default_argument)
+        if isinstance(default, tuple):
+            default = ",".join(default)
+        supported[name] = "" if default is None else default, setting.flag.help
+    return supported
+
+
 def help_text(*, shows_all: bool) -> str:
     """Returns the output of --help, or of --help-all."""
     from apiserver.cli.help_sections import SERVE  # noqa: PLC0415 - only --help needs it
     from kvcluster.support.configuration.flag_help import format_flags  # noqa: PLC0415 - only --help needs it
 
-    supported = {}
-    for name, setting in _settings().items():
-        default = DEFAULTS.get(name, setting.default_argument)
-        supported[name] = ",".join(default) if isinstance(default, tuple) else default or "", setting.flag.help
     ignored = [name for name, flag in UPSTREAM_FLAGS.items() if flag.treatment == "ignored"]
     rejected = {name: flag.reason for name, flag in UPSTREAM_FLAGS.items() if flag.treatment == "rejected"}
     lines = [
@@ -288,6 +299,6 @@ def help_text(*, shows_all: bool) -> str:
         "",
         "Run only the API server, on an existing etcd or kvcluster store. It takes",
         "kube-apiserver's flags, in Go's notation.",
-        *format_flags(supported, SERVE, ignored, rejected, shows_all=shows_all),
+        *format_flags(describe_flags(), SERVE, ignored, rejected, shows_all=shows_all),
     ]
     return "\n".join(lines)

@@ -421,7 +421,7 @@ class RequestLog:
     async def wait(
         self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
-        """Waits until enough requests match. Requests from before the call count too. See `Requests.wait`."""
+        """Waits until `count` logged requests match. Requests from before the call count too. See `Requests.wait`."""
         return await self.buffer.wait(count, timeout_s, self._build_query(since, match), lambda: self.tail(5))
 
     def clear(self) -> None:

@@ -55,7 +55,7 @@ class Planes:
         return "" if self.latest is None else self.latest.builtin.explain_held_pod(pod)
 
     async def begin_outage(self) -> FaultRule[Any]:
-        """Takes the API server away from its clients, until the rule ends. See `LocalCluster.outage`."""
+        """Takes the API server away from its clients, until the fault ends. See `LocalCluster.outage`."""
         # The listener outlives a control plane, so none may stop while it pauses the listener.
         async with self.restoring:
             return await self.current.builtin.intercept_requests().faults.outage()

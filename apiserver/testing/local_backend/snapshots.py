@@ -137,7 +137,7 @@ class ClusterSnapshots:
         await self._planes.current.records.begin()
 
     async def reset(self) -> None:
-        """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
+        """Restores the state of the start or the last `set_baseline`, with its faults, pod rules and failed nodes.
 
         See `LocalCluster.reset`.
         """

@@ -791,13 +791,13 @@ class AsyncCluster(ClusterMethods[int]):
 
     @in_cluster_loop
     async def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> AsyncFault:
-        """Delays matching requests before they are served, at most until the rule ends. See `Cluster.delay`."""
+        """Delays matching requests before they are served, at most until the fault ends. See `Cluster.delay`."""
         rule = self._intercepted.delay(seconds, **requests)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop
     async def hang(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
-        """Blocks matching requests until the rule ends, and then serves those whose clients still wait.
+        """Blocks matching requests until the fault ends, and then serves those whose clients still wait.
 
         See `Cluster.hang`.
         """
@@ -812,7 +812,7 @@ class AsyncCluster(ClusterMethods[int]):
 
     @in_cluster_loop
     async def apply_late(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
-        """Fails matching writes with "request timed out", and applies them when the rule ends. See `Cluster.apply_late`."""
+        """Fails matching writes with "request timed out", and applies them when the fault ends. See `Cluster.apply_late`."""
         rule = self._intercepted.apply_late(**requests)
         return AsyncFault(self._caller, rule)
 
@@ -864,7 +864,7 @@ class AsyncCluster(ClusterMethods[int]):
 
     @in_cluster_loop
     async def reset(self) -> None:
-        """Restores the baseline: by default, the empty store after the start."""
+        """Restores the baseline, which by default is the empty store after the start."""
         await self.snapshots.reset()
 
     @in_cluster_loop

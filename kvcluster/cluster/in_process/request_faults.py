@@ -103,7 +103,7 @@ class RequestFaults:
         return self._add(f"fail {codes.NAMES[code]}", action, requests)
 
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Delays matching requests before they are served, at most until the rule ends. See `Cluster.delay`."""
+        """Delays matching requests before they are served, at most until the fault ends. See `Cluster.delay`."""
         requests = prepare_delay(seconds, requests)
 
         async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
@@ -112,7 +112,7 @@ class RequestFaults:
         return self._add(f"delay {seconds:g}", action, requests)
 
     def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Blocks matching requests until the rule ends, and then serves those whose clients still wait.
+        """Blocks matching requests until the fault ends, and then serves those whose clients still wait.
 
         See `Cluster.hang`.
         """
@@ -133,7 +133,7 @@ class RequestFaults:
         return self._add("lose_response", action, requests)
 
     def apply_late(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Fails matching writes with "request timed out", and applies them when the rule ends. See `Cluster.apply_late`."""
+        """Fails matching writes with "request timed out", and applies them when the fault ends. See `Cluster.apply_late`."""
 
         async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
             timed_out = find_status_of(RequestTimeoutError())

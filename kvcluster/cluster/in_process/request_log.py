@@ -260,7 +260,7 @@ class RequestLog:
     async def wait(
         self, count: int = 1, timeout_s: float = REQUEST_WAIT_S, *, since: float | None = None, **match: Unpack[Match]
     ) -> list[LoggedRequest]:
-        """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
+        """Waits until `count` requests have arrived; they need not be completed. Requests from before the call count too.
 
         See `Requests.wait`.
         """

@@ -128,7 +128,7 @@ class Snapshots:
         await self.restore(self._baseline._replace(data=data))
 
     async def reset(self) -> None:
-        """Restores the baseline: by default, the empty store after the start."""
+        """Restores the baseline, which by default is the empty store after the start."""
         assert self._baseline is not None, "the cluster is not started"
         await self.restore(self._baseline)
 

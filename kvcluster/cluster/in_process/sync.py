@@ -467,7 +467,7 @@ class Cluster:
 
     @checked
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> Fault:
-        """Delays matching requests before they are served, at most until the rule ends.
+        """Delays matching requests before they are served, at most until the fault ends.
 
         Use it to test a client against a slow server. `delay_member` slows down the messages between members instead.
 
@@ -486,7 +486,7 @@ class Cluster:
 
     @checked
     def hang(self, **requests: Unpack[FaultMatch]) -> Fault:
-        """Blocks matching requests until the rule ends, and then serves those whose clients still wait.
+        """Blocks matching requests until the fault ends, and then serves those whose clients still wait.
 
         Use it to test client timeouts, or a client whose renewals do not arrive. On a stream, later messages wait too.
 
@@ -523,7 +523,7 @@ class Cluster:
 
     @checked
     def apply_late(self, **requests: Unpack[FaultMatch]) -> Fault:
-        """Fails matching writes with "request timed out", and applies them when the rule ends.
+        """Fails matching writes with "request timed out", and applies them when the fault ends.
 
         Use it to test that a client does not take a timeout for a failure. The error comes at once. The end of the rule
         waits until the writes are applied; with `times` or `nth`, too, it ends only when you end it. A write is lost if
@@ -573,7 +573,7 @@ class Cluster:
         """Silences the streams of the matching watches that are open now.
 
         Use it to test that a client notices a dead watch. The streams stay open, but send nothing for any of their
-        watches until the rule ends: no events, no progress notifications and no errors. Then they catch up. Other calls,
+        watches until the fault ends: no events, no progress notifications and no errors. Then they catch up. Other calls,
         pings and new streams work. Unless the fault is optional, it first waits up to 5 s for a matching watch.
 
         Args:
@@ -641,7 +641,7 @@ class Cluster:
 
     @checked
     def reset(self) -> None:
-        """Restores the baseline: by default, the empty store after the start."""
+        """Restores the baseline, which by default is the empty store after the start."""
         self._caller.call(self.aio.reset)
 
     @checked

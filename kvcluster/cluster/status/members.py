@@ -45,9 +45,20 @@ class MemberStatus(NamedTuple):
     """One row of `kvcluster status`. The numbers are 0 if the member does not respond.
 
     Attributes:
-        state: leader, follower, learner, no leader, no response, unreachable, paused or exited; unknown if it
-            denies access to its status.
+        name: The member's name, such as "m0".
+        pid: The ID of the process in which the member runs; 0 if it is not known.
+        url: The member's client URL.
+        alive: False if the member is known to have exited or stopped.
+        state: One of leader, follower, learner, no leader, no response, unreachable, paused and exited; unknown if
+            the member denies access to its status.
+        id: The member's ID.
+        is_leader: Whether the member considers itself the leader.
+        leader: The ID of the leader that the member knows; 0 if it knows none.
+        term: The member's Raft term.
+        index: The index of the last log entry that the member knows to be committed.
         lag: The number of log entries that are committed on some member but not yet applied on this one.
+        revision: The revision of the member's store.
+        db_size_bytes: The size of the member's database, as `dbSize` of etcd's status.
         alarms: The active alarms: NOSPACE, CORRUPT.
         error: The member's errors, or why its process exited, if the log says so.
     """

@@ -47,12 +47,12 @@ class AsyncRuleHandle:
 
     @property
     def is_over(self) -> bool:
-        """Whether it has expired, or was ended."""
+        """Whether the fault or the pod rule has expired, or was ended."""
         return self._find_rule().is_over
 
     @must_be_awaited
     async def end(self) -> None:
-        """Ends it, and releases the requests, events or pods that it holds. This method is idempotent.
+        """Ends the fault or the pod rule, and releases the requests, events or pods that it holds. This method is idempotent.
 
         Raises:
             UnusedFaultError: It has had no effect, and is not optional. While another exception is being handled, as in
@@ -103,12 +103,12 @@ class RuleHandle:
 
     @property
     def is_over(self) -> bool:
-        """Whether it has expired, or was ended."""
+        """Whether the fault or the pod rule has expired, or was ended."""
         return self._rule.is_over
 
     @checked
     def end(self) -> None:
-        """Ends it, and releases the requests, events or pods that it holds. This method is idempotent.
+        """Ends the fault or the pod rule, and releases the requests, events or pods that it holds. This method is idempotent.
 
         Raises:
             UnusedFaultError: It has had no effect, and is not optional. While another exception is being handled, as in
@@ -153,7 +153,7 @@ class AsyncFault(AsyncRuleHandle):
 
     @in_cluster_loop
     async def wait(self, hits: int = 1, timeout_s: float = REQUEST_WAIT_S) -> None:
-        """Waits until the rule has been applied, for example until a request hangs. See `Fault.wait`."""
+        """Waits until the fault has taken effect, for example until a request hangs. See `Fault.wait`."""
         await self._first.current.wait(hits, timeout_s)
 
 
@@ -179,7 +179,7 @@ class Fault(RuleHandle):
 
     @checked
     def wait(self, hits: int = 1, timeout_s: float = REQUEST_WAIT_S) -> None:
-        """Waits until the rule has been applied, for example until a request hangs.
+        """Waits until the fault has taken effect, for example until a request hangs.
 
         Args:
             hits: The number of hits to wait for, counted from the start of the rule.

@@ -46,7 +46,7 @@ class FaultOptions(TypedDict, total=False):
     """Keyword arguments that every fault has."""
 
     optional: bool
-    """Whether the fault may have no effect. Otherwise that raises `UnusedFaultError` when the fault ends."""
+    """Whether the test may pass if the fault has no effect. Otherwise the end of the fault raises `UnusedFaultError`."""
 
 
 class FaultFrequency(FaultOptions, total=False):
@@ -55,7 +55,7 @@ class FaultFrequency(FaultOptions, total=False):
     nth: int
     """Applies the fault only to the nth matching request; 1 is the first."""
     times: int
-    """Applies the fault to this many requests, and then ends the rule. With 0, the fault does nothing, and is optional."""
+    """Applies the fault to this many requests, and then ends the fault. With 0, the fault does nothing, and is optional."""
     probability: float
     """Applies the fault to each matching request with this probability, above 0 and up to 1. A request must match."""
 
@@ -209,7 +209,7 @@ class FaultRule(Generic[Selection]):
         self._rules.ledger.settle(self)
 
     async def wait(self, hits: int = 1, timeout_s: float = REQUEST_WAIT_S) -> None:
-        """Waits until the rule has been applied, for example until a request hangs. See `Fault.wait`."""
+        """Waits until the fault has taken effect, for example until a request hangs. See `Fault.wait`."""
         limit = WaitLimit(timeout_s)
         try:
             async with limit.enforce():
@@ -359,7 +359,7 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
                 self.stop()
 
     async def delay(self, clock: TimerClock, seconds: float, *, is_on_clock: bool = False) -> None:
-        """Delays a request, at most until the rule ends. That is a hit, unless the clock skips the delay.
+        """Delays a request, at most until the fault ends. That is a hit, unless the clock skips the delay.
 
         `is_on_clock` says that the client lives in the clock's time, as a controller of the cluster does. Such a client
         also notices a delay that is skipped.
@@ -373,7 +373,7 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
             self.discount(SKIPPED)
 
     async def hold(self, clock: TimerClock, seconds: float | None = None) -> None:
-        """Waits until the rule ends, but at most `seconds`."""
+        """Waits until the fault ends, but at most `seconds`."""
         if self.is_over:
             return
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()

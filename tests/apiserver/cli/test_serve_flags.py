@@ -109,10 +109,11 @@ def test_help_names_every_flag():
 
 
 def test_the_documentation_has_every_flag_with_its_treatment():
-    page = (Path(__file__).parents[3] / "docs" / "kube-apiserver-flags.md").read_text()
-    rows = re.findall(r"^\| (`--.*?) \| (\w+) \| ?(.*?) \|$", page, re.MULTILINE)
+    page = (Path(__file__).parents[3] / "docs" / "commands" / "apiserver-serve.md").read_text()
+    rows = re.findall(r"^\| (`--.*?) \| (\w+) \| ?(.*?) \|$", page.partition("| treatment |")[2], re.MULTILINE)
+    rows = [(names, treatment, reason.replace("`", "")) for names, treatment, reason in rows]
     documented = {name: row[1:] for row in rows for name in re.findall(r"`--([a-z0-9-]+)`", row[0])}
-    assert documented == {name: (flag.treatment, flag.reason) for name, flag in UPSTREAM_FLAGS.items()}
+    assert documented == {name: (flag.treatment, flag.reason.replace("`", "")) for name, flag in UPSTREAM_FLAGS.items()}
 
 
 @pytest.mark.integration

@@ -54,10 +54,12 @@ plugins:
             signature_crossrefs: true
 
 nav:
-  - Home: [index.md, all-pages.md, installation.md, comparison.md]
+  - Home: [index.md, all-pages.md, installation.md, troubleshooting.md, comparison.md]
   - Tutorials: [testing.md, explore.md, explore-scenario.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md]
   - How-to guides:
       - Tests:
+          - connecting-clients.md
+          - failed-tests.md
           - virtual-time.md
           - delays.md
           - faults.md
@@ -66,6 +68,7 @@ nav:
           - webhooks.md
           - operator-lifecycle.md
           - policies.md
+          - helm.md
           - autoscaling.md
           - devices.md
           - versions.md
@@ -113,7 +116,6 @@ nav:
           - api/bench.md
           - api/raft.md
       - testing-reference.md
-      - failed-tests.md
       - slow-tests.md
       - simulated-pods.md
       - failover.md

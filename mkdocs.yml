@@ -63,6 +63,12 @@ nav:
           - virtual-time.md
           - delays.md
           - faults.md
+          - watch-faults.md
+          - connection-faults.md
+          - request-log.md
+          - pod-rules.md
+          - pod-states.md
+          - simulated-nodes.md
           - launching-pods.md
           - custom-resources.md
           - webhooks.md
@@ -118,6 +124,8 @@ nav:
       - testing-reference.md
       - slow-tests.md
       - simulated-pods.md
+      - simulated-shell.md
+      - assumed-outcomes.md
       - failover.md
       - bench-reference.md
       - apiserver.md

@@ -159,7 +159,7 @@ class LocalBackend:
                 resource that still changes then is ignored until it pauses. 0 turns the waits off.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
                 missing wait fails (docs/delays.md). With "observed", a pod also keeps each state until the client under
-                test, the observer, has seen it (docs/simulated-pods.md). A shorthand for `server`.
+                test, the observer, has seen it (docs/pod-states.md). A shorthand for `server`.
             observer_user_agent: The observer's User-Agent, as `user_agent` of a fault. By default, every client counts.
             observer_user: The observer's user name, as `user` of a fault.
             observer_timeout_s: How long a state waits for the observer, in seconds of real time.
@@ -198,7 +198,7 @@ class LocalBackend:
                 allows every request.
             server: The remaining API server settings, such as the audit log.
             strict_simulation: Whether a test fails with `SimulationError` if the simulation could not do what Kubernetes
-                does, such as the exec of an unknown program. Otherwise that is only logged (docs/faults.md).
+                does, such as the exec of an unknown program. Otherwise that is only logged (docs/simulated-pods.md).
             tune_gc: Whether to tune Python's garbage collector for thousands of pods. This affects the whole process
                 until the cluster stops: long-lived objects are frozen (`gc.freeze`), including the caller's, whose
                 reference cycles are not freed meanwhile.

@@ -400,7 +400,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def end_faults(self) -> None:
-        """Restores the state of the start or the last `set_baseline`. See `LocalCluster.end_faults`."""
+        """Ends all faults of the API server. See `LocalCluster.end_faults`."""
         self._backend.fault_injector.faults.clear()
 
     # -- time and snapshots ---------------------------------------------------------------------------------------------

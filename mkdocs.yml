@@ -60,6 +60,13 @@ nav:
       - Tests:
           - connecting-clients.md
           - failed-tests.md
+          - fixture-options.md
+          - fixture-scopes.md
+          - async-tests.md
+          - without-pytest.md
+          - testing-rbac.md
+          - run-operator.md
+          - install-operator.md
           - virtual-time.md
           - delays.md
           - faults.md
@@ -122,6 +129,11 @@ nav:
           - api/bench.md
           - api/raft.md
       - testing-reference.md
+      - own-clusters.md
+      - reset.md
+      - callbacks.md
+      - in-process.md
+      - bounded-records.md
       - slow-tests.md
       - simulated-pods.md
       - simulated-shell.md

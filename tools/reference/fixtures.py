@@ -9,6 +9,7 @@ from __future__ import annotations
 import pkgutil
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -91,8 +92,9 @@ def _format_default(default: Any) -> str:
         value = pkgutil.resolve_name(default.canonical_path)
         if isinstance(value, int | float | str):
             return repr(value).removesuffix(".0").replace("'", '"')
-        if hasattr(value, "_fields") and value._asdict() == value._field_defaults:
-            return f"{type(value).__name__}()"
+        with suppress(TypeError):  # the class needs arguments
+            if value == type(value)():
+                return f"{type(value).__name__}()"
     return str(default).replace("'", '"')
 
 

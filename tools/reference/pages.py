@@ -36,7 +36,7 @@ def format_code(code: str) -> str:
 def format_text(text: str) -> str:
     """Converts a paragraph of a docstring or of --help into one line of Markdown, for a page in one of DIRECTORIES."""
     pieces = []
-    for piece in re.split(r"(`[^`]+`|(?<![\w-])--[a-z](?:[\w-]*\w)?)", " ".join(text.split())):
+    for piece in re.split(r"(`[^`]+`|(?<![\w-])--[a-z](?:[\w=-]*\w)?)", " ".join(text.split())):
         if piece.startswith("`"):
             pieces.append(format_code(piece.strip("`")))
         elif re.match(r"--[a-z]", piece):

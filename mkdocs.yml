@@ -139,9 +139,21 @@ nav:
       - simulated-shell.md
       - assumed-outcomes.md
       - failover.md
-      - bench-reference.md
+      - kvcluster bench:
+          - bench-reference.md
+          - bench-results.md
+          - bench-sweeps.md
+          - bench-checks.md
+          - bench-incidents.md
+          - bench-file.md
+          - bench-from-etcd.md
       - apiserver.md
-      - explore-reference.md
+      - apiserver explore:
+          - explore-reference.md
+          - explore-faults.md
+          - explore-properties.md
+          - explore-tolerances.md
+          - explore-ci.md
       - operator-pod.md
       - explore-results.md
       - kube-apiserver-flags.md

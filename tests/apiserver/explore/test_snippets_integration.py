@@ -21,6 +21,6 @@ def test_a_list_in_a_yaml_snippet_has_steps_or_accepted_alarms(text: str):
 
 
 def test_the_reference_has_each_tolerance():
-    page = (Path(__file__).parents[3] / "docs/explore-reference.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/explore-tolerances.md").read_text()
     for tolerance in TOLERANCES.values():
         assert f"| `{tolerance.id}` | {tolerance.effect.value} | {tolerance.condition} | {tolerance.reason} |" in page

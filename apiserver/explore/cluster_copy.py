@@ -1,4 +1,8 @@
-"""A copy of the user's cluster, which reports the calls of the scenario to the run."""
+"""A copy of the user's cluster, on which one run takes place.
+
+A *run* executes the user's scenario once. The copy passes each call of the scenario, such as `kube.apply`, to the run,
+so that the run can pause the scenario and compare the state before the call.
+"""
 
 from __future__ import annotations
 
@@ -30,24 +34,31 @@ from kvcluster.support.concurrency.failed_checks import FailedChecks
 
 Result = TypeVar("Result")
 RESTART = "restart"
-"""The method of the step that restarts the operator. The run executes it, and not the cluster."""
+"""The method name of the step `restart: operator`. The cluster has no such method; the run restarts the operator itself."""
 REVISIONS_PER_RUN = 1_000_000
 """The distance between the first revisions of two runs. It is far more than the writes of one run."""
 STORE_TICK_MS = 1000
-"""Ticks are most of the cost of a copy that waits, and dozens may wait. Only the expiry of Events gets less precise."""
+"""The tick interval of a copy's store.
+
+Ticks are most of the CPU cost of an idle copy, and dozens of copies may be idle at once. A long tick only makes the
+expiry of Events less precise.
+"""
 AUTOSCALER = "horizontal-pod-autoscaler-controller"
 SETTLE_S = 2.0
 """How long the controllers of a new copy may work. They need milliseconds, unless a pod keeps crashing, for example."""
 
 
 class Effect(Flag):
-    """What a method of the cluster does with the stored objects. The calls of a scenario that write are its steps."""
+    """Whether a method of the cluster reads objects, writes them, or waits for them.
+
+    Each call of a scenario that writes, such as `kube.patch`, is a step of that scenario.
+    """
 
     NONE = 0
     READS = auto()
     WRITES = auto()
     WAITS = auto()
-    """It blocks until the objects are in some state, for at most its argument `timeout_s`."""
+    """The method blocks until the objects are in some state, for at most its argument `timeout_s`."""
 
 
 EFFECTS: dict[str, Effect] = {
@@ -56,7 +67,7 @@ EFFECTS: dict[str, Effect] = {
     "delete": Effect.WRITES | Effect.WAITS,
     "wait": Effect.WAITS,
 }
-"""The effects of the cluster's methods. All other methods have none."""
+"""The effect of each method of the cluster, by its name. A method that is not listed has `Effect.NONE`."""
 
 
 class Call(NamedTuple):
@@ -69,7 +80,10 @@ class Call(NamedTuple):
     options: dict[str, Any]
 
     def describe(self, result: object) -> str:
-        """Describes a step, such as "apply site/blog and 2 more". `result` is None until it has returned."""
+        """Describes the call as the title of a step, such as "apply site/blog and 2 more".
+
+        `result` is what the call returned, or None if the call has not returned yet.
+        """
         if not isinstance(result, list):
             target = self.arguments[0] if self.arguments else self.options.get("reference")
             words = (self.method, target, self.options.get("label_selector"))
@@ -83,7 +97,9 @@ Intercept = Callable[[Call], Awaitable[object]]
 
 
 def vary_snapshot(snapshot: ClusterSnapshot, number: int) -> ClusterSnapshot:
-    """Returns a snapshot that leads to other resourceVersions, UIDs, generated names, cluster IPs, node ports and pod IPs.
+    """Returns a variant of a snapshot for the run with this number.
+
+    Each variant leads to other resourceVersions, UIDs, generated names, cluster IPs, node ports and pod IPs.
 
     So the references show by themselves which values are incidental. Existing objects change only their resourceVersions.
     The scheduler keeps its seed, since another placement could rightly lead to other objects.
@@ -138,7 +154,7 @@ class ClusterCopy:
         self.backend = backend_of(self._kube)
 
     def start(self) -> None:
-        """Starts the copy. Its baseline is the state of the original."""
+        """Starts the copy, and saves the state of the original cluster as the baseline to which `reset` returns."""
         self._kube.start()
         try:
             thread_of(self._kube).run(self._restore_snapshot)
@@ -190,7 +206,10 @@ class ClusterCopy:
 
 
 class _InterceptingCaller(BlockingCaller):
-    """Passes the calls of a cluster's methods to a run. Those of its handles, such as a node, go to the loop as always."""
+    """Passes each call of a cluster's method, such as `kube.apply`, to the run.
+
+    Calls on handles, such as a node's, are not intercepted. They go directly to the cluster's event loop.
+    """
 
     def __init__(self, kube: LocalCluster, intercept: Intercept) -> None:
         super().__init__(thread_of(kube))
@@ -209,9 +228,11 @@ class _InterceptingCaller(BlockingCaller):
 
 
 class _ScenarioView(LocalCluster):
-    """The cluster as one run's scenario sees it. A thread that outlives the run keeps this view, and cannot reach the next.
+    """The object that a scenario receives as its argument `kube`. Each run has its own.
 
-    It lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
+    A thread that outlives its run keeps the old view, and so cannot disturb the next run.
+
+    The view has all methods but `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
     """
 
     _caller: _InterceptingCaller
@@ -229,11 +250,14 @@ class _ScenarioView(LocalCluster):
         raise RuntimeError("a scenario cannot call run_operator, because explore runs the operator")
 
     def restart(self) -> None:
-        """The step `restart: operator`."""
+        """Kills the operator and starts it again, as the step `restart: operator` asks."""
         self._caller.thread.run(self._caller.intercept, Call(RESTART, Effect.WRITES, lambda: None, ("operator",), {}))
 
     def env(self, *, service_account: str | None = None, optional: bool = False) -> AbstractContextManager[Path]:
-        """Takes effect at once, like `KubeCluster.env`. Without a `with` block, it lasts until the scenario returns."""
+        """Points the environment at this copy of the cluster at once, like `KubeCluster.env`.
+
+        Without a `with` block, the change lasts until the scenario returns.
+        """
         with ExitStack() as stack:
             stack.enter_context(self._environment_lock)  # all runs share os.environ
             # The operator sends requests all the time, so the requests of another client are no sign of a mistake.

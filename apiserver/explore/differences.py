@@ -1,4 +1,4 @@
-"""What a comparison returns: the differences between two states, and the fields that it has left out."""
+"""The result types of a comparison: the differences between two states, and the fields that were not compared."""
 
 from __future__ import annotations
 
@@ -23,11 +23,14 @@ DERIVED_KINDS = frozenset(
         ("networking.k8s.io", "IPAddress"),
     ]
 )
-"""The groups and kinds whose differences are often just consequences of others."""
+"""The groups and kinds that Kubernetes derives from other objects.
+
+Their differences are often just consequences: a wrong Deployment also has wrong ReplicaSets and pods.
+"""
 
 
 class ObjectName(NamedTuple):
-    """The identity of an object in any run.
+    """The kind, namespace, name and API group that identify an object.
 
     Attributes:
         kind: The kind, such as "Deployment".
@@ -62,10 +65,10 @@ class DifferenceContent(Enum):
     OTHER = auto()
     HASH = auto()
     TIME = auto()
-    """They contain a time of the run."""
+    """Both values contain a time that is close to their runs."""
     SENTENCE = auto()
     LARGER_NUMERAL = auto()
-    """They are strings of digits, and that of the run is the larger number."""
+    """Both values are strings of digits, and the value of the run is the larger number."""
 
 
 class Difference(NamedTuple):
@@ -99,7 +102,10 @@ class Difference(NamedTuple):
 
     @property
     def key(self) -> tuple[DifferenceKind, ObjectName, str]:
-        """What is equal if two runs have the same difference. It has no values, since those may be incidental."""
+        """The kind, the object and the path, by which the same difference is recognized in another run.
+
+        The key has no values, because those may vary between runs.
+        """
         return self.kind, self.name, self.path
 
     @property
@@ -167,7 +173,7 @@ class Disagreement(StrEnum):
 
 
 def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:
-    """Returns whether another difference is in the same field, or in one above or below it."""
+    """Returns whether one of `others` is in the same field as `difference`, or in a field above or below that field."""
     for other in others:
         if other.name != difference.name:
             continue

@@ -52,7 +52,11 @@ ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a patter
 
 
 class Inputs(NamedTuple):
-    """What to explore. `crds` and `namespaces` are those of the cluster; `LocalCluster.explore` documents the others."""
+    """The scenario and the samples to explore.
+
+    `crds` and `namespaces` are those that exist in the user's cluster. `LocalCluster.explore` documents the other
+    attributes.
+    """
 
     scenario: Callable[[Any], object] | None
     samples: Manifests | None
@@ -63,10 +67,10 @@ class Inputs(NamedTuple):
 
 
 class Explorer:
-    """One exploration. `budget_s` is the duration of its budget, and infinite if there is none.
+    """Executes one exploration, and collects its results. `budget_s` is its time budget, and infinite if there is none.
 
     Attributes:
-        scheduler: It has the results so far.
+        scheduler: Runs the faults and checks, and has their results so far.
         planned: The faults and checks in the order in which they start.
         is_running_cases: Whether the references have finished, and those faults and checks have begun.
     """
@@ -96,7 +100,7 @@ class Explorer:
         """Executes all runs. The budget begins after the references.
 
         Raises:
-            ExplorationError: Nothing can be tested.
+            ExplorationError: Nothing can be tested, for example because the operator ignores all samples.
         """
         inputs, selection = self._inputs, self._selection
         # A replay needs the first references too, since they show the timers for which all other references wait.
@@ -210,7 +214,10 @@ class Explorer:
 
     @property
     def _known_profile(self) -> Profile:
-        """What the other references must know from the first ones, which have waited for longer."""
+        """What the first run of each sample has shown about the operator: its longest pause, and its usual stack traces.
+
+        The later references need that, because they do not wait as long as those first runs.
+        """
         if not self._usable_samples:
             return Profile()
         profile = merge_profiles([first.recording for first in self._usable_samples])
@@ -232,7 +239,10 @@ class Explorer:
         return references
 
     async def _record_life_cycle(self) -> tuple[list[Recording], StepMeanings]:
-        """Runs the references of the derived scenario, without the changes on which the operator fails by itself."""
+        """Runs the references of the scenario that is derived from the samples, and returns them with the meanings of its steps.
+
+        If the operator fails on a change even without a fault, the change is left out, and the references are repeated.
+        """
         if not self._usable_samples:
             raise ExplorationError(describe_recording(self._samples[0].obstacle, self._samples[0].recording))
         omitted: set[Part] = set()
@@ -357,7 +367,10 @@ class Explorer:
         return [note] if note else []
 
     def build_result(self, *, is_interrupted: bool) -> Exploration:
-        """Returns all that is known, without the alarms. Call it after `run` has ended or has been cancelled."""
+        """Returns the results so far. `conclude` adds the alarms to them.
+
+        Call it after `run` has ended or has been cancelled.
+        """
         exploration = Exploration(
             references=[summarize(reference) for reference in self._references],
             runs=[],

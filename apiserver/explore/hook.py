@@ -1,4 +1,4 @@
-"""What `LocalCluster.explore` calls: checks the arguments, runs the explorer in a thread, and concludes its result."""
+"""The implementation of `LocalCluster.explore`: checks the arguments, runs the explorer in a thread, and reports the result."""
 
 from __future__ import annotations
 
@@ -141,7 +141,10 @@ def _check_limits(jobs: int | None, patience_s: float, budget_s: float | None) -
 
 
 def _run_with_progress(explorer: Explorer) -> None:
-    """Runs the explorer in an event loop of its own. The calling thread may have one too, and it gets Ctrl-C."""
+    """Runs the explorer in a thread with an event loop of its own, and shows its progress.
+
+    The calling thread may already have a running loop, and it must stay free to receive Ctrl-C.
+    """
     __tracebackhide__ = True
     thread = LoopThread("explore")
     with show_progress() as progress:

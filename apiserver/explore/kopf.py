@@ -21,7 +21,7 @@ PEERING_KINDS = (
 )
 """The groups and kinds that kopf uses in place of Leases."""
 PENDING_RETRY = "kopf is still going to retry a handler, so a longer patience may let it recover"
-"""The remark on a failed run in which `find_failing_handler` finds one."""
+"""The remark that a failed run gets if `find_failing_handler` finds a handler that kopf will retry."""
 _DEFAULT_PREFIX = "kopf.zalando.org"
 _MARKER = "kopf-managed"
 _TOUCH = "touch-dummy"
@@ -30,7 +30,7 @@ _STATUS = fields("status", STATUS_KEY)
 
 
 class _State(Protocol):
-    """A part of `EndState`, whose module imports this one."""
+    """The attributes of `EndState` that this module needs. It cannot import `EndState`, because that would be a cycle."""
 
     objects: dict[ObjectName, Object]
     written: set[ObjectName]

@@ -12,7 +12,11 @@ from kvcluster.support.files.user_files import read_file
 
 
 def read_list(file: Path, expected: str, *, may_be_empty: bool = False) -> list[Any]:
-    """Returns the items of the list in a file. Raises ValueError, with `expected` if it holds something else."""
+    """Returns the items of the YAML list in a file.
+
+    Raises ValueError if the file cannot be read or holds no list. `expected` describes the right content for that
+    message.
+    """
     try:
         items, duplicates = read_yaml(read_file(file), rejects_local_tags=True)
     except OSError as error:

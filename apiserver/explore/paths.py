@@ -13,14 +13,14 @@ from apiserver.diagnosis.differences import join_path
 
 
 class Role(IntEnum):
-    """What a segment of a path is."""
+    """The kind of a path segment, such as a field of an API, a key of a map, or an item of a list."""
 
     FIELD = auto()
     """A field of an API. Without a schema, these are the direct members of a spec, a status, or a named list item."""
     KEY = auto()
     """A key of a map, or of the JSON in a string."""
     UNDECLARED = auto()
-    """A field or a key; no schema tells which."""
+    """A member of a map without a schema. It may be a field of an API, or a key that a user has chosen."""
     KOPF_KEY = auto()
     """The key of an annotation that kopf has written."""
     ITEM = auto()
@@ -28,11 +28,11 @@ class Role(IntEnum):
     CONDITION = auto()
     """An item of a list of conditions."""
     INPUT = auto()
-    """The version of a ConfigMap or Secret with which a pod has started."""
+    """Not a real field: it stands for the version of a ConfigMap or Secret with which a pod has started."""
 
 
 class Segment(NamedTuple):
-    """One step from a map or a list to a member."""
+    """One element of a path. For example, "spec.containers[main]" has the segments "spec", "containers" and "main"."""
 
     role: Role
     label: str
@@ -44,11 +44,11 @@ class Segment(NamedTuple):
 
 
 Path = tuple[Segment, ...]
-"""The empty path stands for the whole object."""
+"""The segments that lead from an object to one of its fields. The empty path stands for the whole object."""
 
 
 def fields(*names: str) -> Path:
-    """Returns a path that consists of the fields of an API."""
+    """Returns the path for a sequence of API field names, such as `fields("metadata", "labels")`."""
     return tuple(Segment(Role.FIELD, name) for name in names)
 
 

@@ -32,7 +32,10 @@ FAILURES: tuple[Verdict, ...] = ("wrong state", "never idle", "operator exited",
 """The verdicts that raise an alarm. A "warning" is a failure that a tolerance covers (tolerances.py)."""
 
 DOUBTS = ("unconfirmed", "also-without-fault", "simulated-pod")
-"""The tolerances that doubt the cause of a failure. The others say that what has happened is acceptable."""
+"""The tolerances that mean "this failure may have another cause", so that a run with one of them is undecided.
+
+All other tolerances mean that what has happened is acceptable.
+"""
 
 Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
 """Why a fault or a check got no run."""
@@ -52,7 +55,9 @@ _SENTENCES: dict[FaultKind, str] = {
 
 
 class Point(NamedTuple):
-    """One request of the operator, named by what it does, so that it can be recognized in another run.
+    """A request of the operator at which a fault can be injected, such as "the first create of the Secret blog".
+
+    A point names the request by what it does, so that the request can be recognized in another run.
 
     Attributes:
         verb: The verb, as in RBAC rules.
@@ -75,7 +80,10 @@ class Point(NamedTuple):
 
     @property
     def has_step(self) -> bool:
-        """Whether the step is part of the point. It is not for a create or delete, which the operator rarely repeats."""
+        """Whether the point includes the number of its step, as the "@1" in an id.
+
+        A create or a delete that takes effect has no step, because an operator rarely repeats it.
+        """
         return bool(self.effect) or self.verb == "list"
 
     @property
@@ -114,7 +122,7 @@ class Step(NamedTuple):
 
 
 class PlannedFault(NamedTuple):
-    """The one fault of a run.
+    """A fault and the place at which it is injected, such as "kill the operator after it has created the Secret blog".
 
     Attributes:
         kind: The kind of fault.
@@ -138,12 +146,13 @@ class PlannedFault(NamedTuple):
 
 
 class Check(NamedTuple):
-    """One scenario that is derived from a sample, and tests one property.
+    """A scenario that is derived from a sample to test one property, such as "delete service/blog" for `drift`.
 
     Attributes:
         kind: The property.
         sample: The sample, such as "site/blog".
-        place: What tells it from the other checks of this property, such as "value:spec.image".
+        place: The last part of its id, which distinguishes it from the other checks of this property, such as
+            "value:spec.image".
         action: What it does, such as "delete service/blog".
         field: The field of the sample that it changes, if any.
     """
@@ -165,7 +174,7 @@ class Check(NamedTuple):
 
 
 class FieldCoverage(NamedTuple):
-    """What has become of one change of a field.
+    """Whether the change of one field of a sample was tried, and whether it had an effect.
 
     Attributes:
         sample: The sample, such as "site/blog".
@@ -224,7 +233,7 @@ class Run(NamedTuple):
 
     @property
     def is_evidence(self) -> bool:
-        """Whether the run has tested its fault or its check."""
+        """Whether the run has really injected its fault or executed its check, so that its verdict says something."""
         return all(verdict != "not checked" for verdict, _ in list_verdicts(self))
 
     @property
@@ -249,7 +258,7 @@ def list_verdicts(run: Run) -> tuple[tuple[Verdict, str], ...]:
 
 
 class Alarm(NamedTuple):
-    """The runs that went wrong, probably for one cause. Warnings have this type too.
+    """A group of failed runs that probably have the same cause. Warnings and accepted alarms have this type too.
 
     Attributes:
         verdict: The verdict of the first run.
@@ -298,7 +307,8 @@ class Exploration(NamedTuple):
         error: Why the exploration could not run to its end; "" if it could.
         coverage: The changes of the samples' fields, each with its outcome.
         tolerances: The ids of the tolerances that were applied.
-        claimed: What needs a run for a pass: "references", properties, kinds of faults, and the ids in `only`.
+        claimed: The subjects of the claims, each of which needs a successful run for a pass: "references", properties,
+            kinds of faults, and the ids in `only`.
         obstacle: Why no fault could be tried, although some were selected; otherwise "".
         budget_s: The duration of the budget; infinite if there is none.
         vacuous: The faults and checks whose pass proves nothing about their claim, each with the reason. An example is

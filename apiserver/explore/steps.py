@@ -64,7 +64,7 @@ KEYS: Mapping[str, Mapping[str, _Type]] = {
 }
 """The keys of each kind of step, besides `namespace`. A step is of the first kind whose name is among its keys."""
 SELECTION: Mapping[str, _Type] = {"label_selector": _STRING, "count": _COUNT}
-"""The further keys of each step that names an object."""
+"""The keys with which a step selects objects by label, instead of naming one object."""
 POD_TYPES = ("pod", "pods", "po")
 POSITIONAL = ("with", "replicas")
 """The keys that are required. They become the method's second argument."""
@@ -91,7 +91,7 @@ def read_scenario(file: Path) -> Callable[[object], None]:
 
 
 def build_scenario(steps: Sequence[Object]) -> Callable[[object], None]:
-    """Returns the scenario of steps that are valid, and name no files."""
+    """Returns a scenario function for steps that are known to be valid and name no files, such as derived steps."""
     return partial(_run_steps, [call for step in steps for call in parse_step(step, Path())])
 
 

@@ -40,7 +40,7 @@ _ACTIVITY_KINDS = frozenset(
 
 
 class Effect(Enum):
-    """What becomes of a finding that would otherwise be an alarm."""
+    """Whether a tolerance ignores a finding, or reports it as a warning. Without the tolerance, the finding would be an alarm."""
 
     IGNORE = "ignore"
     WARN = "warn"
@@ -48,7 +48,7 @@ class Effect(Enum):
 
 @dataclass(frozen=True, eq=False)
 class Tolerance:
-    """A row of the table.
+    """A rule for a difference that is no alarm, such as "a UID differs between runs".
 
     Attributes:
         id: The name by which a report refers to it, and by which it is turned off.
@@ -69,7 +69,7 @@ class Tolerance:
 
 @dataclass(frozen=True, eq=False)
 class ToleranceWithCondition(Tolerance, Generic[Facts]):
-    """A row whose condition needs more than one field or one difference. `holds` is that condition."""
+    """A tolerance whose condition needs more facts than one field or one difference. The function `holds` is that condition."""
 
     holds: Callable[Facts, bool] = field(kw_only=True)
 
@@ -78,7 +78,10 @@ class ToleranceWithCondition(Tolerance, Generic[Facts]):
 
 
 def _references_disagree(observations: Iterable[Hashable]) -> bool:
-    """`observations` has what each reference shows at one place, such as the number of objects with one name."""
+    """Returns whether the references differ in something, such as the number of objects with one name.
+
+    `observations` has the value of each reference.
+    """
     return len(set(observations)) > 1
 
 
@@ -121,7 +124,10 @@ EVENTS_AND_LEASES = ToleranceWithCondition(
 
 
 def _has_other_forms(path: Path, *, is_quantity: bool = False, is_empty: bool = False) -> bool:
-    """An operator in Go rewrites the quantity 10 as "10" with each update, and omits or adds empty structs."""
+    """Returns whether a field can be written in several forms with the same meaning.
+
+    An operator in Go rewrites the quantity 10 as "10" with each update, and omits or adds empty structs.
+    """
     return is_quantity or (is_empty and (path == SPEC or is_within(path, STATUS)))
 
 
@@ -162,7 +168,10 @@ KOPF_RECORD = Tolerance(
 
 
 def _is_retired(name: ObjectName, obj: Object) -> bool:
-    """Such an object counts as absent. An operator that was down may rightly skip a rollout."""
+    """Returns whether an object is only left over from a rollout or a deletion, such as a ReplicaSet without replicas.
+
+    Such an object counts as absent, because an operator that was down may rightly skip a rollout.
+    """
     if name.group == "apps" and obj["metadata"].get("ownerReferences"):
         is_scaled_to_zero = name.kind == "ReplicaSet" and obj.get("spec", {}).get("replicas") == 0
         return is_scaled_to_zero or name.kind == "ControllerRevision"
@@ -206,7 +215,7 @@ MANAGED_OBJECT = Tolerance(
 
 
 def _may_be_shared(difference: Difference, *, is_sample_second: bool, existed: bool, has_controller: bool) -> bool:
-    """An object may serve two custom resources, as a list of routes does.
+    """Returns whether a dependent may differ because it serves two custom resources, as a common list of routes does.
 
     Args:
         difference: A difference in a dependent, in a check with two custom resources.
@@ -231,7 +240,7 @@ SHARED_OBJECT = ToleranceWithCondition(
 
 
 def _is_named_by_both_specs(name: ObjectName, sample_values: Iterable[str], other_values: Iterable[str]) -> bool:
-    """The values are those that a user has chosen in each spec.
+    """Returns whether the name of a dependent contains a value that the specs of both custom resources have, such as a host.
 
     A value in which the two specs already differ, such as `replicas`, cannot be the reason for the common name.
     """
@@ -272,7 +281,10 @@ def _are_hashes_of_dependents(
     sample: ObjectName,
     own_resources: Collection[str],
 ) -> bool:
-    """`objects` is the state with the differences, and `own_resources` has the resources that the operator writes."""
+    """Returns whether all differences are hashes in the annotations of dependents, outside of any pod template.
+
+    `objects` is the state with the differences, and `own_resources` has the resources that the operator writes.
+    """
     template_annotations: set[str] = set()
     for name, obj in objects.items():
         if name.group in ("apps", "batch"):
@@ -323,7 +335,9 @@ def _is_due_to_missed_steps(
     *,
     may_lack_volumes: bool,
 ) -> bool:
-    """Missed steps never explain an object that the run has deleted.
+    """Returns whether a difference is only due to steps that the operator has missed, for example while it was down.
+
+    Missed steps never explain the lack of an object that the run has deleted.
 
     Args:
         difference: A difference from the state of the references.
@@ -358,7 +372,9 @@ TRANSIENT_OBJECT = Tolerance(
 def _has_lost_its_owner(
     recreated: Difference, collected: Collection[ObjectName], *, has_deleted_sample: bool, has_deleted: bool
 ) -> bool:
-    """A reconcile that is under way when its object is deleted creates the dependents again. No operator can prevent that.
+    """Returns whether an object was created again because a step has deleted its owner.
+
+    A reconcile that is under way when its object is deleted creates the dependents again. No operator can prevent that.
 
     Args:
         recreated: The difference of an object that was created too often.
@@ -381,7 +397,9 @@ RECREATED_DEPENDENT = ToleranceWithCondition(
 
 
 def _has_recovered_from_exit(run: Run, *, has_fault_begun: bool) -> bool:
-    """`run` is the result apart from the exit."""
+    """Returns whether the operator exited only after the fault, and the run passed otherwise. `run` is the result apart
+    from the exit.
+    """
     return has_fault_begun and run.verdict == "passed"
 
 
@@ -397,7 +415,10 @@ EXIT_AFTER_FAULT = ToleranceWithCondition(
 
 
 def _has_failed_only_once(failed_runs: int) -> bool:
-    """A failure with a faster clock does not count, and neither does one whose controls have failed on their way."""
+    """Returns whether a failure lacks a second failed run that confirms it.
+
+    A failure with a faster clock does not count, and neither does one whose controls have failed on their way.
+    """
     return failed_runs < 2
 
 
@@ -411,7 +432,10 @@ UNCONFIRMED = ToleranceWithCondition(
 
 
 def _also_shows_without_fault(symptoms: Set[Hashable], without_fault: Set[Hashable]) -> bool:
-    """`without_fault` has the symptoms of the controls, or those of the same run before its fault."""
+    """Returns whether all symptoms of a failure also occur without the fault.
+
+    `without_fault` has the symptoms of the controls, or those of the same run before its fault.
+    """
     return bool(symptoms) and symptoms <= without_fault
 
 
@@ -425,7 +449,10 @@ ALSO_WITHOUT_FAULT = ToleranceWithCondition(
 
 
 def _has_only_kept_edit(violations: Iterable[Difference], *, has_edit_stayed: bool) -> bool:
-    """An edit of a template replaces pods, but no edit explains the loss of another object."""
+    """Returns whether the edit of a dependent has stayed, and no object is missing.
+
+    Missing pods do not count, because the edit of a pod template replaces pods.
+    """
     has_lost_object = any(one.kind == "missing" and not one.is_derived for one in violations)
     return has_edit_stayed and not has_lost_object
 
@@ -494,7 +521,7 @@ DENIED_READ = ToleranceWithCondition(
 
 
 def _is_pending(pod: Object) -> bool:
-    """If the cluster is idle, such a pod will never start."""
+    """Returns whether a pod is Pending. If the cluster is idle, such a pod will never start."""
     return bool(pod.get("status", {}).get("phase") == "Pending")
 
 
@@ -508,7 +535,10 @@ PENDING_POD = ToleranceWithCondition(
 
 
 def _has_obstacle(obstacle: str) -> bool:
-    """`obstacle` says why no run can use a sample, or one of its changes; it is "" if they can."""
+    """Returns whether a sample, or one of its changes, cannot be checked.
+
+    `obstacle` says why no run can use a sample, or one of its changes; it is "" if they can.
+    """
     return bool(obstacle)
 
 
@@ -522,7 +552,7 @@ SAMPLE_NOT_CHECKED = ToleranceWithCondition(
 
 
 def _is_unused(*, has_matched: bool, has_untried_faults: bool) -> bool:
-    """An entry whose faults were not all tried may still be needed."""
+    """Returns whether an accepted alarm has matched no run, although all of its faults were tried."""
     return not has_matched and not has_untried_faults
 
 
@@ -570,7 +600,7 @@ _TABLE: Sequence[Tolerance] = (
 TOLERANCES: Mapping[str, Tolerance] = {tolerance.id: tolerance for tolerance in _TABLE}
 
 Exclusion = Mask | Tolerance
-"""What keeps an object or a field from being compared."""
+"""The reason why an object or a field is not compared: a mask of the user, or a tolerance."""
 
 
 def describe_exclusion(exclusion: Exclusion) -> str:
@@ -610,7 +640,10 @@ class Tolerances:
         return tolerance.holds(*facts, **named_facts) and self.apply(tolerance)
 
     def apply(self, tolerance: Tolerance) -> bool:
-        """Like `covers`, for a tolerance whose condition is already known to hold."""
+        """Marks a tolerance as applied, so that the report lists it, and returns True. Returns False if it is turned off.
+
+        Unlike `covers`, it does not test the condition. The caller already knows that the condition holds.
+        """
         if tolerance.id in self._disabled:
             return False
         self._applied.add(tolerance.id)

@@ -20,7 +20,7 @@ class Tolerated(NamedTuple):
 
 
 class Assessment(NamedTuple):
-    """What is wrong with a state.
+    """The differences between a state and the expected state, sorted into violations and warnings.
 
     Attributes:
         violations: The differences that no tolerance covers.
@@ -43,7 +43,7 @@ def assess_step(
     may_lack_volumes: bool = False,
     previous: ExpectedState | None = None,
 ) -> Assessment:
-    """Assesses the state of a run after a step.
+    """Compares the state of a run after a step with that of the references, and applies the tolerances.
 
     Args:
         expected: The state of the references after that step.
@@ -104,7 +104,10 @@ def assess_step(
 
 
 def assess_differences(differences: Iterable[Difference], tolerances: Tolerances) -> Assessment:
-    """Applies the tolerances that hold between two states after the same steps."""
+    """Sorts differences into violations and warnings, and drops those that a tolerance ignores.
+
+    It is for two states that were reached by the same steps, so the tolerances for checks do not apply.
+    """
     violations = []
     warnings = []
     for difference in differences:

@@ -51,10 +51,10 @@ class ReferencesDisagreeError(ValueError):
 
 
 class Comparison(NamedTuple):
-    """The result of a comparison.
+    """The differences that `ExpectedState.compare` has found, in three lists.
 
     Attributes:
-        differences: What is wrong in the state. It may still become right.
+        differences: The objects and fields that are wrong now. The operator may still repair them.
         recreated: The objects that are right, but were created or deleted more often than in the references.
         transient: The surplus objects that are gone again.
     """
@@ -73,7 +73,8 @@ class ExpectedState:
         references: The states of runs without a fault at one step. With only one, a value such as a password or a cluster
             IP cannot be recognized as random.
         tolerances: The tolerances and the user's masks.
-        patterns: The operator's random names, if other runs have shown them. By default, these references do.
+        patterns: The patterns of the operator's random names, if other runs have shown them. By default, they are
+            learned from `references`.
     """
 
     def __init__(
@@ -139,7 +140,10 @@ class ExpectedState:
         return collected
 
     def not_compared(self) -> list[NotCompared]:
-        """Returns what `compare` leaves out of the objects that the references have written."""
+        """Returns the objects and fields that `compare` leaves out, such as a random password, each with the reason.
+
+        Only objects that the references have written are listed.
+        """
         first = self._references[0]
         gaps: set[tuple[ObjectName, Path, str]] = set()
         for name in self._written:

@@ -17,30 +17,37 @@ from apiserver.explore.differences import SECRET, ObjectName
 from apiserver.explore.paths import Path
 
 MIN_RANDOM_CHARS = 8
-"""Shorter strings may be equal by chance. A checksum may be shortened to this length."""
+"""The shortest string that counts as a random value, and the length to which a checksum may be cut.
+
+Shorter strings may be equal by chance.
+"""
 CHECKSUMS = ("md5", "sha1", "sha256", "sha512")
 
 
 class Location(NamedTuple):
-    """A field of the objects with one stable name."""
+    """The address of a field: the stable name of its object, such as "secret/login", and the path in that object."""
 
     name: ObjectName
     path: Path
 
 
 Strings = Mapping[Location, Sequence[Value]]
-"""The strings of one state."""
+"""All string values of one state, by the field that holds them."""
 
 
 class Copy(NamedTuple):
-    """A field that contains the value of another, or its checksum, in every reference. `is_whole` if it equals it."""
+    """Two fields of which `target` repeats the random value of `source`, or its checksum, in every reference.
+
+    For example, the source is a password in a Secret, and the target is a URL with that password. `is_whole` is true if
+    the target equals the source, and does not merely contain it.
+    """
 
     source: Location
     target: Location
     is_whole: bool
 
     def is_broken(self, sources: Sequence[Value], targets: Sequence[Value]) -> bool:
-        """Returns whether both fields exist in a run, but no longer match."""
+        """Returns whether a run has both fields, but its target does not repeat the value of its source."""
         if not sources or not targets:
             return False
         return not (_all_equal(targets, sources) if self.is_whole else _all_contain(targets, _list_forms(sources)))
@@ -58,7 +65,10 @@ def collect_strings(groups: Iterable[tuple[ObjectName, Sequence[Branch]]]) -> St
 
 
 def find_copies(references: Sequence[Strings]) -> list[Copy]:
-    """Returns the copies among the strings of the references. Each has one source; Secrets are preferred."""
+    """Returns the fields that repeat a random value of another field in every reference.
+
+    Each such field gets one source. If several fields could be the source, a field of a Secret is preferred.
+    """
     random = {}
     for location in sorted(references[0], key=lambda place: (place.name.group_kind != SECRET, place)):
         runs = [reference.get(location, ()) for reference in references]
@@ -83,7 +93,7 @@ def _read_random_part(value: Value) -> str:
 
 
 def _list_forms(values: Iterable[Value]) -> list[str]:
-    """Returns the forms in which other fields may have these values."""
+    """Returns the forms in which another field may repeat these values: as they are, in base64, or as a checksum."""
     forms = []
     for value in values:
         data = value.text.encode(errors="replace")

@@ -46,14 +46,20 @@ class _Decoded:
 
 
 _initial_objects: WeakValueDictionary[bytes, _Decoded] = WeakValueDictionary()
-"""The objects with which runs have started, by their stored bytes. An entry lives as long as a state of such a run.
+"""A cache of the decoded objects with which runs have started, by their stored bytes.
+
+An entry is kept for as long as the state of some run uses it.
 
 All runs of an exploration start with nearly the same objects, and their CRDs can have megabytes.
 """
 
 
 class LifecycleEvent(NamedTuple):
-    """The create of an object, or the beginning of its deletion. `step` counts the calls of `mark_step` before it."""
+    """The creation of an object, or the beginning of its deletion.
+
+    `step` is the number of the scenario's step in which that happened, which is the number of earlier calls of
+    `mark_step`.
+    """
 
     name: ObjectName
     is_create: bool
@@ -260,7 +266,10 @@ class StateRecorder:
 
 
 def _find_own_values(cluster: LocalBackend) -> dict[str, str]:
-    """Returns what differs between the copies of a cluster, and may still agree between references on one copy."""
+    """Returns the values that belong to this copy of the cluster, such as its address and its CA, each with a placeholder.
+
+    They must be listed, because runs on the same copy agree on them, and so would not show that they vary.
+    """
     ca = cluster.planes.listener.trust.ca
     values = {
         urlsplit(cluster.url).netloc: "<address of the API server>",

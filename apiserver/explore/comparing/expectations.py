@@ -1,4 +1,6 @@
-"""Learns from the trees of the references what a run must have, and finds where the tree of a run differs.
+"""Learns what each field of an object must look like from the references, and finds the fields in which a run differs.
+
+The objects are given as trees (fields.py).
 
 What the references have in common is expected. What they disagree on is accepted, and is listed with its reason.
 """
@@ -54,7 +56,10 @@ Fingerprint = frozenset[tuple[Path, str]]
 
 
 class Mismatch(NamedTuple):
-    """A difference in one object. `predicate`, such as "is 2 instead of 3", is only for the reader."""
+    """A field in which an object of a run differs from the references.
+
+    `predicate` is the end of the sentence for the report, such as "is 2 instead of 3". No decision depends on it.
+    """
 
     path: Path
     predicate: str
@@ -70,9 +75,10 @@ class Expectation:
 
     Attributes:
         example: The field in the first reference.
-        reasons: Why some changes of the field itself are accepted.
+        reasons: Why some changes of this field are accepted, such as "the value differs between the references".
         is_exact: Whether the field is the same in every run.
-        is_literal: Whether a field that equals the example is right, whatever else its run has. A UID is not literal.
+        is_literal: Whether a field is right whenever it equals `example`. That is false for a UID, which is right only
+            if it belongs to the right object of its own run.
         may_be_absent: Whether a run may lack it.
     """
 
@@ -91,7 +97,7 @@ class Expectation:
         return any(map(_has_secret, self._nodes))
 
     def find_mismatches(self, node: Node, path: Path) -> Iterable[Mismatch]:
-        """Returns the differences of a run's field."""
+        """Returns the ways in which this field of a run differs from what is expected."""
         return ()
 
     def accepts(self, node: Node) -> bool:
@@ -99,7 +105,7 @@ class Expectation:
         return not any(self.find_mismatches(node, ()))
 
     def find_gaps(self, path: Path) -> Iterator[tuple[Path, str]]:
-        """Yields the path and the reason of everything in this field that is not compared."""
+        """Yields each part of this field that is not compared, as its path and the reason."""
         return ((path, reason) for reason in self.reasons)
 
     def _describe_other(self, node: Node, path: Path) -> Mismatch:
@@ -109,7 +115,10 @@ class Expectation:
 
 
 def learn(nodes: Sequence[Node], tolerances: Tolerances) -> Expectation:
-    """Returns what the versions of one field in all references have in common."""
+    """Returns the expectation for one field, given that field's node in each reference.
+
+    For example, if the references all have `replicas: 3`, the expectation accepts only 3.
+    """
     values = []
     branches = []
     for node in nodes:
@@ -189,14 +198,16 @@ class _Scalar(Expectation):
 
 
 class ExpectedItems:
-    """Things that have no identity of their own: the objects of a group, or the entries of a branch with one label.
+    """The expectations for several nodes that cannot be told apart by their names, and so are paired by their content.
+
+    Examples are the pods with the stable name "web-*-*", or the items of a list that have no `name`.
 
     Args:
-        runs: The things in each reference.
+        runs: The nodes, as one sequence for each reference.
 
     Attributes:
-        items: What is expected of each.
-        is_open: Whether a run may have more, because the references have different numbers.
+        items: The expectation for each node.
+        is_open: Whether a run may have further nodes, because the references have different numbers of them.
         has_one_order: Whether all references have them in the same order.
     """
 
@@ -219,11 +230,14 @@ class ExpectedItems:
         self.has_one_order &= all(list(order.values()) == sorted(order) for order in orders)
 
     def accepts_in_order(self, nodes: Sequence[Node]) -> bool:
-        """Returns whether each thing of a run is the one that is expected at its position."""
+        """Returns whether the first node of a run meets the first expectation, the second node the second, and so on."""
         return len(nodes) == len(self.items) and all(map(Expectation.accepts, self.items, nodes))
 
     def find_mismatches(self, nodes: Sequence[Node], path: Path) -> Iterable[Mismatch]:
-        """Returns the differences, whatever the order. Things without a partner are compared with the most similar."""
+        """Returns how the nodes of a run differ from the expected ones, in whatever order they come.
+
+        A node that meets no expectation is compared with the most similar expectation that is left.
+        """
         if len(nodes) == len(self.items) == 1:
             return self.items[0].find_mismatches(nodes[0], path)
         return self._pair_and_compare(nodes, path)
@@ -301,7 +315,7 @@ class _Container(Expectation):
         return [self._generalize(segment) for segment, _ in branch.entries]
 
     def _learn_order(self, branches: Sequence[Branch]) -> list[Segment] | None:
-        """Returns the items in their order; None if the references show no order."""
+        """Returns the labels of a list's items in the order that the references agree on; None if no order is required."""
         is_ordered = self._first.place.is_ordered or not self._tolerances.is_enabled(LIST_ORDER)
         order = self._list_segments(self._first)
         is_unanimous = all(self._list_segments(branch) == order for branch in branches)
@@ -367,7 +381,7 @@ class _Container(Expectation):
         return all(self._entries[segment].accepts_in_order(groups[segment]) for segment in repeated)
 
     def _describe_extra(self, nodes: Iterable[Node], path: Path) -> Iterator[Mismatch]:
-        """Describes fields or items that no reference has. A map is described by its members."""
+        """Yields a mismatch for fields or items that no reference has. For a map, it yields one for each member."""
         for node in nodes:
             if is_negligible(node):
                 _record_tolerances(node, self._tolerances)
@@ -398,7 +412,7 @@ class _Container(Expectation):
 
 
 def _is_same(value: object, other: object) -> bool:
-    """Returns whether two values are certainly the same JSON. For Python, `True` equals 1."""
+    """Returns whether two values are certainly the same JSON. `==` is not enough, because in Python `True == 1`."""
     return value == other and (isinstance(value, str) or repr(value) == repr(other))
 
 
@@ -409,7 +423,10 @@ def _has_label(item: Node, label: str) -> bool:
 
 
 def _find_fixed_labels(branches: Sequence[Branch]) -> set[Segment] | None:
-    """If each reference has a label of its own, labels are random. Returns the others then, and otherwise None."""
+    """Returns the labels that are the same in all references, if the map or list also has random labels; otherwise None.
+
+    Labels count as random if each reference has a label that no other reference has, such as a generated key.
+    """
     if len(branches) == 1 or dict(branches[0].entries).keys() == dict(branches[1].entries).keys():
         return None
     runs = [{segment for segment, child in branch.entries if not is_negligible(child)} for branch in branches]
@@ -420,7 +437,10 @@ def _find_fixed_labels(branches: Sequence[Branch]) -> set[Segment] | None:
 
 
 def _fill_absent(runs: Sequence[Sequence[Node]], *, is_item: bool) -> Sequence[Sequence[Node]]:
-    """Takes the entries with one label. A map or list that only some references have counts as empty in the others."""
+    """Inserts an empty map or list for each reference that lacks one that other references have.
+
+    `runs` has, for each reference, the entries with one label.
+    """
     if all(runs):
         return runs
     first = next(run[0] for run in runs if run)
@@ -433,7 +453,7 @@ def _fill_absent(runs: Sequence[Sequence[Node]], *, is_item: bool) -> Sequence[S
 
 
 def _record_tolerances(node: Node, tolerances: Tolerances) -> None:
-    """Records the tolerances by which a negligible field may differ, or be absent."""
+    """Marks as applied the tolerances that let an ignored or empty field differ, so that the report lists them."""
     if isinstance(node, Ignored) and isinstance(node.exclusion, Tolerance):
         tolerances.apply(node.exclusion)
     elif isinstance(node, Branch) and not isinstance(node, Absent):
@@ -444,7 +464,10 @@ def _record_tolerances(node: Node, tolerances: Tolerances) -> None:
 
 
 def classify(actual: Node, usual: Node | None = None) -> DifferenceContent:
-    """Returns what the value of a run looks like, provided that the value of a reference does too."""
+    """Returns whether a value looks like a time, a hash, a larger number or a sentence.
+
+    Both the run's value `actual` and the reference's value `usual` must look like that. Otherwise the result is OTHER.
+    """
     usual = usual or actual
     if not (isinstance(actual, Value) and isinstance(usual, Value) and actual.is_string and usual.is_string):
         return DifferenceContent.OTHER
@@ -460,7 +483,7 @@ def classify(actual: Node, usual: Node | None = None) -> DifferenceContent:
 
 
 def _choose_verb(path: Path) -> str:
-    """A sentence about an item without a label has the list as its subject."""
+    """Returns the verb for a mismatch: "has" for an unnamed item, as in "args has …", and otherwise "is"."""
     return "has" if ends_with_unnamed_item(path) else "is"
 
 
@@ -481,7 +504,7 @@ def _fingerprint(node: Node) -> Fingerprint:
 
 
 def _keep_common(runs: Sequence[Sequence[Node]]) -> list[list[Node]]:
-    """Returns of each run the things that all runs have."""
+    """Returns the nodes of each reference, without those nodes whose content some other reference lacks."""
     by_content: list[dict[str, list[Node]]] = [defaultdict(list) for _ in runs]
     for run, groups in zip(runs, by_content, strict=True):
         for node in run:
@@ -491,7 +514,10 @@ def _keep_common(runs: Sequence[Sequence[Node]]) -> list[list[Node]]:
 
 
 def _pair_by_similarity(nodes: Sequence[Node], others: Sequence[Node]) -> dict[int, int]:
-    """Returns the position of a partner for as many nodes as possible. Of equal ones, the nearest is preferred."""
+    """Pairs nodes with the most similar ones in `others`, and returns a map between their positions.
+
+    Among equally similar candidates, the one at the nearest position is preferred.
+    """
     if not nodes or not others:
         return {}
     if nodes is others or len(nodes) == len(others) == 1:
@@ -514,7 +540,10 @@ def _pair_by_similarity(nodes: Sequence[Node], others: Sequence[Node]) -> dict[i
 
 
 def _match(items: Sequence[Expectation], nodes: Sequence[Node]) -> dict[int, int]:
-    """Returns for as many nodes as possible the position of an item that accepts it (Kuhn's algorithm)."""
+    """Pairs as many nodes as possible with an expectation that accepts them (Kuhn's algorithm for bipartite matching).
+
+    Returns a map from the position of a node to the position of its expectation.
+    """
     accepted = [[at for at, node in enumerate(nodes) if item.accepts(node)] for item in items]
     partners: dict[int, int] = {}
 

@@ -27,7 +27,7 @@ CURRENT = Token("<the current generation>")
 
 
 class Origin(NamedTuple):
-    """What the nodes of a tree need to know about their surroundings.
+    """The context that the nodes of a tree share: their run, their object, and whether they are inside a JSON string.
 
     Attributes:
         tokenizer: The tokenizer of the run.
@@ -76,24 +76,24 @@ class Value:
 
     @property
     def tokens(self) -> Sequence[Token]:
-        """The words of the text."""
+        """The value split into words, each with what it stands for (tokens.py)."""
         if self.generation is not None:
             return [self.generation]
         return self._origin.tokenizer.split(self.text)
 
     @property
     def is_plain(self) -> bool:
-        """Whether each word stands only for itself."""
+        """Whether the value has no word that must be interpreted, such as a UID, an IP address or a time."""
         return self._origin.tokenizer.is_plain(self.text)
 
     @property
     def is_secret(self) -> bool:
-        """Whether it is in a Secret, or contains a value of one."""
+        """Whether the value is in a Secret, or contains a Secret's value. A report must not show it then."""
         origin = self._origin
         return origin.is_secret or self.place.is_secret or origin.tokenizer.state.redact(self.text) != self.text
 
     def quote(self, text: str) -> str:
-        """Formats a version of the text as JSON."""
+        """Formats a text for a report as this value would be written in JSON: with quotes if the value is a string."""
         return json.dumps(text, ensure_ascii=False) if self.is_string else text
 
 
@@ -118,7 +118,7 @@ class Branch:
 
     @property
     def entries(self) -> list[tuple[Segment, Node]]:
-        """The fields or items."""
+        """The members of the map or the items of the list, each as its path segment and its node."""
         if self._entries is None:
             if self.is_list:
                 self._entries = [self._build_entry(item, self._place_item(item)) for item in self.raw]
@@ -177,14 +177,14 @@ class Branch:
 
 
 class Absent(Branch):
-    """Stands for a map or a list in a reference that lacks it."""
+    """An empty map or list that takes the place of one that a reference lacks."""
 
 
 Node = Value | Ignored | Branch
 
 
 def build_tree(obj: Object, root: Place, tokenizer: Tokenizer, tolerances: Tolerances) -> Branch:
-    """Returns the tree of an object, without the fields that are part of its name."""
+    """Returns the tree of an object, without its apiVersion, kind, name and namespace. The data of a Secret is decoded."""
     obj = {key: value for key, value in obj.items() if key not in ("apiVersion", "kind")}
     obj["metadata"] = {key: value for key, value in obj["metadata"].items() if key not in ("name", "namespace")}
     if root.name.group_kind == SECRET and "data" in obj:
@@ -193,7 +193,7 @@ def build_tree(obj: Object, root: Place, tokenizer: Tokenizer, tolerances: Toler
 
 
 def find_label_key(item: Any) -> str | None:
-    """Returns the field that identifies an item of a list, if it has one."""
+    """Returns "name" or "type" if an item of a list has such a field, which identifies the item; otherwise None."""
     if isinstance(item, dict):
         for key in ("name", "type"):
             if isinstance(item.get(key), str):
@@ -202,7 +202,10 @@ def find_label_key(item: Any) -> str | None:
 
 
 def is_negligible(node: Node) -> bool:
-    """Returns whether a field equals an absent one: all of it is ignored, or it is an empty spec or part of a status."""
+    """Returns whether a field counts as absent.
+
+    That is so if everything in it is ignored, or if it is an empty `spec`, or an empty map or list in a status.
+    """
     if isinstance(node, Value):
         return False
     if isinstance(node, (Ignored, Absent)):

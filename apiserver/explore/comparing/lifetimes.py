@@ -21,8 +21,8 @@ class Lifetimes:
 
     Attributes:
         initial: The number of objects at the start of the run.
-        changes: The step of each create or delete, and the number of objects after it.
-        creates: Those of the changes that are creates.
+        changes: For each create or delete, its step and the number of objects that exist after it.
+        creates: The entries of `changes` that are creates.
     """
 
     initial: int = 0
@@ -62,7 +62,7 @@ def agree(references: Sequence[Lifetimes]) -> bool:
 
 
 def describe_writes(run: Lifetimes, usual: Lifetimes, tolerances: Tolerances) -> Iterator[str]:
-    """Yields predicates such as "was deleted twice instead of once"."""
+    """Yields the ways in which an object was created or deleted too often, such as "was deleted twice instead of once"."""
     for verb, actual, expected in (
         ("deleted", run.deletes, usual.deletes),
         ("created", len(run.creates), len(usual.creates)),
@@ -76,7 +76,11 @@ def describe_writes(run: Lifetimes, usual: Lifetimes, tolerances: Tolerances) ->
 
 
 def is_transient(name: ObjectName, run: Lifetimes, references: Sequence[Lifetimes]) -> bool:
-    """Returns whether each extra create has made a surplus object, which was deleted later."""
+    """Returns whether a run's extra creates only made surplus objects, which were deleted again.
+
+    For example, a fourth pod existed briefly beside three. The result is False if a needed object was deleted and
+    created again.
+    """
     usual = references[0]
     extra = len(run.creates) - len(usual.creates)
     if extra <= 0 or run.deletes - usual.deletes != extra:

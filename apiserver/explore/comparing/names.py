@@ -19,10 +19,13 @@ from apiserver.objects.meta import NAME_ALPHABET
 from apiserver.objects.meta.values.names import MAX_GENERATED_BASE, RANDOM_CHARS
 
 HASH_LABELS = frozenset(["pod-template-hash", "controller-revision-hash", "controller.kubernetes.io/hash"])
-"""The labels with the hash of a pod template. The templates are compared, so their hashes need not be."""
+"""The labels whose value is the hash of a pod template.
+
+The templates themselves are compared, so their hashes need not be.
+"""
 UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 DIGIT = re.compile(r"\d")
-"""Most strings have no digit, and thus need not be searched for UIDs, addresses and times."""
+"""A quick test before the slower search for UIDs, addresses and times, which all contain a digit."""
 _UID = re.compile(UID)
 _NAMESPACE, _IP_ADDRESS = ("", "Namespace"), ("networking.k8s.io", "IPAddress")
 _SUFFIX = re.compile(f"[{NAME_ALPHABET}]{{{RANDOM_CHARS}}}")
@@ -38,7 +41,7 @@ class NamePatterns(NamedTuple):
 
     Attributes:
         fixed: The kinds and names that occur in all reference runs.
-        patterns: The kinds and stable names of the others.
+        patterns: The kind and the pattern of each name that varies, such as "backup-*".
     """
 
     fixed: frozenset[tuple[GroupKind, str]] = frozenset()
@@ -54,7 +57,11 @@ class NamePatterns(NamedTuple):
 
 
 def learn_patterns(references: Sequence[EndState]) -> NamePatterns:
-    """Pairs each name that one reference run lacks with the most similar name that it has instead."""
+    """Finds the names that the operator chooses at random, and returns their patterns.
+
+    A name that one reference lacks is paired with the most similar name that this reference has instead. For example,
+    "backup-a1" and "backup-x9" give the pattern "backup-*".
+    """
     if len(references) == 1:
         return NamePatterns()
     kinds = {name.group_kind for state in references for name in state.written}
@@ -91,7 +98,10 @@ def _matches(pattern: str, name: str) -> bool:
 
 
 def find_occurrences(text: str, words: Iterable[str]) -> Iterator[tuple[int, int]]:
-    """Yields the start and the end of each occurrence. Each run has other words, for which a regex would be compiled."""
+    """Yields the start and the end of each occurrence of the words in a text.
+
+    It uses no regex, because each run has other words, and would have to compile another regex.
+    """
     for word in filter(text.__contains__, words):
         start = text.find(word)
         while start >= 0:
@@ -100,7 +110,7 @@ def find_occurrences(text: str, words: Iterable[str]) -> Iterator[tuple[int, int
 
 
 class StableNames:
-    """Translates the names in one run to stable names.
+    """Translates the names in one run to stable names, such as "web-5d8f7c9b6-x7k2p" to "web-*-*".
 
     Attributes:
         by_uid: The name of the object with each UID, including the deleted objects.

@@ -1,4 +1,4 @@
-"""What the schema, the masks and the tolerances say about each field. It is worked out once for all runs."""
+"""Looks up what the schema, the masks and the tolerances say about each field, and caches that for all runs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ _ENDPOINT_SLICE = ("discovery.k8s.io", "EndpointSlice")
 
 
 class Place:
-    """One path in the objects with one stable name. The constructor returns the place of the whole object.
+    """What is known about one field, such as `spec.replicas` of "deployment/web", regardless of its value in a run.
+
+    The constructor returns the place of the whole object, and `enter` leads to the places of its fields.
 
     Attributes:
         path: The path.
@@ -48,11 +50,11 @@ class Place:
             self._schema = dict(resource.openapi_schema or {})
 
     def declares(self, key: str) -> bool:
-        """Returns whether the schema has a field of this name here."""
+        """Returns whether the schema declares a member with this name in the map at this place."""
         return self._type is not None and key in self._type.fields
 
     def find_role(self, key: str) -> Role:
-        """Returns the role of a member of the map at this place."""
+        """Returns whether a member of the map at this place is a field of an API, a key chosen by a user, or unknown."""
         type_ = self._type
         if not self.path or self.declares(key):
             return Role.FIELD
@@ -65,7 +67,7 @@ class Place:
         return Role.UNDECLARED
 
     def enter(self, segment: Segment) -> Place:
-        """Returns the place of a member."""
+        """Returns the place of a member of this map or of an item of this list."""
         if segment in self._members:
             return self._members[segment]
         member = Place(self.name, self._resource, self._tolerances, (*self.path, segment))
@@ -90,7 +92,7 @@ class Place:
 
     @property
     def has_conditions(self) -> bool:
-        """Whether it is a list of conditions by Kubernetes' API conventions."""
+        """Whether this field is a list named `conditions` in a status, as in Kubernetes' API conventions."""
         return self.field_name == "conditions" and is_within(self.path, STATUS)
 
     @property

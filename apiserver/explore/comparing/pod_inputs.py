@@ -1,4 +1,4 @@
-"""Which version of its ConfigMaps and Secrets each container has started with.
+"""Records which version of its ConfigMaps and Secrets each container has started with, to find missing restarts.
 
 A missing restart leaves no trace in the objects: the ConfigMap is new, and the pod looks like its replacement would.
 """
@@ -47,7 +47,10 @@ class ContainerStart(NamedTuple):
 def update_starts(
     known: Mapping[str, ContainerStart], pod: Object, objects: Mapping[ObjectName, Object]
 ) -> dict[str, ContainerStart]:
-    """Returns the starts of a pod's containers by name. Those that are not `known` yet read the present `objects`."""
+    """Returns the latest start of each container of a pod, by the container's name.
+
+    A start that is not in `known` has just happened, so it is recorded with the ConfigMaps and Secrets in `objects`.
+    """
     spec, status = pod["spec"], pod.get("status") or {}
     containers = {container["name"]: container for container in (*spec.get("initContainers", ()), *spec["containers"])}
     starts = dict(known)

@@ -1,4 +1,4 @@
-"""The conditions of those tolerances that are about one field or one difference. The table is in tolerances.py.
+"""The conditions of the tolerances that can be decided from one field or one difference. The table is in tolerances.py.
 
 No predicate interprets a name that a user may have chosen. The key of a map counts only if Kubernetes defines that very
 key. A guess from the name of an API field can lead to a warning or to an alarm, but never to a pass.
@@ -97,11 +97,14 @@ def is_kopf_attempt(_: ObjectName, path: Path) -> bool:
 
 
 class CheckContext(NamedTuple):
-    """What a check knows about a difference. A check takes other steps than its references, so more may differ.
+    """The facts about a check that the tolerances need to judge one difference.
+
+    A check takes other steps than its references, so more may differ than in a run with a fault.
 
     Attributes:
-        is_own: Whether the operator writes objects of this resource.
-        is_affected: Whether the field depends on the changed one. It then records no history, and must follow each change.
+        is_own: Whether the operator writes objects of the resource in which the difference is.
+        is_affected: Whether the differing field depends on the field that the check has changed, as a Deployment's
+            image depends on `spec.image`. Such a field is no record of history, and must follow each change.
         is_stale: Whether such a field still has the value that it had before the latest change.
         has_changed_spec: Whether the check may have changed the sample, and thus its generation.
         has_restarted: Whether the check has only restarted the operator.
@@ -126,7 +129,7 @@ _COUNTING_WORD = re.compile(
 )
 """A word in the name of a number that counts events or time, or is allocated. Any other number describes the present."""
 _PRESENT_WORDS = frozenset(["replicas", "active", "ready", "available", "pending", "running"])
-"""The words that outweigh a counting word, as in `activeRuns`."""
+"""Words that show that a number describes the present, even beside a counting word. `activeRuns` is no counter."""
 _FAILURE_WORDS = frozenset(
     ["degraded", "fail", "failed", "failing", "failure", "error", "errors", "errored", "stalled"]
 )
@@ -146,7 +149,10 @@ def is_transient(difference: Difference, _: CheckContext | None) -> bool:
 
 
 def is_wording(difference: Difference, check: CheckContext | None) -> bool:
-    """Returns whether a difference is in one of the two fields that Kubernetes' API conventions reserve for a cause.
+    """Returns whether a difference is only in a `message` or a `reason` of a status.
+
+    Kubernetes' API conventions reserve these two fields for explanations. In a run with a fault, only the `message` of
+    a condition qualifies.
 
     An operator may use such a field for anything. If the references show that it follows the spec, its name does not count.
     """
@@ -159,7 +165,10 @@ def is_wording(difference: Difference, check: CheckContext | None) -> bool:
 
 
 def is_managed_by_kubernetes(difference: Difference, check: CheckContext | None) -> bool:
-    """Returns whether an object only mirrors others, or is a volume that Kubernetes keeps."""
+    """Returns whether a check may ignore a difference because Kubernetes, and not the operator, manages the object.
+
+    Examples are a ReplicaSet, an EndpointSlice, and a PVC that remains after a scale-down.
+    """
     if check is None or check.is_own:
         return False
     if difference.name.group_kind in VOLUMES:
@@ -169,7 +178,7 @@ def is_managed_by_kubernetes(difference: Difference, check: CheckContext | None)
 
 
 def is_added_record(difference: Difference, check: CheckContext | None) -> bool:
-    """Returns whether a status or an annotation has only gained a record of what has happened."""
+    """Returns whether a check has only added a record of past events, such as a `restartCount` or an annotation with a time."""
     path = difference.field
     if check is None or check.is_affected:
         return False
@@ -186,7 +195,10 @@ def is_added_record(difference: Difference, check: CheckContext | None) -> bool:
 
 
 def may_record_history(difference: Difference, check: CheckContext | None) -> bool:
-    """Guesses whether a field counts, measures or describes what has happened, so that it may rightly differ."""
+    """Guesses from its name whether a field records the past, and so may rightly differ.
+
+    Examples are `status.syncDuration`, and in a check also `status.retries` or `status.lastBackup`.
+    """
     path = difference.field
     if not is_within(path, STATUS):
         # Operators copy the generation of the sample into the annotations and labels of its dependents.
@@ -226,7 +238,11 @@ def _reports_failure(difference: Difference) -> bool:
 
 
 def _is_undeclared_sentence(difference: Difference) -> bool:
-    """Returns whether a value may be a harmless message as well as an error. Its name may be a user's, and tells nothing."""
+    """Returns whether a differing value is a sentence in a field that no schema declares.
+
+    Such a sentence may be a harmless message or an error. The field's name tells nothing, because a user may have
+    chosen it.
+    """
     return difference.field[-1].role is Role.UNDECLARED and difference.content is DifferenceContent.SENTENCE
 
 

@@ -1,4 +1,6 @@
-"""A state by stable names. The objects with the same stable name form a group.
+"""Groups the objects of a state by their stable names, so that they can be compared with those of another run.
+
+For example, the three pods of a Deployment form the group "pod/web-*-*". names.py explains stable names.
 
 Most objects of a cluster are never written, so each kind is grouped only when it is needed.
 """
@@ -19,7 +21,7 @@ from apiserver.explore.tolerances import INCIDENTAL, RETIRED_OBJECT, Exclusion, 
 
 
 class StableState:
-    """A state by stable names.
+    """The objects of one state, grouped by stable name, such as "pod/web-*-*".
 
     Attributes:
         state: The state itself.
@@ -52,7 +54,7 @@ class StableState:
                 self.left_out.add((stable, RETIRED_OBJECT))
 
     def _find_exclusion(self, name: ObjectName) -> Exclusion | None:
-        """A mask may have the name of the object, or its stable name."""
+        """Returns the mask or the tolerance that excludes a whole object, if any. A mask may use its real or its stable name."""
         return self._tolerances.find_exclusion(name) or self._tolerances.find_exclusion(self.names.translate(name))
 
     def _is_retired(self, name: ObjectName) -> bool:
@@ -95,9 +97,11 @@ class StableState:
 
     @cached_property
     def outdated_inputs(self) -> Counter[tuple[ObjectName, ObjectName, bool]]:
-        """The running containers with an outdated input, by pod, ConfigMap or Secret, and `PodInput.is_refreshed`.
+        """Counts the running containers that started with an older version of a ConfigMap or Secret than the present one.
 
-        An input that is current in all of them has the count 0.
+        The key is the pod's stable name, the stable name of the ConfigMap or Secret, and `PodInput.is_refreshed`.
+
+        The count is 0 if all these containers started with the present version.
         """
         counts: Counter[tuple[ObjectName, ObjectName, bool]] = Counter()
         for name, pods in self._find_groups(POD).items():

@@ -1,4 +1,6 @@
-"""Reads the times in a value, and decides whether one moves with the start of its run.
+"""Parses the times in a value, and decides whether a time depends on when its run started.
+
+For example, "expires in 90 days" gives another date in each run, but is the same behavior.
 
 The references cannot show this by themselves: they may run within one second, and a value may be rounded to minutes.
 """
@@ -14,9 +16,9 @@ from typing import NamedTuple
 
 DAY_S = 86_400
 RECENT_S = DAY_S + 2 * 3600
-"""A time this close to a run is taken for a reading of a clock.
+"""A time within this many seconds of a run counts as "now" in that run, and so is not compared.
 
-It covers every time zone. It is no round number, so that "in a day" is on the same side of it in every run.
+The limit covers every time zone. It is not exactly one day, so that "in a day" is within the limit in every run.
 """
 MAX_NUMBER_DISTANCE_S = 400 * DAY_S
 """A number may be a time since the epoch if it is this close to a run. It covers a token that expires in a year."""
@@ -38,7 +40,10 @@ TIME = (
 
 
 class Period(NamedTuple):
-    """The time from the start of a run to the reading of its state on one clock, in seconds since the epoch."""
+    """The start of a run and the moment at which its state was read, in seconds since the epoch.
+
+    A run has one period on the system's clock, and one on the cluster's clock.
+    """
 
     start_s: float
     end_s: float
@@ -50,7 +55,10 @@ def is_near(time_s: float, periods: Sequence[Period], distance_s: float = RECENT
 
 
 def parse_time(text: str, periods: Sequence[Period]) -> float | None:
-    """Returns a match of TIME in seconds since the epoch, or None if it is no time. A time of day is one of 1970."""
+    """Returns a text that matches TIME in seconds since the epoch, or None if the text is not a time after all.
+
+    A time of day without a date is placed on 1970-01-01.
+    """
     if text.replace(".", "", 1).isdecimal():
         for units in UNITS_PER_S:
             if is_near(time_s := float(text) / units, periods, MAX_NUMBER_DISTANCE_S):
@@ -72,7 +80,10 @@ def parse_time(text: str, periods: Sequence[Period]) -> float | None:
 
 
 def moves_with_run(usual_s: float, reference: Sequence[Period], actual_s: float, run: Sequence[Period]) -> bool:
-    """Returns whether two times can have the same distance from a moment of their runs, such as "in 90 days"."""
+    """Returns whether a time in a reference and a time in a run can both be "now" plus the same offset, such as 90 days.
+
+    `usual_s` is the time in the reference, and `actual_s` is the time in the run.
+    """
     for unit_s in ROUNDINGS_S:
         if unit_s > 1 and (usual_s % unit_s or actual_s % unit_s):
             break

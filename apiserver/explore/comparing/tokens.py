@@ -33,7 +33,10 @@ _SPECIAL = re.compile(f"{_PEM}|{UID}|{_ADDRESS}|(?P<time>{TIME})")
 _ALPHANUMERIC = re.compile(r"[a-zA-Z0-9]")
 _NAME_CHARACTER = re.compile(r"[\w-]")
 _WORD = re.compile(r"eyJ[\w-]+\.[\w-]+\.[\w-]+|[A-Za-z0-9+/]{32,}\w*={0,2}|\w+(?:\.\d\w*)*|.", re.DOTALL)
-"""A JWT, base64, a word or number, or one other character. Parts of the first two could agree by chance."""
+"""Matches one word of a value: a JWT, a base64 string, a word or a number, or any other single character.
+
+A JWT or a base64 string is kept whole, because parts of two random ones could agree by chance.
+"""
 
 
 class Token(NamedTuple):
@@ -44,7 +47,8 @@ class Token(NamedTuple):
         meaning: What it stands for, such as "<uid of site/blog>"; "" if it stands only for itself.
         group: The API group of the object in `meaning`.
         is_incidental: Whether only the meaning counts, even if the references agree on the text.
-        loss: Why a comparison of the meaning misses some changes of the text; "" if it misses none.
+        loss: If only the meaning is compared, and that can hide a change of the text, the reason for the report, such
+            as "it has a generated name or a hash". Otherwise "".
         time_s: The seconds since the epoch, for a time that is far from the run.
         is_recent_time: Whether it is a time of the run.
     """
@@ -59,12 +63,12 @@ class Token(NamedTuple):
 
     @property
     def stable(self) -> str:
-        """The form that is the same in all runs, as far as one run can tell."""
+        """The text to compare between runs: the meaning, such as "<uid of site/blog>", or else the word itself."""
         return self.meaning or self.text
 
 
 class Tokenizer:
-    """Splits the values of one run.
+    """Splits the values of one run into tokens, and recognizes that run's UIDs, addresses, generated names and times.
 
     Args:
         state: The state of the run.
@@ -116,7 +120,7 @@ class Tokenizer:
         return self._cache[text]
 
     def is_plain(self, text: str) -> bool:
-        """Returns whether each word of a string stands only for itself."""
+        """Returns whether a string has no word that must be interpreted, such as a UID, an IP address or a time."""
         return not any(token.meaning or token.time_s is not None for token in self.split(text))
 
     def split_label(self, label: str) -> Sequence[Token]:
@@ -182,7 +186,9 @@ class Tokenizer:
         return Token(text)
 
     def _describe_owner(self, name: ObjectName, uid: str) -> tuple[str, str]:
-        """Returns how a token refers to an object, and the `loss` of that token."""
+        """Returns how a token names the object that has a UID or an address, such as "a deleted pod/web-*", and the
+        token's `loss`.
+        """
         stable = self._names.translate(name)
         loss = GENERATED if "*" in stable.name else ""
         obj = self.state.objects.get(name)
@@ -200,7 +206,10 @@ def _list_addresses(name: ObjectName, obj: Object) -> list[str]:
 
 
 def _describe_node(node: Object, *, is_chosen: bool) -> Iterator[Token]:
-    """Yields what identifies a node. The scheduler's choice depends on the order of the pods, which a fault changes."""
+    """Yields tokens for the name, the UID and the addresses of a node, which make it equal to any other node.
+
+    The scheduler's choice of a node depends on the order of the pods, which a fault changes.
+    """
     metadata = node["metadata"]
     addresses = [entry["address"] for entry in (node.get("status") or {}).get("addresses") or ()]
     meanings = {**dict.fromkeys(addresses, "<address of a node>"), metadata.get("uid"): "<uid of a node>"}

@@ -1,4 +1,4 @@
-"""What the references have in common in one string or number, and whether a run has it too.
+"""Builds a template from the versions of one string or number in the references, and matches a run's value against it.
 
     "user=ada pw=Xk29 db=10.96.3.7"
     "user=ada pw=9fQa db=10.96.8.1"      user=ada pw=* db=<address of service/db>
@@ -27,7 +27,9 @@ CONTEXT_CHARS = 30
 
 
 class _Word(NamedTuple):
-    """A word that all references have: `token` with its text, or if `is_literal` is false, with its meaning.
+    """A word of a template, which all references have.
+
+    If `is_literal` is true, a run must have the text of `token`. Otherwise it must have a word with the same meaning.
 
     `is_moving` marks a distant time whose text differs between the references only because their starts do.
     """
@@ -41,11 +43,11 @@ class _Word(NamedTuple):
 
 
 _Slot = _Word | None
-"""A part of a template. None is a gap."""
+"""One position in a template: a word, or None for a gap that any text may fill."""
 
 
 class ExpectedValue:
-    """The template of a value, from its versions in the references.
+    """A template such as "user=ada pw=*", built from the versions of one value in the references.
 
     Attributes:
         reasons: Why some changes of the value are accepted.
@@ -114,7 +116,10 @@ class ExpectedValue:
         return None if len(tokens) in positions else (len(self._slots), max(positions))
 
     def _skip_gap(self, tokens: Sequence[Token], starts: set[int]) -> Iterator[int]:
-        """Yields the positions at which a gap can end. It stays within its line if it does so in the references."""
+        """Yields the token positions at which a gap can end, if it starts at one of `starts`.
+
+        A gap does not cross a line break, unless it does so in the references.
+        """
         is_inside = False
         for at in range(min(starts), len(tokens) + 1):
             is_inside = at in starts or (is_inside and (self._is_multiline or tokens[at - 1].text != "\n"))
@@ -151,7 +156,10 @@ def _count_common_prefix(first: str, second: str) -> int:
 
 
 def _excerpt(words: Sequence[str], position: int, offset: int) -> str:
-    """Joins words. If that is too long, it returns the part around a character, which is `offset` after a word."""
+    """Joins words to a text. If the text is too long, returns only the part around the first difference.
+
+    That difference is `offset` characters after the start of the word at `position`.
+    """
     text = "".join(words)
     if len(text) <= MAX_VALUE_CHARS:
         return text
@@ -163,12 +171,16 @@ def _excerpt(words: Sequence[str], position: int, offset: int) -> str:
 
 
 def _key(token: Token) -> tuple[str, str]:
-    """Returns what two tokens have in common if they are at the same place in two runs."""
+    """Returns the key by which tokens of different runs are matched. All times that are far from their runs have the same key."""
     return ("<a distant time>" if token.time_s is not None else token.stable), token.group
 
 
 def _align(runs: Sequence[Sequence[Token]]) -> list[list[Token] | None]:
-    """Returns the tokens of all references for each token of the first; None for a place at which they differ."""
+    """Aligns the tokens of the references, like a diff.
+
+    Returns a column for each token of the first reference, with the matching token of every reference. None marks a
+    position at which the references cannot be aligned.
+    """
     first = runs[0]
     columns: list[list[Token]] = [[token] for token in first]
     insertions: set[int] = set()
@@ -205,7 +217,7 @@ def _learn_word(column: Sequence[Token] | None, values: Sequence[Value]) -> _Slo
 
 
 def _is_moving(column: Sequence[Token], values: Sequence[Value]) -> bool:
-    """Returns whether each reference has a time at the same distance from its run."""
+    """Returns whether the tokens are times at the same distance from their runs, such as "in 90 days" in each reference."""
     usual_s = column[0].time_s
     return usual_s is not None and all(
         token.time_s is not None and moves_with_run(usual_s, values[0].periods, token.time_s, value.periods)
@@ -214,7 +226,10 @@ def _is_moving(column: Sequence[Token], values: Sequence[Value]) -> bool:
 
 
 def _drop_chance(slots: list[_Slot], values: Sequence[Value]) -> list[_Slot]:
-    """Widens the gaps by what may agree only by chance: punctuation, single characters, and numbers joined to a gap."""
+    """Widens the gaps of a template to include words on which the references may agree only by chance.
+
+    These are punctuation, single characters, and numbers that are joined to a gap by "-" or ".".
+    """
     if None not in slots:
         return slots
     for order in (range(len(slots)), range(len(slots) - 1, -1, -1)):

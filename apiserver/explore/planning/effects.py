@@ -16,18 +16,24 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 BOOKKEEPING = ("metadata.resourceVersion", "metadata.generation", "metadata.managedFields")
-"""The fields that the server changes along with any other."""
+"""The fields that the server changes in every write. They say nothing about what a write does, so they are left out."""
 DIGEST_CHARS = 4
-"""Enough to tell the few values of one field apart, and too few to identify a secret."""
+"""The length of the digest of a value in an id.
+
+It is enough to tell the few values of one field apart, and too short to identify a secret.
+"""
 _ENUMERATION = re.compile(r"status\..*(?i:status|phase|state|reason)=[A-Za-z]{1,32}")
 _TIME = re.compile(r"\d\d:\d\d:\d\d|\d{4}-\d\d-\d\d|\d{10}")
-"""References that run side by side agree on a time by chance. A false match only makes a name less specific."""
+"""Matches a value that looks like a time. Such a value is left out of an id.
+
+References that run side by side can agree on a time by chance. A false match only makes an id less specific.
+"""
 _NEEDS_QUOTES = re.compile(r"[^\w./-]", re.ASCII)
 _REMOVED = "null"
 
 
 class FieldWrite(NamedTuple):
-    """A field that a write changes, and its new value. The value "" stands for any."""
+    """A field that a write changes, and its new value, such as "status.phase=Ready". The value "" matches any value."""
 
     path: str
     value: str = ""

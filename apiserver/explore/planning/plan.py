@@ -1,4 +1,4 @@
-"""Plans one run for each fault that can happen at each point and step, and finds the runs that repeat another."""
+"""Lists each fault that can happen at each request of the operator and at each step, and finds the redundant faults."""
 
 from __future__ import annotations
 
@@ -12,13 +12,19 @@ from apiserver.server.interception import LoggedRequest, is_builtin_component
 from apiserver.testing.operator.writes import ChangeFilter, is_write
 
 COMMANDS_CLIENT = "test"
-"""The client of the scenario's commands. It has the user agent of a built-in component, so that faults spare it."""
+"""The name of the client that executes the scenario's calls.
+
+That client has the user agent of a built-in component, so that no fault is injected into its requests.
+"""
 
 Points = Mapping[LoggedRequest, Point]
 
 
 def plan_faults(traces: Sequence[Trace]) -> dict[PlannedFault, Hashable]:
-    """Returns the faults at the points and steps of all traces, each with its class. Those of a class test the same."""
+    """Returns all faults that can happen in the references, each with a key for its class.
+
+    Faults with the same key would test the same code, so it is enough to try one of them.
+    """
     all_points = find_points(traces)
     certain = set.intersection(*(set(points.values()) for points in all_points))
     plan: dict[PlannedFault, Hashable] = {}
@@ -105,7 +111,7 @@ def _plan_steps(trace: Trace) -> Iterator[PlannedFault]:
 
 
 def _classify(trace: Trace, points: Points) -> dict[object, Hashable]:
-    """Returns a key for each point that may equal others.
+    """Returns a key for each point that may be redundant. Points with the same key are equal, and only one needs a fault.
 
     Equal writes make the same changes to bystanders: objects that neither the scenario writes, nor the operator creates.
     The values of annotations may differ, since frameworks store a copy of the object there. Equal reads are repetitions

@@ -33,7 +33,7 @@ class Trace(NamedTuple):
     observations: Mapping[int, Observation]
 
     def observed(self) -> Iterator[tuple[LoggedRequest, Observation]]:
-        """Yields the requests that can be points, with what they did."""
+        """Yields each request of the operator at which a fault can be injected, together with what that request did."""
         for request in self.requests:
             observation = self.observations.get(request.number)
             if observation is not None and observation.effect != CONFLICT:
@@ -41,7 +41,10 @@ class Trace(NamedTuple):
 
 
 def find_points(traces: Sequence[Trace]) -> list[dict[LoggedRequest, Point]]:
-    """Returns for each trace the points of the operator's requests, oldest first."""
+    """Returns, for each reference, a map from the operator's requests to their points, oldest first.
+
+    A point names a request so that another run can recognize it, such as "the first create of the Secret blog".
+    """
     generalize = generalize_names([trace.requests for trace in traces])
 
     def find_target(request: LoggedRequest, observation: Observation) -> Point:
@@ -68,14 +71,17 @@ def find_points(traces: Sequence[Trace]) -> list[dict[LoggedRequest, Point]]:
 
 
 class Location(NamedTuple):
-    """The step in which a point is, and how many of the requests that it counts are in earlier steps."""
+    """Where a point is in the scenario: its step, and how many requests of the same kind the earlier steps have.
+
+    For example, "the third create of a pod" may be in step 2, with two earlier occurrences in step 1.
+    """
 
     step: int
     earlier_occurrences: int = 0
 
 
 def locate_points(traces: Sequence[Trace]) -> dict[Point, Location]:
-    """Returns the location of each point, unless the references disagree on it."""
+    """Returns the step of each point. A point is left out if the references have it in different steps."""
     locations: defaultdict[Point, set[Location]] = defaultdict(set)
     for trace, points in zip(traces, find_points(traces), strict=True):
         for request, point in points.items():
@@ -90,7 +96,10 @@ def locate_points(traces: Sequence[Trace]) -> dict[Point, Location]:
 
 
 def generalize_names(logs: Sequence[Sequence[LoggedRequest]]) -> Callable[[str], str]:
-    """Returns a function that replaces the name of an object by a pattern that also holds in other runs."""
+    """Returns a function that turns an object's name into a pattern that also matches in other runs.
+
+    For example, the generated name "web-x7k2p" becomes "web-*". A name that all references have stays as it is.
+    """
     prefixes = [
         {
             request.name: prefix
@@ -114,7 +123,10 @@ def generalize_names(logs: Sequence[Sequence[LoggedRequest]]) -> Callable[[str],
 
 
 class _History:
-    """The values that the writes with one verb, object and step have given to each field, in each reference."""
+    """The values that each reference has written to the fields of one object, with one verb and in one step.
+
+    They show which change names a write reliably, such as "status.phase=Ready".
+    """
 
     def __init__(self, references: int) -> None:
         self._quorum = min(2, references)  # what only one of several references has may be random
@@ -125,13 +137,16 @@ class _History:
             self._values[path][reference].append(value)
 
     def name_effect(self, reference: int, observation: Observation) -> str:
-        """Returns the effect by which other runs can best recognize a request."""
+        """Returns the change by which other runs can best recognize a request, such as "status.phase=Ready"."""
         names = [self._drop_varying_value(reference, change) for change in observation.changes]
         repeated = [name for name in names if self._count_references(FieldWrite(name.path)) >= self._quorum]
         return str(min(repeated, key=self._rank)) if repeated else observation.effect
 
     def _drop_varying_value(self, reference: int, change: FieldWrite) -> FieldWrite:
-        """Keeps a value that other runs can have too, even if it is an intermediate one that they may skip."""
+        """Returns a change without its value if the value varies between the references, and otherwise as it is.
+
+        An intermediate value such as `readyReplicas=1` is kept, even though another run may skip it.
+        """
         histories = self._values[change.path]
         final_values = {values[-1] for values in histories if values}
         if len(final_values) > 1 and change.value == histories[reference][-1]:

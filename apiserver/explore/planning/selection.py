@@ -40,7 +40,7 @@ class NoFaultError(ExplorationError):
 
 
 class Plan(NamedTuple):
-    """The runs of an exploration.
+    """The faults that an exploration will inject, and those that it leaves out.
 
     Attributes:
         faults: The faults to inject, in the order of the report.
@@ -57,11 +57,12 @@ class Selection:
     """The arguments of `explore` that select runs. Raises ValueError for one that no scenario could satisfy.
 
     Attributes:
-        exact_ids: The ids in `only` that are no patterns. They override all other arguments.
+        exact_ids: The entries of `only` that are whole ids, without `*`. They are tried whatever the other arguments
+            say.
         named_kinds: The properties and kinds of faults that the user has asked for by name; none by default.
-        is_replay: Whether `only` has nothing else.
+        is_replay: Whether `only` is given, and consists of whole ids alone.
         has_checks: Whether any check of a property can be selected.
-        has_faults: Whether any fault can.
+        has_faults: Whether any fault can be selected.
     """
 
     def __init__(
@@ -93,7 +94,11 @@ class Selection:
             raise ValueError("neither a property nor a fault is selected")
 
     def _list_named_kinds(self, listed: Sequence[str]) -> list[str]:
-        """`listed` has the values of `faults` and `properties`. A pattern such as "down:*" names its kind too."""
+        """Returns the properties and kinds of faults that the user has asked for by name.
+
+        `listed` has the values of the arguments `faults` and `properties`. A pattern in `only`, such as "down:*", names
+        a kind too.
+        """
         beginnings = {wanted.partition(":")[0] for wanted in self._only or ["*"]}
         named = []
         for kind in (*self._properties, *self._kinds):
@@ -115,7 +120,7 @@ class Selection:
         return check.id in self.exact_ids or (check.kind in self._properties and is_matched)
 
     def will_execute(self, check: Check) -> bool:
-        """Returns whether `skip` and `shard` allow it too."""
+        """Returns whether a check is selected by all arguments, including `skip` and `shard`."""
         return self._find_omission(check) is None
 
     def choose_checks(self, checks: Sequence[Check]) -> tuple[list[Check], list[LeftOut]]:
@@ -141,7 +146,7 @@ class Selection:
         return None if self._is_in_shard(check) else "other shard"
 
     def choose(self, traces: Sequence[Trace]) -> Plan:
-        """Returns the runs for these references.
+        """Returns the plan: which of the faults that can happen in these references are injected, and which are left out.
 
         Raises:
             ExplorationError: An entry of `only` matches nothing.
@@ -193,7 +198,10 @@ class Selection:
         raise ExplorationError(f"this scenario has no run with the id {wanted}{hint}")
 
     def _is_in_shard(self, fault: PlannedFault | Check) -> bool:
-        """Decides by the id alone, since the shards have references of their own, and so their plans may differ."""
+        """Returns whether a fault or a check belongs to this shard.
+
+        Only its id decides, because each shard has references of its own, and so the plans of the shards may differ.
+        """
         number, count = self._shard
         return int(hashlib.sha256(fault.id.encode()).hexdigest(), 16) % count == number - 1
 
@@ -203,7 +211,7 @@ def _as_list(values: str | Collection[str]) -> list[str]:
 
 
 def _matches(check: Check, pattern: str) -> bool:
-    """Only `*` is special, because the fields in the ids of checks contain brackets."""
+    """Returns whether the id of a check matches a pattern. Only `*` is special, because such ids contain brackets."""
     return fnmatchcase(check.id, pattern.replace("[", "[[]"))
 
 
@@ -219,7 +227,10 @@ def _check_kinds(
 
 
 def _check_ids(argument: str, values: str | Sequence[str]) -> list[str]:
-    """Rejects malformed ids. The others can be validated only after the reference runs."""
+    """Returns the ids and patterns of an argument as a list, and raises ValueError for a malformed one.
+
+    Whether an id exists is known only after the references have run.
+    """
     ids = _as_list(values)
     for run_id in ids:
         kind, _, place = run_id.partition(":")
@@ -239,9 +250,11 @@ def _check_shard(shard: object) -> tuple[int, int]:
 
 
 def _parse_id(run_id: str, planned: Sequence[PlannedFault]) -> list[PlannedFault]:
-    """Returns the fault with an id that the plan lacks, if the plan has the same verb on the same object.
+    """Builds the fault for an id that is not in the plan, so that the id can be replayed.
 
-    The references of an earlier exploration may have had a write that these have not.
+    Returns an empty list unless the plan has the same verb on the same object.
+
+    The id may come from an earlier exploration, whose references had a write that the present references lack.
     """
     parts = _ID_AT_POINT.fullmatch(run_id)
     if parts is None or parts["kind"] in STEP_KINDS or (parts["kind"] == "stale-cache") != bool(parts["held"]):
@@ -262,7 +275,10 @@ def _parse_id(run_id: str, planned: Sequence[PlannedFault]) -> list[PlannedFault
 
 
 def _find_repetitions(faults: Iterable[PlannedFault], classes: Mapping[PlannedFault, Hashable]) -> list[PlannedFault]:
-    """Returns all but one member of each class. The choice goes by name, since the order of the requests may vary."""
+    """Returns the redundant faults: those of each class besides the one that is tried.
+
+    The one to try is chosen by the name of its object, since the order of the requests may vary.
+    """
     ordered = sorted(
         faults, key=lambda fault: (at.name, at.namespace, at.occurrence) if isinstance(at := fault.at, Point) else ()
     )
@@ -271,7 +287,10 @@ def _find_repetitions(faults: Iterable[PlannedFault], classes: Mapping[PlannedFa
 
 
 def _identify(fault: PlannedFault) -> object:
-    """Returns what tells the members of a class apart. Writes to one object are stages of its life, and no repetitions."""
+    """Returns a key that is equal for the faults of a class that are kept together.
+
+    All writes to one object have the same key, because they are different stages of its life, and not repetitions.
+    """
     at = fault.at
     return (at.namespace, at.name) if isinstance(at, Point) and at.verb not in READS else at
 
@@ -292,7 +311,10 @@ def order_for_execution(faults: Sequence[PlannedFault], *, has_budget: bool = Fa
 
 
 def _order_by_promise(faults: Sequence[PlannedFault]) -> list[PlannedFault]:
-    """Puts one fault at each verb and resource before the second. Creates and deletes lead, and reads trail."""
+    """Sorts faults so that each combination of verb and resource gets its first fault before any gets a second.
+
+    Within each round, creates and deletes come first, then updates and patches, and then reads.
+    """
     so_far: Counter[tuple[str, str]] = Counter()
     keys = {}
     for fault in faults:

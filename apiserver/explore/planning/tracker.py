@@ -33,10 +33,13 @@ from apiserver.testing.operator.writes import is_write
 READS = ("get", "list")
 UPDATES = ("update", "patch")
 OBSERVER = User("explore", groups=(MASTERS,))
-"""Reads an object before a request. An operator may be allowed to patch what it may not get, such as a status."""
+"""The administrator as whom the tracker reads an object before a request.
+
+The operator's own user would not do: an operator may be allowed to patch what it may not get, such as a status.
+"""
 
 EXISTS, MISSING = "exists", "missing"
-"""The effects of a get."""
+"""The effects of a get: it has found its object, or it has not."""
 NO_EFFECT = "no-effect"
 """The effect of a write that changes nothing, such as the create of an object that exists."""
 ANY_CHANGE = "any-change"
@@ -58,10 +61,11 @@ class Observation(NamedTuple):
     Attributes:
         verb: The verb.
         resource: The plural, with its subresource.
-        namespace: As in a `Point`.
+        namespace: The namespace; "" for `default`, and if there is none.
         name: The name as it was sent, or the generateName of a create.
         step: The number of the scenario's latest step.
-        effect: One of this module's effects; "" for a request that does what its verb says.
+        effect: One of this module's effects, such as NO_EFFECT. It is "" for a list, and for a create or a delete that
+            takes effect.
         changes: What an update or patch changes.
     """
 
@@ -83,14 +87,20 @@ class Observation(NamedTuple):
         )
 
     def counts_for(self, point: Point) -> bool:
-        """Returns whether the request is one of those that `point.occurrence` counts."""
+        """Returns whether the request matches a point in everything but `occurrence`.
+
+        For example, every create of the Secret `blog` counts for the point "the second create of the Secret blog".
+        """
         return self.has_target_of(point) and (
             point.effect == self.effect or any(point.effect in (change.path, str(change)) for change in self.changes)
         )
 
 
 class PointTracker:
-    """Inspects the requests of the operator in one run, until `close`.
+    """Inspects the operator's requests in one run, until `close` is called.
+
+    In a reference, it records what each request does. In a run with a fault, it recognizes the request that the fault
+    is to hit.
 
     Args:
         injector: The faults and the request log of the run's cluster.
@@ -128,7 +138,10 @@ class PointTracker:
         self._is_recording = True
 
     def on_point(self, point: Point, callback: Callable[[FaultMatch], object]) -> None:
-        """Calls a function when the request at a point arrives. A fault that it adds with its argument hits that request."""
+        """Registers a callback for the moment at which the request at a point arrives, before that request is served.
+
+        The callback gets the arguments with which a fault rule selects exactly that request.
+        """
         self._awaited = point, callback
         self._count = 0
 
@@ -223,7 +236,10 @@ def _decode(response: Response) -> dict[str, Any]:
 
 
 def _add_effect(sent: Observation, before: dict[str, Any] | None, response: Response | None) -> Observation:
-    """Completes an observation. Only updates and patches need the response."""
+    """Returns the observation `sent` with its effect, such as NO_EFFECT, and with the fields that it changes.
+
+    `before` is the object before the request. Only updates and patches need the `response`.
+    """
     if before is None:
         return sent
     if sent.verb == "get":

@@ -1,4 +1,7 @@
-"""Finds the changes of a sample that the server accepts, in dry runs beside a running operator."""
+"""Finds the changes of a sample that the server accepts.
+
+Each change is tried in a dry run while the operator is running, so that the operator's webhooks can reject it too.
+"""
 
 from __future__ import annotations
 
@@ -22,25 +25,31 @@ from apiserver.explore.results import Check, ExplorationError
 FURTHER_FIELDS = 20
 """How many fields that the sample lacks are changed by default. Each costs a run, and a pod template has over a thousand."""
 DRY_RUNS_PER_FIELD = 5
-"""How many such fields are tried at most to find one. In some CRDs, nearly all are immutable."""
+"""The number of dry runs that may be spent for each of the FURTHER_FIELDS.
+
+A limit is needed because in some CRDs, nearly all fields are immutable.
+"""
 MAX_DEFECTIVE = 3
-"""After so many changes that do not work, the faults run without a change. Each attempt repeats the references."""
+"""How many changes may turn out not to work before the scenario for the faults does without a change.
+
+Each attempt repeats the references.
+"""
 _MAIN_FIELD = re.compile(r"(?i)(replicas|size|count|image)$")
 
 
 class AcceptedChanges:
-    """The changes of one sample.
+    """The changes of one sample that the server accepts, such as another image. `find` fills the attributes.
 
     Args:
         sample: The sample.
         names: The names of all samples and companions, to which a field may refer.
         is_wanted: Returns whether `only` includes a check. So a pattern can reach any field of the schema.
-        all_fields: Whether FURTHER_FIELDS does not apply.
+        all_fields: Whether to add more absent fields than FURTHER_FIELDS.
         budget_s: The duration of the budget; infinite if there is none.
 
     Attributes:
         changes: The accepted changes, the most promising first.
-        broken: The accepted specs that cannot work.
+        broken: The accepted changes that cannot work, such as an image that cannot be pulled. They test `recovery`.
         toggles: An accepted change for each integer and boolean of the sample.
         left_out: The fields with a change that is not tried, each with the reason.
         is_complete: Whether all fields of the schema were considered.
@@ -71,7 +80,10 @@ class AcceptedChanges:
 
     @property
     def main(self) -> Change | None:
-        """The change for the faults. It depends on no selection, so that the ids of the faults do not either."""
+        """The change that the scenario for the faults makes, preferably of the replicas or the image; None if there is none.
+
+        It does not depend on `only` or `skip`, so that the ids of the faults do not depend on them either.
+        """
         if len(self.defective) >= MAX_DEFECTIVE:
             return None
         present = [change for change in self.changes if change.in_sample and change not in self.defective]

@@ -1,4 +1,4 @@
-"""Turns the scripts of checks into experiments, and their recordings into results."""
+"""Runs the checks of properties: builds an experiment from the script of each check, and judges the recording of its run."""
 
 from __future__ import annotations
 
@@ -27,9 +27,15 @@ from apiserver.explore.tolerances import EDIT_NOT_REVERTED, SIMULATED_POD, Toler
 from apiserver.testing.operator.writes import is_write
 
 CHECKS_PER_RUN = 5
-"""How many checks share a run at most. More would save little of the operator's start, and overrun a budget by more."""
+"""How many checks share a run at most.
+
+More checks per run would save few starts of the operator, and a longer run would overrun a budget by more.
+"""
 WITHIN_RUN = (Goal.UNCHANGED, Goal.UNDISTURBED, Goal.INTACT)
-"""These goals compare with an earlier state of the same run, so they hold until the operator reacts."""
+"""The goals that compare with an earlier state of the same run.
+
+Such a goal is already met before the operator reacts, so a run must wait as long as a reference before it passes.
+"""
 NOTHING_BROKEN = "the spec that cannot work has no effect on another object, so there is nothing to recover from"
 
 
@@ -41,7 +47,8 @@ class SampleChecks:
         references: References that begin with the creation of the sample. They may have further steps.
 
     Attributes:
-        states: The states before and after that creation.
+        states: The states that the checks must reach, learned from the references before and after the creation of the
+            sample.
         created: The checkpoint after that creation, in each reference.
         scripts: All checks.
         has_effect: For each change that has been created directly, whether it ends differently from the sample.
@@ -77,7 +84,10 @@ class SampleChecks:
         self.scripts = write_scripts(sample, changes.list_checked(), changes.broken, drifts, changes.main)
 
     def build_experiment(self, checks: Sequence[tuple[Script, Target | None]], *, needs_sample: bool) -> Experiment:
-        """Returns an experiment that executes checks one after another, each with the goal of its change."""
+        """Returns an experiment that executes checks one after another.
+
+        Each script comes with the state that its change must reach, or with None if it has no such target.
+        """
         steps: list[Object] = [{"apply": obj} for obj in self.sample.companions]
         expectations = [Expectation(Wait.QUIET, usual=usual) for usual in self._usual[:-1]]
         if needs_sample:
@@ -97,7 +107,10 @@ class SampleChecks:
         return Experiment("run", build_scenario(steps), expectations, trials, self._profile, is_derived=True)
 
     def expect(self, goal: Goal, start: int, target: Target | None = None) -> Expectation:
-        """Returns the expectation for a goal. `start` is the checkpoint before the check."""
+        """Returns how long a run waits for a goal, and how it compares the state with that goal.
+
+        `start` is the number of the checkpoint before the check.
+        """
         if goal is Goal.BROKEN:
             return Expectation(Wait.OPERATOR)
         if goal in (Goal.ANY, Goal.HANDLED):
@@ -114,7 +127,7 @@ class SampleChecks:
         return Start(checkpoints[self._empty_checkpoint].state, checkpoints[start].state)
 
     def list_coverage(self, results: Mapping[PlannedFault | Check, Run]) -> Iterator[FieldCoverage]:
-        """Yields what has become of each change."""
+        """Yields the coverage of each change of the sample: whether it had an effect, had none, or was left out."""
         label = self.sample.label
         for script in self.scripts:
             if script.change is None:
@@ -131,7 +144,7 @@ class SampleChecks:
 
 
 class ConvergenceCase(Case):
-    """The check of convergence, whose first run is the sample's first reference."""
+    """The check of the property `convergence`. It needs no run of its own, because it judges the sample's first reference."""
 
     def __init__(self, first: FirstReference, tolerances: Tolerances) -> None:
         super().__init__(name_convergence(first.sample), position=0)
@@ -168,7 +181,7 @@ class ConvergenceCase(Case):
 
 
 class CheckCase(Case):
-    """A check of any other property."""
+    """The check of a property other than `convergence`, such as the deletion of one dependent for `drift`."""
 
     planned: Check
 
@@ -222,7 +235,10 @@ class CheckCase(Case):
 
     @property
     def _needs_second_target(self) -> bool:
-        """One direct create is enough for a pass. For a failure, a second one must show what the change makes random."""
+        """Whether the changed sample has been created directly only once, so that a failure cannot be trusted yet.
+
+        One direct create is enough for a pass. Before a failure counts, a second one must show which values are random.
+        """
         return self._target is not None and len(self._target.states) == 1 and not self._obstacle
 
     async def prepare(self) -> Recording | None:
@@ -273,7 +289,10 @@ class CheckCase(Case):
         return recording
 
     def _find_defect(self, direct_create: Recording, target: Target) -> str:
-        """Returns why a changed sample defines no goal. If it cannot work, an operator rightly keeps what still does."""
+        """Returns why the changed sample does not work even when it is created directly; "" if it works.
+
+        Its state is then no goal for the check, because an operator rightly keeps the old objects that still work.
+        """
         checkpoint, references = direct_create.last, self._checks.created
         lacks_objects = any(effect.kind == "missing" for effect in target.effects)
         defect = direct_create.error if direct_create.has_failed else find_defect(checkpoint, references)

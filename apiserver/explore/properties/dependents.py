@@ -1,4 +1,7 @@
-"""The steps that delete or edit a *dependent*: an object that the operator has created for a sample."""
+"""Derives the steps for the property `drift`, which delete or edit a dependent.
+
+A *dependent* is an object that the operator has created for a sample, such as its Deployment.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ from apiserver.explore.properties.samples import name_in_step
 from apiserver.objects.meta.selectors import ALL_OBJECTS
 
 SPARED_KINDS = ("Namespace", "CustomResourceDefinition", "PersistentVolumeClaim", "PersistentVolume")
-"""Nobody expects an operator to undo the deletion of these, which destroys data, or waits for their users."""
+"""The kinds of dependents that are never deleted or edited.
+
+Nobody expects an operator to undo their deletion, which destroys data, or waits until they are no longer in use.
+"""
 EDITED = "edited-by-hand"
 EDITED_IMAGE = f"registry.example.com/{EDITED}:1"
 _EDITED_BASE64 = base64.b64encode(EDITED.encode()).decode()
@@ -25,7 +31,7 @@ _RULES = fields("rules")
 
 
 class Drift(NamedTuple):
-    """One way to damage a dependent.
+    """One deletion or edit of a dependent, which the operator should undo. An example is "delete service/blog".
 
     Attributes:
         name: The dependent's stable name.
@@ -97,7 +103,7 @@ def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectN
 
 
 def _read_labels(obj: Object) -> Object:
-    """Omits the labels that a pod gets from its node."""
+    """Returns the labels of an object, without the topology labels that a pod gets from its node."""
     labels = obj["metadata"].get("labels") or {}
     return {key: value for key, value in labels.items() if key not in TOPOLOGY_LABELS}
 
@@ -109,7 +115,11 @@ def _is_finished(obj: Object) -> bool:
 
 
 def _find_edits(name: ObjectName, versions: Sequence[Object]) -> list[tuple[Path, Object | list[Object]]]:
-    """Returns fields with their patches. Replicas are not among them, since operators often leave those to an HPA."""
+    """Returns the fields of a dependent that can be edited, each with the patch that edits it.
+
+    Examples are a Deployment's image and a Service's selector. Replicas are never edited, since operators often leave
+    those to an HPA.
+    """
     obj = versions[0]
     if name.group == "apps" and "template" in obj.get("spec", {}):
         container = obj["spec"]["template"]["spec"]["containers"][0]["name"]

@@ -58,7 +58,8 @@ class FirstReference:
         sample: The sample.
         changes: Its changes that the server accepts.
         recording: The run, once `record` has returned.
-        obstacle: Why no other run can use the sample; "" if they can.
+        obstacle: Why the sample cannot be used for other runs, for example because the operator ignores it; "" if it
+            can be used.
         can_check_convergence: Whether the run says anything about the operator's convergence.
         problem: The first problem that the operator has reported in an Event; "" if there is none. It only explains
             a result and never decides one, since kopf can post any log line as an Event.
@@ -120,10 +121,13 @@ class FirstReference:
         self.can_check_convergence = True
 
     async def try_main_change(self, pool: ClusterPool, profile: Profile) -> str:
-        """Creates the sample with its main change directly. Returns why that does not work; "" if it does.
+        """Tries whether the sample works if it is created with its main change (`AcceptedChanges.main`) already applied.
 
-        After such a change, an operator rightly keeps what it has made for the earlier spec. So a fault that makes it miss
-        the earlier spec would lead to another state, through no bug. A change that does not work is no longer the main one.
+        Returns a note that says why it does not work; "" if it works.
+
+        A change that does not work is replaced by another main change. After such a change, an operator rightly keeps
+        the objects of the earlier spec. A fault that makes the operator miss the earlier spec would then lead to
+        another state, which would be a false alarm.
         """
         change = self.changes.main
         if change is None or change is self._working_change:
@@ -180,7 +184,10 @@ class FirstReference:
         return f"the operator ignores the sample {self.sample.label}: it creates nothing, and the status stays empty"
 
     def _shows_work(self, requests: Sequence[LoggedRequest]) -> bool:
-        """Returns whether the operator has done more than a framework does by itself, which annotates each object."""
+        """Returns whether the operator has worked on the sample, for example by creating an object or writing a status.
+
+        The annotations and the finalizer that kopf adds to every object do not count.
+        """
         sample = self.sample
         writes = [request for request in requests if is_write(request) and request.status < 300]
         for write in writes:
@@ -199,7 +206,10 @@ class FirstReference:
 
 
 def find_defect(checkpoint: Checkpoint, references: Sequence[Checkpoint]) -> str:
-    """Returns what shows that a changed sample does not work, or "". `references` are checkpoints without the change."""
+    """Returns evidence that a changed sample does not work, such as "a pod does not start"; "" if there is none.
+
+    `references` are checkpoints of runs without the change.
+    """
     usual = {(request.resource, request.status) for reference in references for request in reference.rejected}
     for request in checkpoint.rejected:
         if (request.resource, request.status) not in usual:

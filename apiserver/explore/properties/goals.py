@@ -1,4 +1,7 @@
-"""Decides whether a state meets a goal, with the comparison of the runs with a fault. It reads no clock and no cluster."""
+"""Decides whether the state after a check meets the check's goal, such as "the same as for a newly created sample".
+
+It uses the same comparison as the runs with a fault, and reads no clock and no cluster.
+"""
 
 from __future__ import annotations
 
@@ -28,12 +31,12 @@ from apiserver.explore.tolerances import (
 
 
 class Target(NamedTuple):
-    """The state of a changed sample that is created directly.
+    """The state that a change must lead to: the state of a run in which the changed sample was created directly.
 
     Attributes:
         states: That state in one run or more.
         expected: What they have in common.
-        effects: How the first differs from the sample's.
+        effects: How the first of these states differs from the state of the unchanged sample.
     """
 
     states: Sequence[EndState]
@@ -42,8 +45,11 @@ class Target(NamedTuple):
 
 
 class Start(NamedTuple):
-    """The states of one run before its sample was created, and before the present check. For BESIDE, the second
-    is the state right before the sample is created."""
+    """Two earlier states of a run, with which some goals compare.
+
+    `empty` is the state before the sample was created, and `state` is the state before the present check. For the goal
+    BESIDE, `state` is the state right before the sample is created.
+    """
 
     empty: EndState
     state: EndState
@@ -79,12 +85,20 @@ class SampleStates:
         self._controlled = _list_controlled(sample, references[0])
 
     def learn_target(self, states: Sequence[EndState]) -> Target:
-        """Returns the goal of a change. One state is enough for a pass, since the sample's references show what is random."""
+        """Returns the target of a change, given the states of runs that have created the changed sample directly.
+
+        One state is enough for a pass, since the references of the unchanged sample already show which values are
+        random.
+        """
         effects = self.expected.compare(states[0]).differences
         return Target(states, ExpectedState(states, self._tolerances, self.expected.patterns), effects)
 
     def list_effects(self, differences: Iterable[Difference]) -> list[Difference]:
-        """Returns the differences from the sample's state that are more than the change itself."""
+        """Returns the effects of a change, such as a Deployment's new image.
+
+        These are the differences from the unchanged sample's state, except for the sample's own spec and what a
+        tolerance covers.
+        """
         return [
             one for one in differences if not self.is_in_spec(one) and not self._is_tolerated(one, is_affected=True)
         ]
@@ -94,7 +108,7 @@ class SampleStates:
         return difference.name == self.sample.name and is_desired_state(difference.field)
 
     def assess(self, goal: Goal, state: EndState, start: Start, target: Target | None = None) -> Assessment:
-        """Returns what keeps a state from meeting a goal, and what is only a warning."""
+        """Returns the differences between a state and a goal, sorted into violations and warnings."""
         tolerances = self._tolerances
         violations = []
         warnings = []
@@ -137,7 +151,9 @@ class SampleStates:
         return Assessment(tuple(violations), tuple(warnings))
 
     def list_not_compared(self) -> list[NotCompared]:
-        """Returns what the references leave open, and the differences that were ignored so far."""
+        """Returns the fields that are not compared: those that vary between the references, and those that a tolerance
+        has ignored.
+        """
         return [*self.expected.not_compared(), *self._ignored.copy()]
 
     def has_moved_others(self, state: EndState, start: Start, noise: Collection[Hashable] = ()) -> bool:
@@ -160,7 +176,7 @@ class SampleStates:
         return [one for one in differences if overlaps(one, unusual) or not self._tolerances.apply(VARYING)]
 
     def _compare(self, goal: Goal, state: EndState, start: Start, target: Target | None) -> list[Difference]:
-        """Returns the differences that a goal is about."""
+        """Returns the differences between a state and the state that a goal asks for, before any tolerance for checks."""
         match goal:
             case Goal.SAMPLE:
                 return self.expected.compare(state).differences
@@ -206,7 +222,10 @@ class SampleStates:
         )
 
     def _is_named_by_both_specs(self, name: ObjectName, start: Start) -> bool:
-        """Returns whether the earlier object has a dependent of the sample, whose name contains a choice of the user."""
+        """Returns whether the sample and a second object want the same dependent because their specs have the same value.
+
+        For example, both have the same `spec.host`, and the operator names an Ingress after that host.
+        """
         if name not in self._controlled or name not in start.state.objects:
             return False
         sample = self.sample
@@ -233,7 +252,10 @@ def compare_within_run(before: EndState, after: EndState, tolerances: Tolerances
 
 
 def compare_with_times(before: EndState, after: EndState, tolerances: Tolerances) -> list[Difference]:
-    """Like `compare_within_run`, but a new time counts too. Only a status and the metadata may record when it was checked."""
+    """Returns what has changed in one run, like `compare_within_run`, but also reports a changed time.
+
+    A time in a status or in metadata may still change, because it may record the latest reconcile.
+    """
     differences = compare_within_run(before, after, tolerances)
     literal = ExpectedState([replace(before, periods=[])], tolerances).compare(replace(after, periods=[])).differences
     times = [one for one in literal if one.kind == "field" and is_desired_state(one.field) and not one.is_derived]
@@ -267,7 +289,7 @@ def _list_controlled(sample: Sample, state: EndState) -> set[ObjectName]:
 
 
 def _list_choices(obj: Object, schema: Object) -> set[str]:
-    """Returns the values in the desired state of an object."""
+    """Returns the values that a user has chosen in an object, outside of its metadata and its status."""
     desired = {key: value for key, value in obj.items() if key not in ("apiVersion", "kind", "metadata", "status")}
     return set(_walk_choices(desired, schema))
 

@@ -19,14 +19,19 @@ from apiserver.explore.running.experiment import Ending, Expectation, Recording
 from apiserver.explore.running.fault_cases import StepMeanings
 
 BUDGET_PER_TOGGLE_S = 40
-"""A change with its undo is included for each such part of a budget.
+"""The seconds of budget for each integer or boolean that the scenario changes and changes back.
 
-Its two steps take about four seconds in a reference, so all of them together take about a tenth of the budget.
+For example, a budget of 120 s allows three such fields.
+
+A change and its undo take about four seconds in a reference, so all such steps take about a tenth of the budget.
 """
 
 
 class Part(NamedTuple):
-    """Steps that can be left out if the operator fails on them without a fault."""
+    """A part of the derived scenario, such as one change and its undo.
+
+    The part is left out if the operator fails on it even without a fault.
+    """
 
     key: Hashable
     description: str
@@ -36,7 +41,7 @@ SECOND_CREATE = Part(None, "the second create of the samples, and the changes af
 
 
 class LifeCycle:
-    """The steps for some samples.
+    """The scenario that is derived from the samples: create, change, delete, create again, and change and undo.
 
     Args:
         samples: The first reference of each sample.

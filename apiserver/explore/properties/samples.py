@@ -34,7 +34,7 @@ class MissingCrdError(ExplorationError):
 
 
 class Sample(NamedTuple):
-    """An object whose properties are checked.
+    """An example object from `--sample`, such as a Site named `blog`, from which checks and a scenario are derived.
 
     Attributes:
         label: Its name in ids, such as "site/blog".
@@ -64,7 +64,10 @@ class Sample(NamedTuple):
         return f"{self.obj['apiVersion']}/{self.plural}"
 
     def build_step(self, method: str, obj: Object | None = None) -> Object:
-        """Returns the beginning of a step for the sample, or for another object of its kind. The step uses its version."""
+        """Returns a step that names the sample, such as `{"delete": "sites.example.com/blog"}`. The caller adds further keys.
+
+        With `obj`, the step names that other object of the sample's kind. The step uses the sample's API version.
+        """
         name, version = identify(obj or self.obj), self.obj["apiVersion"].rpartition("/")[2]
         resource = self.plural
         if self.has_versions:
@@ -87,7 +90,7 @@ class _Kind(NamedTuple):
 
 
 def name_in_step(method: str, reference: str, namespace: str) -> Object:
-    """Returns the keys with which a step names its object."""
+    """Returns a step such as `{"delete": "services/blog"}`, with the key `namespace` unless that is `default`."""
     return {method: reference} | ({} if namespace in ("", "default") else {"namespace": namespace})
 
 
@@ -217,7 +220,10 @@ def _find_kind(obj: Object, crds: Mapping[tuple[str, str], Object]) -> _Kind:
 
 
 def _drop_nulls(value: Any) -> Any:
-    """Kubebuilder scaffolds `spec:` without a value. `kubectl apply` accepts that, but server-side apply does not."""
+    """Returns a value without the members that are null.
+
+    Kubebuilder scaffolds `spec:` without a value. `kubectl apply` accepts that, but server-side apply does not.
+    """
     if isinstance(value, dict):
         return {key: _drop_nulls(member) for key, member in value.items() if member is not None}
     return [*map(_drop_nulls, value)] if isinstance(value, list) else value
@@ -247,7 +253,10 @@ def _encode_string_data(secret: Object) -> Object:
 
 
 def _find_named(obj: Object, candidates: Sequence[Object], seen: list[Object]) -> Iterator[Object]:
-    """Yields the objects of other kinds that an object names, directly or not. Each follows those that it names."""
+    """Yields the candidates of other kinds whose names appear in an object, and in turn those that they name.
+
+    Each is yielded after the objects that it names, so they can be applied in this order.
+    """
     metadata = obj["metadata"]
     values = set(walk_strings([{**obj, "metadata": metadata.get("labels")}, metadata.get("annotations")]))
     for other in candidates:
@@ -258,7 +267,10 @@ def _find_named(obj: Object, candidates: Sequence[Object], seen: list[Object]) -
 
 
 def _find_file(source: Any, is_whole: bool) -> str:
-    """Returns the path of a source for printed steps: relative if it is below the working directory."""
+    """Returns the path by which printed steps can apply a sample; "" unless the source has exactly the needed objects.
+
+    The path is relative if it is below the working directory.
+    """
     if not is_whole or not isinstance(source, str | Path) or not os.path.exists(source):
         return ""
     path = Path(source).absolute()

@@ -30,7 +30,10 @@ from apiserver.explore.results import Check, Property
 
 OTHER_NAMESPACE = "other-namespace"
 OTHER_PREFIX = "other-"
-"""It begins the name of a second object, so that the names of its dependents do not begin like those of the first."""
+"""The prefix for the name of a second object, as in "other-blog".
+
+With a suffix, the names of its dependents would begin like those of the first object's dependents.
+"""
 _LABELS = re.compile(r"\blabels$|^((pod|label) )?selector$")
 
 
@@ -42,25 +45,32 @@ class Goal(Enum):
     CHANGED = auto()
     """The state is that of the changed sample, created directly."""
     GONE = auto()
-    """The same objects exist as before the sample, and the operator has taken back what it wrote into others."""
+    """The same objects exist as before the sample was created, and the operator has removed what it wrote into other objects."""
     UNCHANGED = auto()
     """The state is what it was in this run before the check, even in its random values."""
     UNDISTURBED = auto()
-    """The same for the sample and its dependents. Those that it may share with others may have grown."""
+    """The sample and its dependents are as before the check. A dependent that may be shared can have additional entries."""
     INTACT = auto()
-    """The same for the sample and its dependents, without that exception."""
+    """The sample and its dependents are exactly as before the check, including the dependents that may be shared."""
     BESIDE = auto()
-    """The objects that the sample has added beside another, or that it controls, are as if it were alone."""
+    """The sample was created after another object of its kind, and has the same dependents as if it were alone."""
     ANY = auto()
-    """Any state."""
+    """Any state is right. The stage only prepares the next one."""
     HANDLED = auto()
-    """Any state. If the operator has written nothing, the check ends without a result."""
+    """Any state is right, but the operator must have written something. Otherwise the check ends without a result."""
     BROKEN = auto()
-    """Any state, even if the cluster keeps trying. If only the sample has changed, the check ends without a result."""
+    """The sample has a spec that cannot work, so any state is right, even if the cluster keeps retrying.
+
+    If no object but the sample has changed, there is nothing to recover from, and the check ends without a result.
+    """
 
 
 class Stage(NamedTuple):
-    """Steps in the format of `--steps`, and their goal. `complaint` describes a violation, with `{}` for the objects."""
+    """One stage of a check: steps in the format of `--steps`, and the goal that must hold after them.
+
+    `complaint` is the sentence for a violation, such as "a restart of the operator changes {}". `{}` stands for the
+    objects.
+    """
 
     steps: Sequence[Object]
     goal: Goal
@@ -68,7 +78,7 @@ class Stage(NamedTuple):
 
 
 class Script(NamedTuple):
-    """What a check does.
+    """The steps and the goals of one check, such as "change the image, and change it back".
 
     Attributes:
         check: The check.
@@ -99,7 +109,8 @@ def write_scripts(
         changes: The changes that the server accepts.
         broken: The specs that cannot work, which it accepts.
         drifts: The ways to damage its dependents.
-        main: A change that sets the second object apart, so that it shows where it overwrites the first.
+        main: A change that is applied to the second object in the checks of `independence`. If the second object
+            overwrites a dependent of the first, the changed value reveals that.
     """
     by_change = [_change_and_undo(sample, change) for change in changes]
     return [
@@ -129,7 +140,7 @@ def name_convergence(sample: Sample) -> Check:
 
 
 def block(sample: Sample, kind: Property, obstacle: str) -> Script:
-    """Returns the script of a property that cannot be checked."""
+    """Returns a script without stages, for a property that cannot be checked. `obstacle` says why."""
     return Script(Check(kind, sample.label, "", "cannot be checked"), obstacle=obstacle)
 
 
@@ -233,10 +244,12 @@ def _add_second(sample: Sample, main: Change | None) -> Iterator[Script]:
 
 
 def _rename(value: Any, name: str, schema: Object, *, has_labels: bool = False) -> Any:
-    """Replaces the sample's name where it repeats it, as in a selector. A user would do so in a copy.
+    """Returns a value in which the sample's name is replaced by that of the second object, for example in a selector.
 
-    An image and the value of an enum stay, and so does a field `name`, which may refer to another object. The key of a
-    label means nothing.
+    A user who copies the sample would do the same.
+
+    Images, values of enums, and fields called `name` are not renamed. Such a field may refer to another object. A label
+    is renamed even if its key is `name` or `image`.
     """
     if isinstance(value, dict):
         renamed = {}
@@ -255,7 +268,10 @@ def _rename(value: Any, name: str, schema: Object, *, has_labels: bool = False) 
 
 
 def _move(obj: Object) -> Object:
-    """The server ignores the namespace of a cluster-scoped companion, which is then applied again without a change."""
+    """Returns a copy of an object in OTHER_NAMESPACE.
+
+    The server ignores the namespace of a cluster-scoped object, so such an object is applied again without a change.
+    """
     return {**obj, "metadata": {**obj["metadata"], "namespace": OTHER_NAMESPACE}}
 
 

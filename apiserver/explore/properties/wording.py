@@ -17,11 +17,14 @@ from apiserver.explore.reporting.layout import limit
 from apiserver.objects.meta import encode_yaml
 
 MAX_NAMES = 2
-"""The objects that one sentence names. The differences follow it anyway."""
+"""How many objects the sentence about a violation names at most. The report lists all differences below it."""
 
 
 def drop_consequences(differences: Sequence[Difference], states: SampleStates) -> Sequence[Difference]:
-    """Returns the differences in what the operator writes, if there are any. Pods and statuses follow from those."""
+    """Returns only the differences in objects that the operator writes, or all differences if there are no such ones.
+
+    For example, a wrong Deployment is reported, but not the wrong pods and statuses that follow from it.
+    """
     own = [one for one in differences if one.resource in states.own_resources]
     desired = [
         one for one in own if one.name.group_kind == states.sample.name.group_kind or not is_within(one.field, STATUS)
@@ -66,7 +69,10 @@ def format_steps(
 
 
 def build_wait(violations: Sequence[Difference], expected: Sequence[EndState]) -> Object | None:
-    """Returns a step that waits for one thing that is wrong; None if none has a fixed name and a fixed value."""
+    """Returns a `wait` step that times out for as long as one of the violations exists, for the steps that reproduce a bug.
+
+    Returns None if no violation is about an object with a fixed name and a fixed value.
+    """
     for violation in violations:
         name = violation.name
         if "*" in name.name + name.namespace or not violation.resource:

@@ -22,9 +22,9 @@ from apiserver.objects.meta import NAME_ALPHABET
 
 KEYS = ("faults", "symptoms", "reason")
 MAX_SUGGESTED = 3
-"""A suggested entry names so many ids at most. For more runs, it names their kinds."""
+"""How many ids a suggested entry lists at most. For more runs, the entry has patterns such as "kill:*"."""
 _VARYING = re.compile(rf"[\d.]+(?= s\b)|(?<=-)[{NAME_ALPHABET}]{{5,10}}\b")
-"""What differs in the sentences of two explorations: durations, and the generated parts of names."""
+"""Matches the parts of a symptom that vary between explorations: durations, and the generated parts of names."""
 
 
 class Acceptance(NamedTuple):
@@ -36,11 +36,13 @@ class Acceptance(NamedTuple):
     reason: str
 
     def applies_to(self, fault: PlannedFault | Check | None) -> bool:
-        """Returns whether the entry names a fault or a check."""
+        """Returns whether the entry's `faults` match the id of a fault or a check."""
         return fault is not None and _matches(fault.id, self.faults)
 
     def covers(self, symptom: str) -> bool:
-        """Returns whether the entry accepts a symptom that needs no fault."""
+        """Returns whether the entry accepts a symptom that belongs to no fault or check, such as a denied request in a
+        reference.
+        """
         return _matches("", self.faults) and _matches(symptom, self.symptoms)
 
     def find_symptoms(self, run: Run) -> set[str]:
@@ -104,5 +106,8 @@ def _parse_patterns(value: Any, place: str) -> list[str]:
 
 
 def _matches(text: str, patterns: Iterable[str]) -> bool:
-    """Only `*` is special, because paths such as `status.conditions[Ready]` contain brackets."""
+    """Returns whether a text matches one of the patterns.
+
+    Only `*` is special, because paths such as `status.conditions[Ready]` contain brackets.
+    """
     return any(re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), text, re.DOTALL) for pattern in patterns)

@@ -26,13 +26,18 @@ from apiserver.explore.results import Exploration, Run
 from apiserver.server.interception import LoggedRequest
 
 MAX_NAME_CHARS = 200
-"""File systems allow 255 bytes in a name, and the name of an object alone can have 253."""
+"""The longest name of a run's directory. File systems allow 255 bytes, and the name of an object alone can have 253."""
 WITHOUT_BODY = ("secrets", "tokenreviews")
-"""The requests for these resources hold credentials that the cluster may never have stored, and so cannot redact."""
+"""The resources whose request bodies are not saved.
+
+Such a body may hold a credential that the cluster has never stored, and that therefore cannot be redacted.
+"""
 
 
 class Artifacts:
-    """The directory of one exploration. With None, nothing is kept. Runs in several threads may use it at once.
+    """Writes the files of one exploration into a new directory below `directory`. With None, it writes nothing.
+
+    Runs in several threads may use it at once.
 
     A write that fails, as on a full disk, becomes a note of the report. It must not cost the results.
 
@@ -92,7 +97,10 @@ class Artifacts:
 
 
 def _create_numbered(parent: Path, name: str) -> Path:
-    """Only the owner can read the new directory, because an operator may log credentials of its own."""
+    """Creates a directory with the next free number, such as "run-2", and returns it.
+
+    Only the owner can read the directory, because an operator may log credentials of its own.
+    """
     parent.mkdir(parents=True, exist_ok=True)
     numbers = itertools.count(1)
     while True:
@@ -124,7 +132,11 @@ def _describe(request: LoggedRequest, redact: Callable[[str], str]) -> dict[str,
 
 
 def _redact_strings(value: Any, redact: Callable[[str], str]) -> Any:
-    """Redacts before the encoding, which would escape the quotes and line breaks of a secret."""
+    """Redacts each string in a JSON value.
+
+    This must happen before the value is encoded, because the encoding would escape the quotes and line breaks of a
+    secret.
+    """
     if isinstance(value, dict):
         return {key: _redact_strings(item, redact) for key, item in value.items()}
     if isinstance(value, list):

@@ -27,7 +27,11 @@ from apiserver.testing.operator.permissions import READS
 
 
 class _Damage(NamedTuple):
-    """What a run has damaged, without values and consequences: `items` with the names of objects, `shape` without."""
+    """The differences of a failed run, reduced to what is needed to group runs by cause.
+
+    `items` has the kind, the object and the field of each difference, but no values. `shape` is the same without the
+    names of the objects. Differences that only follow from others, such as those of pods, are left out.
+    """
 
     position: int
     run: Run

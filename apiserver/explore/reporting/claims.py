@@ -1,4 +1,6 @@
-"""What an exploration claims, with its evidence. The outcome follows from the claims (kvcluster/support/claims.py).
+"""Builds the claims of an exploration, such as "the operator recovers from kill", and counts the runs that support each.
+
+The outcome follows from the claims (kvcluster/support/claims.py).
 
 The unit of a claim is a run:
 
@@ -23,12 +25,12 @@ from apiserver.explore.tolerances import EDIT_NOT_REVERTED, UNCONFIRMED
 from kvcluster.support.claims import Claim, Outcome, Statement, derive_outcome
 
 REFERENCES = "references"
-"""The subject of the claim that the operator works without a fault."""
+"""The entry in `Exploration.claimed` for the claim that the operator works without a fault."""
 CANNOT_HAPPEN = "no such fault can happen in this scenario"
 
 
 class ExploreStatement(Statement):
-    """All that an exploration can claim."""
+    """The statements that an exploration can claim, each with the unit that it counts."""
 
     WORKS = "the operator works without a fault", "runs"
     HAS_PROPERTY = "the operator has the property {subject}", "runs"
@@ -44,7 +46,9 @@ def list_claimed(
     *,
     has_further_fields: bool = False,
 ) -> list[str]:
-    """Returns the subjects for `Exploration.claimed`.
+    """Returns what an exploration makes claims about: "references", properties, kinds of faults, and the ids in `only`.
+
+    Each of these is the *subject* of one claim.
 
     A property or a kind of fault of which no run could fail is no subject, unless the user has asked for it by name.
     An example is `recovery` for a sample without an image.
@@ -54,7 +58,7 @@ def list_claimed(
         runs: Their results.
         selection: That selection.
         deselected: The other faults and checks.
-        vacuous: Those whose pass proves nothing.
+        vacuous: The faults and checks whose pass proves nothing, such as the change of a field without an effect.
         has_further_fields: Whether a schema has fields without a check. One of them may have an effect.
     """
     cannot_fail = {*vacuous, *(run.trial for run in runs if not run.is_applicable)}
@@ -104,7 +108,10 @@ def find_unclaimed(exploration: Exploration) -> dict[str, str]:
 
 
 def find_outcome(exploration: Exploration) -> Outcome:
-    """Returns the outcome. All formats and the exit code go by it, unless the exploration was interrupted."""
+    """Returns whether an exploration has passed, has failed, is inconclusive or could not run.
+
+    All formats and the exit code use this outcome, unless the exploration was interrupted.
+    """
     return derive_outcome(list_claims(exploration), has_error=bool(exploration.error) or exploration.interrupted)
 
 
@@ -137,7 +144,11 @@ def _collect_trials(alarms: Iterable[Alarm]) -> set[PlannedFault | Check | None]
 
 
 def _list_undecided(exploration: Exploration) -> list[Run]:
-    """A user who accepts the symptoms of a run has decided it. A denial hides those symptoms, and so it decides nothing."""
+    """Returns the runs that failed without a confirmed cause, and so make their claims inconclusive.
+
+    A run is not among them if it is part of an alarm, or if the user has accepted its warning. Accepting only a denied
+    request of that run is not enough, because the denial hides the run's other symptoms.
+    """
     accepted = [alarm for alarm in exploration.accepted if alarm.tolerance]
     decided = _collect_trials([*exploration.alarms, *accepted])
     return [run for run in exploration.runs if run.is_undecided and run.trial not in decided]
@@ -154,7 +165,11 @@ def _list_right(exploration: Exploration) -> list[Run]:
 
 
 def _claim_references(exploration: Exploration) -> Claim:
-    """A first reference that has failed is a run of the property `convergence`, and is right only if it is accepted."""
+    """Returns the claim that the operator works without a fault.
+
+    If the first reference of a sample has failed, it counts against the property `convergence`. Here it counts as right
+    only if the user has accepted that alarm.
+    """
     passed = sum(1 for run in exploration.references if run.verdict == "passed")
     passed += sum(1 for trial in _collect_trials(exploration.accepted) if trial and trial.kind == "convergence")
     wrong = sum(1 for alarm in exploration.alarms if not alarm.runs)

@@ -75,7 +75,10 @@ def conclude(
 
 
 def conclude_plan(exploration: Exploration, *, check: bool) -> Exploration:
-    """Returns an exploration that has only listed its faults. Raises ExplorationError if `check` is true."""
+    """Returns the result of `list_only`, which lists the faults and injects none.
+
+    Raises ExplorationError if `check` is true, so that a forgotten `list_only` cannot leave a test that passes.
+    """
     __tracebackhide__ = True  # pytest shows the list without this source
     if check:  # a forgotten `list_only` must not leave a test that passes
         raise ExplorationError(f"list_only injects no fault\n\n{format_plan(exploration)}", exploration)
@@ -146,7 +149,11 @@ def _tolerate(finding: Alarm, tolerances: Tolerances) -> Alarm:
 
 
 def _has_untried_faults(entry: Acceptance, exploration: Exploration) -> bool:
-    """Equal writes do not count: every exploration leaves them out, so the entry would never be called unused."""
+    """Returns whether some fault that an accepted alarm names was left out, for example because it is in another shard.
+
+    Faults at redundant writes do not count. Every exploration leaves them out, so the entry would never be reported as
+    unused.
+    """
     return any(entry.applies_to(fault) for fault, reason in exploration.left_out if reason != "equal write")
 
 

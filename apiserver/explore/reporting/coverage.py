@@ -1,4 +1,4 @@
-"""What the checks of properties have covered: the properties, and the fields of each sample."""
+"""Formats the section "Coverage" of the report: the verdicts for each property, and the changed fields of each sample."""
 
 from __future__ import annotations
 
@@ -45,7 +45,10 @@ def format_coverage(exploration: Exploration) -> list[str]:
 
 
 def _format_fields(entries: Sequence[FieldCoverage]) -> list[str]:
-    """A field may have several changes. It counts by the one that has shown most."""
+    """Lists the fields in three groups: changed with an effect, changed without an effect, and not changed.
+
+    A field with several changes is listed once, in the first of these groups that applies.
+    """
     changed = dict.fromkeys(entry.field for entry in entries if entry.status == "changed")
     inert = {entry.field: None for entry in entries if entry.status == "no effect" and entry.field not in changed}
     left_out = {one.field: one.reason for one in entries if one.field not in changed and one.field not in inert}

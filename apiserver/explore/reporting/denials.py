@@ -21,7 +21,10 @@ from apiserver.testing.operator.writes import is_write
 
 
 def blame_missing_rules(run: Run, usual: Iterable[MissingRule]) -> Run:
-    """Returns a run with the verdict "permission denied" if it has lacked other rules than the usual ones."""
+    """Gives a run the verdict "permission denied" if RBAC denied a request that needs a rule besides those in `usual`.
+
+    `usual` has the rules that the operator also lacks without a fault. Any other run is returned as it is.
+    """
     known = {missing.rule for missing in usual}
     further = [str(missing) for missing in list_missing_rules(run.requests) if missing.rule not in known]
     if not further:

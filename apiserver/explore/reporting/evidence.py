@@ -17,7 +17,7 @@ from kvcluster.support.terminal import align, sanitize
 REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6
 """How many requests are shown on either side of the fault. This limit and the next keep the table on one screen."""
 MAX_TOUCHING = 10
-"""How many writes of differing objects are shown besides: the last ones, since they have left the state."""
+"""How many writes of the objects that differ are also shown. The last writes are chosen, since they produced the final state."""
 MAX_REJECTED = 10
 """How many rejected requests are shown besides the first with each verb, resource and status."""
 MAX_LOG_CHARS = 500
@@ -121,5 +121,8 @@ def _touches(request: LoggedRequest, difference: Difference) -> bool:
 
 
 def _is_informative(request: LoggedRequest) -> bool:
-    """Returns false for discovery, Events, Leases and informers, whose requests would crowd out the others."""
+    """Returns whether a request is worth showing in the evidence.
+
+    Discovery, Events, Leases, lists and watches are not, because they would crowd out the other requests.
+    """
     return request.resource not in ("", *ROUTINE_RESOURCES) and request.verb not in ("list", "watch")

@@ -16,7 +16,10 @@ if TYPE_CHECKING:
     import rich.progress
 
 HEARTBEAT_S = 30.0
-"""The longest silence without a terminal. It is below the default patience, so a wait for a retry never looks like a hang."""
+"""The longest time without a line of progress, if stderr is no terminal.
+
+It is below the default patience, so that a wait for a retry never looks like a hang.
+"""
 FIRST_STATUS = "running the scenario without a fault"
 
 
@@ -24,7 +27,9 @@ class Progress(Protocol):
     """Shows how far an exploration is."""
 
     def __call__(self, finished: Collection[Run], planned: int, waiting: int) -> None:
-        """Takes all finished runs, the number of planned runs, and the number of faults whose runs wait for a retry."""
+        """Updates the display with the finished runs, the number of planned runs, and the number of runs that wait for
+        a retry.
+        """
 
     def say(self, message: str) -> None:
         """Shows a line about the exploration itself."""
@@ -44,7 +49,10 @@ def _describe_status(finished: Collection[Run], planned: int, waiting: int) -> s
 
 
 class Lines:
-    """The progress for a log. Each result is complete in its line, since the job may be killed before the report."""
+    """Prints the progress as one line for each result, for the log of a CI job.
+
+    Each line has the verdict, the id and the first symptom, since the job may be killed before the report is printed.
+    """
 
     def __init__(self, now_s: Callable[[], float] = monotonic) -> None:
         self._now_s = now_s

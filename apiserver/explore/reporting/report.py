@@ -35,10 +35,16 @@ OMISSIONS: Mapping[Omission, str] = {
     "not selected": "not selected",
 }
 UNLISTED: Sequence[Omission] = ("other shard", "not selected")
-"""These faults are only counted. In a replay, they are the whole plan."""
+"""The reasons for which the report only counts the faults that were left out, and does not list them.
+
+In a replay, that list would have every fault but one.
+"""
 
 Replay = Callable[[str, bool], str]
-"""Returns the arguments that replay the run with an id. The flag says whether it is a warning, which fails only if strict."""
+"""A function that formats the arguments that replay a run, such as `--only ID`.
+
+It takes the run's id, and whether the run is a warning. The replay of a warning needs `--strict` to fail.
+"""
 
 
 def replay_in_python(run_id: str, is_warning: bool) -> str:
@@ -81,7 +87,9 @@ def format_plan(exploration: Exploration) -> str:
 
 
 def format_alarm(alarm: Alarm, replay: Replay) -> str:
-    """Returns the symptoms and the evidence of the first run, and what the other runs have besides."""
+    """Formats an alarm or a warning: the symptoms and the evidence of its first run, and the further symptoms of its
+    other runs.
+    """
     lines = limit([line for symptom in alarm.symptoms for line in symptom.splitlines()], MAX_SYMPTOMS)
     if alarm.tolerance:
         tolerance = TOLERANCES[alarm.tolerance]
@@ -108,7 +116,10 @@ def format_alarm(alarm: Alarm, replay: Replay) -> str:
 
 
 def _format_silencing(alarm: Alarm) -> list[str]:
-    """Returns the masks that would silence a result if it is only about a few fields, and otherwise an accepted alarm."""
+    """Returns the section "If this is intended".
+
+    It suggests masks if only a few fields differ, and otherwise an entry for the file of accepted alarms.
+    """
     if alarm.tolerance == UNUSED_ENTRY.id or not alarm.symptoms:  # a run that was not checked has no symptom
         return []
     is_about_fields = bool(alarm.runs)
@@ -164,7 +175,10 @@ def name_outcome(exploration: Exploration) -> str:
 
 
 def _list_runs(runs: Sequence[Run], known: Sequence[str] = ()) -> list[str]:
-    """Returns a line for each run, and below it the symptoms that no earlier one has. Such a run is never omitted."""
+    """Returns a line for each run, and below it the symptoms that neither `known` nor an earlier run has.
+
+    A long list is shortened, but a run with a new symptom is never omitted.
+    """
     rows = align(
         [
             (run.error.partition("\n")[0] if run.check else str(run.fault), f"[{run.trial.id}]")
@@ -190,7 +204,10 @@ def _format_accepted(alarm: Alarm) -> list[str]:
 
 
 def _format_not_reached(exploration: Exploration) -> list[str]:
-    """Most such runs need only their mark in the matrix. The others have a remark, or went wrong without the fault."""
+    """Returns the section "Not injected", which lists the runs whose fault did not happen.
+
+    Only runs with a remark or a symptom are listed. For the others, their mark in the matrix says enough.
+    """
     lines = []
     for run in exploration.runs:
         if run.fault and run.verdict == "not checked" and (details := [*filter(None, [run.remark]), *run.symptoms]):
@@ -199,7 +216,11 @@ def _format_not_reached(exploration: Exploration) -> list[str]:
 
 
 def _format_not_compared(exploration: Exploration) -> list[str]:
-    """Lists what is peculiar to this operator. The hundreds of routine entries get one line for each reason."""
+    """Returns the section "Not compared".
+
+    The fields on which the references disagree are listed, because they are specific to this operator. The hundreds of
+    fields that tolerances and masks exclude get only one line for each reason.
+    """
     by_reason: defaultdict[str, defaultdict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     routine: defaultdict[str, list[str]] = defaultdict(list)
     for item in exploration.not_compared:

@@ -8,7 +8,7 @@ from apiserver.explore.results import Run
 from apiserver.testing.operator.faster_clock import is_go
 
 SUGGESTED_RATE = 10
-"""The rate that was tried with kopf, whose verdicts stayed the same."""
+"""The clock rate that the note suggests. With kopf, the verdicts at this rate were the same as at normal speed."""
 MIN_TIMER_S = 20.0
 """Late runs of this length count as waits for a timer. It is below the usual retry timers of 30 and 60 s."""
 

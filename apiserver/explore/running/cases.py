@@ -1,4 +1,4 @@
-"""A case is a fault or a check that needs a verdict. The scheduler knows both only through this interface."""
+"""`Case`, the common interface of a fault and a check. The scheduler and the confirmation use only this interface."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from apiserver.explore.running.experiment import Experiment, Recording, Symptoms
 
 
 class Control(NamedTuple):
-    """An experiment that expects the same state as a failed run, but has neither its fault nor its check.
+    """A control run: it repeats a failed run without its fault or its check, to see whether the failure happens anyway.
 
     Attributes:
-        key: What is equal for all failures that this control serves.
+        key: Identifies the control. Failures with the same key share their control runs.
         experiment: The experiment.
-        known_symptoms: What other runs without a fault or a check have already shown.
+        known_symptoms: The symptoms that other runs without a fault or a check have already shown.
     """
 
     key: Hashable
@@ -25,14 +25,14 @@ class Control(NamedTuple):
 
 
 class Case(ABC):
-    """A fault or a check.
+    """A fault or a check that needs a verdict. It builds the experiments that test it, and judges their recordings.
 
     Attributes:
         planned: The fault or the check.
         position: The cases of a shared run are sorted by it.
         has_started: Whether a run has tried this id. The case then gets its verdict even if the budget is spent.
-        why_vacuous: Why a pass would prove nothing about the claim; otherwise "". `prepare` may find that out. Such a
-            case still runs if there is time, since it can reveal other bugs, such as a crash.
+        why_vacuous: Why a pass would prove nothing, such as "the changed field has no effect"; otherwise "". `prepare`
+            may set it. Such a case still runs if there is time, since it can reveal other bugs, such as a crash.
     """
 
     def __init__(self, planned: PlannedFault | Check, position: int) -> None:
@@ -42,7 +42,11 @@ class Case(ABC):
         self.why_vacuous = ""
 
     async def prepare(self) -> Recording | None:
-        """Records what the expected state needs. Returns a recording that takes the place of the first run, if any."""
+        """Executes the runs that are needed to know the expected state, such as the direct create of a changed sample.
+
+        Returns a recording if the case is to be judged by that recording instead of a first run of its own; otherwise
+        None.
+        """
         return None
 
     @abstractmethod
@@ -52,18 +56,24 @@ class Case(ABC):
     @classmethod
     @abstractmethod
     def build(cls, cases: Sequence[Self]) -> Experiment:
-        """Returns an experiment with a trial for each case."""
+        """Returns an experiment that tries these cases one after another, in one run."""
 
     @abstractmethod
     def build_control(self, failure: Recording, hold_s: float) -> Control | None:
-        """Returns a control that stays for `hold_s` where a run has failed; None if there can be no control."""
+        """Returns the control run for a failure; None if this kind of case has no control.
+
+        The control waits for `hold_s` seconds at the checkpoint at which the failed run ended.
+        """
 
     @abstractmethod
     def judge(self, recording: Recording) -> Run:
-        """Returns the result of a run in which the case has begun."""
+        """Returns this case's result, given the recording of a run in which its fault was injected or its check has started."""
 
     async def refine(self, recording: Recording) -> bool:
-        """Makes the expected state certain, before a run that is to decide. Returns whether that explains a failure."""
+        """Improves the expected state before the case is repeated alone, for example with a second direct create.
+
+        Returns whether the improved expectation shows that the differences in `recording` were only random values.
+        """
         return False
 
     def tolerate(self, failure: Run, recording: Recording) -> Run:
@@ -71,5 +81,8 @@ class Case(ABC):
         return failure
 
     def learn(self, recording: Recording) -> Case | None:
-        """Takes the run that has decided the case. Returns another way to try the same id, if the run has revealed one."""
+        """Learns from the run that has decided the case. Returns a variant of the case that is also worth a run, or None.
+
+        For example, a fault that ended before the next step can also be tried so that it lasts through that step.
+        """
         return None

@@ -1,4 +1,8 @@
-"""The checkpoints of one run. What an earlier checkpoint has shown is not blamed on a trial, or reported again."""
+"""Compares the state of one run at its checkpoints, which are the moments before the first step and after each step.
+
+A difference that an earlier checkpoint has already shown is not blamed on a later fault or check, and is not reported
+again.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ class Checkpoints:
         self._tolerated_creates: dict[ObjectName, int] = {}
 
     def forget_assessment(self) -> None:
-        """Called when the expectation may have changed."""
+        """Drops the cached result of `assess`. Call it when the expectation may have changed."""
         self._assessed = None
 
     def assess(self) -> Assessment:
@@ -59,7 +63,10 @@ class Checkpoints:
         return assessment
 
     def build(self, assessment: Assessment | None) -> Checkpoint:
-        """Returns the present moment as a checkpoint. The assessment is None if the next step starts without one."""
+        """Returns a `Checkpoint` with the present state and the requests since the last step.
+
+        `assessment` is None if the next step starts without a comparison.
+        """
         run, log = self._run, self._run.step_log
         return Checkpoint(
             number=run.checkpoint_number,

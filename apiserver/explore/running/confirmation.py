@@ -23,27 +23,35 @@ from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, UNCONFIRMED
 from kvcluster.support.concurrency.tasks import Nursery
 
 CONTROLS = 3
-"""The controls for each checkpoint at which a run fails. If that run has waited for a timer, so does one control.
+"""The number of control runs for each checkpoint at which a run fails.
 
-They double the runs without a fault that a race must escape to cause a false alarm.
+If the failed run has waited for a timer of the operator, one control waits as long.
+
+With the three references, a race must then stay hidden in six runs without a fault to cause a false alarm.
 """
 MORE_CONTROLS = 6
-"""The controls if only the order of a list differs. That of two items from a Go map is the same in most runs."""
+"""The number of control runs if only the order of a list differs.
+
+More are needed then, because two items from a Go map have the same order in most runs.
+"""
 CONTROL_ATTEMPTS = 2
 """How often a control may fail on the way to its checkpoint. Once can be chance; twice shows a flaky scenario or operator."""
 REPEAT_ATTEMPTS = 3
-"""How often a repeated run may miss its point. The point is known to exist, and an alarm depends on it."""
+"""How often a repeated run is attempted if the request for its fault does not come.
+
+That request is known to exist, and an alarm depends on the repetition.
+"""
 
 
 def judge_alone(case: Case, recording: Recording) -> Run:
-    """Returns the result of a run in which no other case has begun, and perhaps not even this one."""
+    """Returns the result of a case from a run that has tried no other case. If the case never began, it is "not checked"."""
     if any(record.has_begun for record in recording.trials):
         return case.judge(recording)
     return describe_miss(case, recording)
 
 
 def describe_miss(case: Case, recording: Recording) -> Run:
-    """Returns the result of a run in which a case has not begun."""
+    """Returns the result "not checked" for a case whose fault was never injected, or whose check never started."""
     run = summarize(recording, case.planned)
     reason = ""
     if recording.has_failed and not recording.last.is_tested:
@@ -61,7 +69,7 @@ def _has_reached_point(case: Case, recording: Recording) -> bool:
 
 
 class Confirmation:
-    """The confirmations and the controls of one exploration.
+    """Repeats failed runs and executes control runs, to decide which failures of an exploration are alarms.
 
     Attributes:
         suspects: The cases that have failed or are in a wrong state, and are not decided yet, each with its result so far.
@@ -77,7 +85,10 @@ class Confirmation:
         self._locks: defaultdict[Hashable, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     def note_interim(self, case: Case, recording: Recording) -> None:
-        """Takes a run that is waiting in a wrong state. Its long control starts now, so that the two waits overlap."""
+        """Records a case as a suspect while its run is still waiting in a wrong state.
+
+        It also starts the control that waits for the whole patience, so that the two long waits overlap.
+        """
         run = case.judge(recording)
         if run.verdict in FAILURES and run.symptoms:
             self.suspects[case] = run
@@ -147,7 +158,7 @@ class Confirmation:
         return run
 
     def doubt(self, failure: Run, reason: str) -> Run:
-        """Returns a failure as unconfirmed."""
+        """Turns a failure into the warning `unconfirmed`, with a reason such as "another run did not show the same"."""
         return tolerate(failure, UNCONFIRMED, self._tolerances, reason)
 
     async def _is_repeatable(self, case: Case, failure: Recording, other: Recording | None, noise: Symptoms) -> bool:
@@ -166,7 +177,10 @@ class Confirmation:
             return True
 
     async def _find_noise(self, case: Case, failure: Recording) -> Symptoms | None:
-        """Returns what is also wrong in the controls; None if they do not get as far as the failure."""
+        """Runs the controls, and returns the symptoms that they show without any fault or check.
+
+        Returns None if a control fails before it reaches the checkpoint of the failure.
+        """
         kinds = {difference.kind for difference in failure.last.assessment.violations}
         count = MORE_CONTROLS if kinds == {"order"} else CONTROLS
         noise: Symptoms = frozenset()

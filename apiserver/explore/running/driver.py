@@ -1,4 +1,6 @@
-"""Executes one experiment in the event loop of its own cluster: it takes samples, and does what the state machine says.
+"""Executes one run: it observes the operator and the cluster, and executes the actions that the state machine returns.
+
+Each observation is a `RunSample`. The driver runs in the event loop of its own copy of the cluster.
 
 It decides nothing. See machine.py for the procedure of a run.
 """
@@ -51,11 +53,14 @@ from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.timing.unpatched import monotonic
 
 MAX_DIAGNOSED_PODS = 3
-"""The replicas of a workload are Pending for the same reason, and each diagnosis reads the whole namespace."""
+"""How many Pending pods are diagnosed at a checkpoint.
+
+The replicas of a workload are Pending for the same reason, and each diagnosis reads the whole namespace.
+"""
 
 
 class Settings(NamedTuple):
-    """What all runs of an exploration share."""
+    """The settings that all runs of an exploration share: the operator's command, the patience, tolerances and artifacts."""
 
     command: Command
     patience_s: float
@@ -86,9 +91,9 @@ class RunDriver:
         number: The number of the run, which varies its revisions, generated names and addresses.
 
     Attributes:
-        is_busy: As in the last `Sleep`.
-        is_waiting: As in the last `Sleep`.
-        interim: As in the last `PublishInterim`.
+        is_busy: Whether the run needs a CPU. The pool uses it to decide when another run can start.
+        is_waiting: Whether the run is waiting for a timer of the operator, or for the end of the patience.
+        interim: While the operator is late, the recording that the run would have if it failed now; otherwise None.
     """
 
     def __init__(self, machine: RunMachine, settings: Settings, cluster: ClusterCopy, number: int) -> None:
@@ -235,7 +240,9 @@ class RunDriver:
         )
 
     def _save_artifacts(self, recording: Recording, *, is_cancelled: bool = False) -> None:
-        """Saves the run once for each of its trials, so that the directory of an id has all of that id's runs."""
+        """Saves the files of the run once for each of its faults or checks, so that the directory of an id has all runs
+        of that id.
+        """
         artifacts = self._settings.artifacts
         if not artifacts.is_enabled:
             return

@@ -28,11 +28,14 @@ from apiserver.explore.results import Check, PlannedFault, Step
 from apiserver.server.interception import LoggedRequest
 
 Symptoms = frozenset[Hashable]
-"""What is wrong, in a form that is equal in two runs: the keys of the differences, or else the run's `Ending`."""
+"""The symptoms of a failed run, in a form that can be compared between runs.
+
+These are the keys of the differences, or the run's `Ending` if the run has failed in another way, such as a hot loop.
+"""
 
 
 class Activity(NamedTuple):
-    """What the operator does between a step and the next checkpoint.
+    """A summary of the operator's requests between a step and the next checkpoint.
 
     Attributes:
         requests: The numbers of its requests, by verb and resource. Watches, Events and Leases are left out.
@@ -70,18 +73,22 @@ class Profile(NamedTuple):
 
 
 class Wait(Enum):
-    """For how long the operator must be idle at a checkpoint."""
+    """How long the operator must be idle at a checkpoint before the state is compared."""
 
     NONE = auto()
     """The next step starts at once, without a comparison."""
     QUIET = auto()
-    """Briefly, because the expected state shows that the operator has done its work."""
+    """A short idle time is enough, because reaching the expected state shows that the operator has done its work."""
     SETTLED = auto()
-    """As in a reference, because there is no expected state, or because that state holds until the operator reacts."""
+    """The operator must be idle for as long as in a reference (`Timers.settled_s`).
+
+    This is for a checkpoint without an expected state, or with a state that is already right before the operator
+    reacts.
+    """
     OPERATOR = auto()
-    """As for SETTLED, but the cluster may stay busy. For example, it retries the pull of an image for ever."""
+    """Like SETTLED, but only the operator must be idle. The cluster may stay busy, for example with retrying an image pull."""
     TIMERS = auto()
-    """For `Expectation.hold_s` after the last change, so that slow timers and loops show."""
+    """The run waits for `Expectation.hold_s` after the last change, to reveal the operator's slow timers and loops."""
 
 
 Assess = Callable[[Sequence["Checkpoint"], EndState], Assessment]
@@ -89,7 +96,7 @@ Assess = Callable[[Sequence["Checkpoint"], EndState], Assessment]
 
 
 class Expectation(NamedTuple):
-    """What must hold at one checkpoint.
+    """How a run waits at one checkpoint, and which state it expects there.
 
     Attributes:
         wait: For how long the operator must be idle.
@@ -110,13 +117,14 @@ class Expectation(NamedTuple):
 
 
 class Trial(NamedTuple):
-    """A fault or a check within an experiment.
+    """A fault or a check, together with the step of an experiment at which it starts.
 
     Attributes:
         planned: The fault or the check.
         step: The step right before which the fault is armed, or with which the check begins. With 0, a fault is armed
             before the operator starts.
-        earlier_occurrences: How many of the requests that the fault's point counts are sent before that step.
+        earlier_occurrences: How many requests that match the fault's point are sent before that step. They are
+            subtracted from the point's `occurrence`, because the fault is armed too late to count them.
         spans_until: The checkpoint until which a lasting fault continues; 0 if it ends at the next checkpoint.
     """
 
@@ -127,7 +135,7 @@ class Trial(NamedTuple):
 
 
 class Experiment(NamedTuple):
-    """What one run does, and what it expects.
+    """The plan of one run: its scenario, its faults or checks, and the expected state after each step.
 
     Attributes:
         role: The purpose of the run, such as "control". It names the directory of the run's artifacts.
@@ -168,7 +176,7 @@ class Experiment(NamedTuple):
 
 
 class Checkpoint(NamedTuple):
-    """What a run has seen at a checkpoint, or at its failure on the way to that checkpoint.
+    """The state and the requests that a run has recorded after one step, or at the moment of its failure in that step.
 
     Attributes:
         number: The position of its expectation in the experiment.
@@ -200,7 +208,10 @@ class Ending(Enum):
 
     FINISHED = auto()
     DIVERGED = auto()
-    """The operator has missed steps, and the state is right for that. The later states of the references do not apply."""
+    """The run has ended early without a failure: the operator has missed steps, and its state is right for that.
+
+    The later states of the references do not apply to such a run.
+    """
     WRONG_STATE = auto()
     NEVER_IDLE = auto()
     HOT_LOOP = auto()
@@ -211,7 +222,7 @@ class Ending(Enum):
 
 
 class TrialRecord(NamedTuple):
-    """What has become of a fault or a check in a run.
+    """Whether a fault or a check has really taken place in a run, and which request the fault has hit.
 
     Attributes:
         has_begun: Whether the fault was injected, or the check has taken its first step.
@@ -239,7 +250,9 @@ class Exit(NamedTuple):
 
 
 class Recording(NamedTuple):
-    """All that a run has observed. Its verdict is a function of this value.
+    """Everything that a finished run has observed: states, requests, the log, and how it ended.
+
+    The run's verdict is computed from this value alone.
 
     Attributes:
         experiment: The experiment.
@@ -280,7 +293,7 @@ class Recording(NamedTuple):
     assumptions: Assumptions = Assumptions()
 
     def __repr__(self) -> str:
-        """Omits the log, because pytest prints the arguments of failed calls."""
+        """Describes the recording without its log, which may contain Secrets. pytest prints the arguments of failed calls."""
         return f"<Recording of a {self.experiment.role}: {self.ending.name}>"
 
     @property
@@ -299,7 +312,7 @@ class Recording(NamedTuple):
         return frozenset(difference.key for difference in self.last.assessment.violations)
 
     def find_trial(self, planned: PlannedFault | Check) -> tuple[Trial, TrialRecord]:
-        """Returns a trial that the run has got to, and its record."""
+        """Returns the trial for a fault or a check, and the record of that trial. The run must have reached the trial."""
         pairs = zip(self.experiment.trials, self.trials, strict=False)
         return next((trial, record) for trial, record in pairs if trial.planned == planned)
 

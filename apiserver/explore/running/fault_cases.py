@@ -1,4 +1,7 @@
-"""The experiments with faults: the same steps as the references, and the same state after each step."""
+"""Builds and judges the runs with a fault.
+
+Such a run takes the same steps as the references, and must have the same state after each step.
+"""
 
 from __future__ import annotations
 
@@ -35,12 +38,16 @@ from apiserver.testing.operator.permissions import list_missing_rules
 from apiserver.testing.operator.writes import is_write
 
 RESETTING: tuple[FaultKind, ...] = ("kill", "down", "expired", "stale-restart")
-"""The faults after which the operator starts or lists again. That would repair what another fault has left in its memory."""
+"""The faults after which the operator starts again or lists again.
+
+That would repair what an earlier fault has left in the operator's memory, so they share runs only with care
+(`can_follow`).
+"""
 UNTIL_THE_END = sys.maxsize
 
 
 class StepMeanings(NamedTuple):
-    """What is known about the steps of a scenario that is derived from samples.
+    """Which steps of a derived scenario delete a sample, and which steps restore an earlier spec.
 
     Attributes:
         deletions: The steps that delete a sample.
@@ -53,7 +60,7 @@ class StepMeanings(NamedTuple):
 
 
 class ExpectedScenario:
-    """What the references of a scenario have in common.
+    """The state that the references of a scenario have after each step, which each run with a fault must reach too.
 
     Attributes:
         experiment: An experiment that expects this, and has no fault yet.
@@ -117,7 +124,10 @@ class ExpectedScenario:
         return checkpoint in self._states and checkpoint < len(self._steps)
 
     def explain_vacuity(self, fault: PlannedFault) -> str:
-        """Returns why a fault leaves the operator nothing to recover from; otherwise ""."""
+        """Returns why a run with this fault would prove nothing; "" if it would prove something.
+
+        For example, an operator that is down before its first work has only an ordinary start.
+        """
         if not isinstance(fault.at, Step):
             return ""
         if fault.kind == "down" and fault.at.number <= self._first_handled_step:
@@ -187,7 +197,7 @@ def _find_ignored_steps(reference: Recording) -> set[int]:
 
 
 class FaultCase(Case):
-    """A fault in a scenario.
+    """One fault in the scenario, as a `Case` that the scheduler can run and judge.
 
     Args:
         spans: Whether a lasting fault continues when the next step is due. Otherwise it ends there, for a comparison.

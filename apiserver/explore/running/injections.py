@@ -17,7 +17,7 @@ RETRY_AFTER_S = 1
 """The Retry-After header of status 429, as kube-apiserver sends it when it has too many requests in flight."""
 
 AddRule = Callable[[FaultMatch], FaultRule[Any]]
-"""Adds the rule of a fault for the request that its argument selects."""
+"""A function that adds a fault rule to the API server, given the arguments that select the request to hit."""
 
 
 class Injection:
@@ -29,29 +29,31 @@ class Injection:
 
     @property
     def is_triggered(self) -> bool:
-        """Whether the request that defines the fault has come."""
+        """Whether the operator has sent the request at which this fault is injected."""
         return False
 
     def disarm(self) -> None:
-        """Called when the next fault is armed. If this one has not begun by then, it must not begin unnoticed."""
+        """Prevents a fault that has not begun from beginning later, unnoticed. It is called when the next fault is armed."""
 
     async def begin(self) -> None:
-        """Executes `BeginFault`."""
+        """Does what the fault needs besides a rule of the API server, such as killing the operator."""
 
     async def end(self) -> None:
-        """Executes `EndFault`."""
+        """Ends a lasting fault, for example by releasing the held events."""
 
     def find_hit(self) -> LoggedRequest | None:
         """Returns the request that the fault has hit."""
         return None
 
     def find_miss(self) -> str:
-        """Returns a sentence if the fault has begun, but not as planned; otherwise ""."""
+        """Returns why the fault did not happen as planned, such as "the write failed by itself, with status 409";
+        otherwise "".
+        """
         return ""
 
 
 class _AtPoint(Injection):
-    """A fault that is defined by one request of the operator."""
+    """A fault that is injected at one request of the operator, and not at a step."""
 
     def __init__(self, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, point: Point) -> None:
         super().__init__(faults, operator)
@@ -70,7 +72,7 @@ class _AtPoint(Injection):
 
 
 class _WithRule(_AtPoint):
-    """A fault that a rule of the server injects into that request."""
+    """A fault that a rule of the API server injects at one request, such as a response with status 500."""
 
     def __init__(
         self, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, point: Point, add_rule: AddRule
@@ -164,7 +166,7 @@ class _WatchExpired(Injection):
 
 
 def arm(trial: Trial, faults: ApiFaults, operator: Supervisor, tracker: PointTracker) -> Injection:
-    """Prepares the fault of a trial."""
+    """Returns the `Injection` for a trial. A fault at a request starts to wait for that request at once."""
     planned = trial.planned
     if isinstance(planned, Check):
         return Injection(faults, operator)

@@ -1,4 +1,4 @@
-"""One run of an experiment, as a state machine: it takes a sample, and returns what to do next.
+"""The state machine that controls one run. It takes an observation (a `RunSample`), and returns the next actions.
 
 It does no I/O and reads no clock, so the same samples always lead to the same actions, and a test can replay a run of
 minutes in milliseconds. driver.py takes the samples and executes the actions.
@@ -63,15 +63,15 @@ class Phase(Enum):
     """What a run is waiting for."""
 
     STARTING = auto()
-    """For the operator to open its watches, and for its webhooks to respond."""
+    """The run waits for the operator to open its watches, and for the operator's webhooks to respond."""
     IN_STEP = auto()
-    """For the scenario to pause before a step, or to end."""
+    """The run waits for the scenario to pause before its next step, or to end."""
     HOLDING = auto()
-    """For the end of `Expectation.hold_s`."""
+    """The run stays at a checkpoint until `Expectation.hold_s` has passed."""
     WATCHING_TIMERS = auto()
-    """For the operator's slow timers and loops to show."""
+    """The run waits to see whether the operator has slow timers or loops."""
     AT_CHECKPOINT = auto()
-    """For the operator to be idle, and for the state to be right."""
+    """The run waits for the operator to be idle, and for the state to be right."""
     ENDED = auto()
 
 
@@ -93,12 +93,12 @@ class _CannotRunError(Exception):
 
 
 class RunMachine:
-    """Decides one run. Execute the actions of `start`, and then those of `on_sample` after each `Sleep`.
+    """The state machine of one run. Execute the actions of `start`, and then those of `on_sample` after each `Sleep`.
 
     The recordings that it returns lack what no decision of a run needs, such as the operator's log. `add_details` adds that.
 
     Attributes:
-        situation: Where the run stands.
+        situation: The current state of the run, such as its requests, its faults and its timeout.
         phase: What it is waiting for.
     """
 
@@ -157,7 +157,7 @@ class RunMachine:
     # ---- what holds in every phase ----
 
     def _follow_fault(self) -> None:
-        """Begins a fault whose request has come, and ends a lasting fault when the run is blocked by it."""
+        """Begins a fault once its request has arrived, and ends a lasting fault once nothing makes progress any more."""
         run, fault = self.situation, self.situation.trials.current
         if fault is None:
             return
@@ -193,7 +193,7 @@ class RunMachine:
             self._check_permission_to_list()
 
     def _handle_exit(self, code: int) -> None:
-        """An operator may exit because of a fault, and is then restarted. Any other exit ends the run."""
+        """Records an exit of the operator in a run with faults, where the operator is restarted. Any other exit ends the run."""
         run = self.situation
         is_alone = run.conditions.is_alone
         if run.experiment.has_faults and (run.is_tested or run.scenario.steps or is_alone):
@@ -216,7 +216,11 @@ class RunMachine:
             raise _CannotRunError(f"the operator may not list its own kind: {missing}")
 
     def _note_lateness(self) -> None:
-        """Called while the run waits for the operator. If only a timer can explain that, an impatient run fails."""
+        """Marks the run as late if the operator has been idle for so long that it must be waiting for a retry timer.
+
+        A run that does not wait for timers then fails. Any other run tells the scheduler how it would end if it failed
+        now.
+        """
         run = self.situation
         if self._has_interim or not waiting.is_late(run):
             return
@@ -353,7 +357,10 @@ class RunMachine:
         return False
 
     def _may_go_on(self, assessment: Assessment) -> bool:
-        """Decides what the state of an idle operator means. Returns False to wait for longer, or fails the run."""
+        """Returns whether the run may pass its checkpoint, now that the operator is idle and the state has been compared.
+
+        False means that the run keeps waiting. If waiting cannot help any more, this fails the run.
+        """
         run, violations = self.situation, assessment.violations
         expectation, timers = run.expectation, run.timers
 

@@ -1,4 +1,4 @@
-"""What the state machine of a run takes and returns: samples, actions and the details of a recording."""
+"""The messages between the state machine of a run and its driver: observations (`RunSample`), and actions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from apiserver.testing.operator.samples import ClientSample
 
 
 class ScenarioStatus(NamedTuple):
-    """Where the thread of the scenario is.
+    """The progress of the thread that executes the scenario: its steps so far, and whether it is paused or has ended.
 
     Attributes:
         steps: The steps that have begun.
@@ -41,13 +41,15 @@ class ScenarioStatus(NamedTuple):
 
 
 class RunSample(NamedTuple):
-    """All that a run knows about one moment.
+    """One observation of a run: the operator, the cluster's objects and the scenario at one moment.
+
+    The driver takes such a sample many times per second. It has nothing to do with the sample objects of `--sample`.
 
     Attributes:
         client: The operator and the requests.
         state: The objects of the cluster. It is the same value as in the previous sample, unless one has been written.
         scenario: The scenario.
-        triggered: The positions of the armed trials whose request has come.
+        triggered: The positions of the armed faults whose request the operator has sent.
         webhook_problem: Why the operator's webhooks do not respond yet, as a sentence; "" once they have.
         unused_fault: After the end of the scenario, the error for a fault of its own that has hit nothing; otherwise "".
     """
@@ -72,7 +74,10 @@ class StartScenario:
 
 @dataclass(frozen=True)
 class ArmFault:
-    """Disarm the previous trial unless it has begun, and prepare this one. Trials are armed in the order of their positions."""
+    """Prepare the fault of this trial, and cancel the previous fault if it has not begun.
+
+    Trials are armed in the order of their positions.
+    """
 
     trial: Trial
 
@@ -93,7 +98,7 @@ class EndFault:
 
 @dataclass(frozen=True)
 class TakeStep:
-    """Let the step begin before which the scenario is paused."""
+    """Resume the paused scenario, so that it executes the step with this number."""
 
     number: int
 
@@ -107,7 +112,10 @@ class DiagnosePods:
 
 @dataclass(frozen=True)
 class PublishInterim:
-    """Tell the scheduler how the run would end if it failed now, because the operator is late; None if it has recovered."""
+    """Tell the scheduler that the operator is late, with the recording that the run would have if it failed now.
+
+    `recording` is None if the operator has recovered since then.
+    """
 
     recording: Recording | None
 
@@ -168,11 +176,16 @@ Action = (
     | End
     | Abort
 )
-"""A list of actions is executed in order. Its last one, and no other, is `Sleep`, `End` or `Abort`."""
+"""An instruction of the state machine for the driver.
+
+A list of actions is executed in order. The last action, and no other, is `Sleep`, `End` or `Abort`.
+"""
 
 
 class Details(NamedTuple):
-    """What a recording needs, but no decision during its run does. It is read once, and not with each sample.
+    """The parts of a `Recording` that the state machine does not need, such as the operator's log.
+
+    The driver reads them only when it completes a recording, and not with each sample.
 
     Attributes:
         hits: For each armed trial, the `hit` of its `TrialRecord`.
@@ -195,7 +208,7 @@ class Details(NamedTuple):
 
 
 def add_details(recording: Recording, details: Details) -> Recording:
-    """Completes a recording of the state machine."""
+    """Returns a recording of the state machine with the details that the driver has read, such as the log."""
     checkpoints = []
     for position, checkpoint in enumerate(recording.checkpoints):
         checkpoints.append(checkpoint._replace(pending_pods=details.diagnoses.get(position, {})))

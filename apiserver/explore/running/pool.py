@@ -20,7 +20,10 @@ MAX_WAITING = 24
 It bounds the memory: an operator in Python or Go takes tens of megabytes, and its guard another ten.
 """
 MAX_INTERFERENCES = 2
-"""After so many operators have exited beside others without a fault, runs take turns. One may have crashed by chance."""
+"""How many times an operator may exit without a fault, beside other runs, before the runs are executed one at a time.
+
+The exits suggest a conflict, for example about a port. A single exit may be chance.
+"""
 TURNS_NOTE = (
     "The operator exits when it runs twice at once, so the runs took turns. "
     "If it listens on a fixed port, write {port} in its command instead."
@@ -28,7 +31,7 @@ TURNS_NOTE = (
 WEBHOOK_TURNS_NOTE = "The operator's webhooks listen on a fixed port of the host, so the runs took turns."
 
 OnInterim = Callable[[Recording | None], None]
-"""Takes each new value of `RunDriver.interim`."""
+"""A callback that is told when a run becomes late or recovers. It gets each new value of `RunDriver.interim`."""
 
 
 def count_cores() -> int:
@@ -73,7 +76,7 @@ class ClusterPool:
         return any(isinstance(error, SharedPortError) for error in self._interferences)
 
     def list_notes(self) -> list[str]:
-        """Returns what the user should know about the runs that were repeated."""
+        """Returns the report's notes about runs that were repeated, or that had to be executed one at a time."""
         if self.takes_turns:
             return [WEBHOOK_TURNS_NOTE if self._shares_port else TURNS_NOTE]
         return [f"One run was repeated, because {error}" for error in self._interferences]

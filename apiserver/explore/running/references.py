@@ -18,9 +18,10 @@ from apiserver.testing.operator.permissions import list_missing_rules
 from kvcluster.support.concurrency.tasks import run_all
 
 REFERENCES = 3
-"""The number of runs that define what is right.
+"""The number of references, which are the runs without a fault that define the right state.
 
-Two could agree on a varying value by chance, which only the controls would reveal; each further one costs a run.
+Two references could agree on a varying value by chance, which only the control runs would reveal. More than three would
+cost more time.
 """
 
 
@@ -56,7 +57,7 @@ async def record_references(pool: ClusterPool, experiment: Experiment) -> list[R
 
 
 def merge_activities(checkpoints: Sequence[Checkpoint]) -> Activity:
-    """Returns what the operator does in one step of all references."""
+    """Merges the operator's activity in one step of all references. The result has only the requests that all of them have."""
     activities = [checkpoint.activity for checkpoint in checkpoints]
     return Activity(
         requests=reduce(operator.and_, (activity.requests for activity in activities)),
@@ -67,7 +68,7 @@ def merge_activities(checkpoints: Sequence[Checkpoint]) -> Activity:
 
 
 def merge_profiles(references: Sequence[Recording]) -> Profile:
-    """Returns how the operator behaves in all references. Durations and counts are the largest of any."""
+    """Merges the profiles of the references into one. Each duration and each count is the largest of any reference."""
     profiles = [reference.profile for reference in references]
     steps = zip(*(reference.checkpoints for reference in references), strict=False)
     requests = (request for reference in references for request in reference.requests)

@@ -1,4 +1,7 @@
-"""Runs the user's scenario in a thread of its own, pauses it before each step, and gives its waits the patience."""
+"""Runs the user's scenario in a thread of its own, and pauses it before each step.
+
+The timeout of each wait in the scenario is raised to at least the patience, because a fault may delay the operator.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +65,7 @@ class Scenario:
         threading.Thread(target=run, name="scenario", daemon=True).start()
 
     def resume(self) -> None:
-        """Lets the step begin before which the scenario is paused."""
+        """Resumes the paused scenario, so that it executes its next step."""
         call, permission = self._paused.popleft()
         number = len(self._steps) + 1
         self._steps.append(Step(number, call.describe(None), call.method))

@@ -27,7 +27,7 @@ from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.unpatched import monotonic
 
 ATTEMPTS = 2
-"""How often a fault may miss its point. Whether an operator makes a write can depend on a race."""
+"""How often a fault is attempted if its request does not come. Whether an operator makes a write can depend on a race."""
 
 
 class Scheduler:
@@ -74,7 +74,10 @@ class Scheduler:
                 tasks = {task for task in tasks if not task.done()}
 
     def _choose_within_budget(self, cases: Sequence[Case], spent_share: float) -> list[Case]:
-        """Returns the cases that may be in the next run. Vacuous cases get only the time that the others leave."""
+        """Returns the queued cases in the order in which a budget prefers them.
+
+        A case whose pass would prove nothing is returned only if no other case is waiting.
+        """
         waiting = {case.planned: case for case in self._queue if not case.why_vacuous}
         if not waiting:
             return self._queue
@@ -83,7 +86,7 @@ class Scheduler:
         return [waiting[planned] for planned in choose_candidates(list(waiting), tried, spent_share)]
 
     def collect_results(self) -> dict[PlannedFault | Check, Run]:
-        """Returns all that is known, even if `run` was cancelled. A case that was in a wrong state then is a warning."""
+        """Returns the results so far, even if `run` was cancelled. A failure that was not confirmed by then becomes a warning."""
         results = dict(self.results)
         for planned, runs in self._variants.items():
             if runs[0].verdict == "warning":
@@ -117,7 +120,10 @@ class Scheduler:
         await self._evaluate(group, recording, released)
 
     def _on_interim(self, group: Sequence[Case], released: set[Case], recording: Recording | None) -> None:
-        """Takes a run that is waiting for a late operator. `released` has the cases that this run has given back so far."""
+        """Handles the news that a run is waiting for a late operator, or with None, that the operator has recovered.
+
+        The cases that cannot begin in that run any more are queued again. `released` collects these cases.
+        """
         for case in group:
             if case not in released:
                 self._confirmation.suspects.pop(case, None)
@@ -134,7 +140,7 @@ class Scheduler:
         released |= others
 
     def _queue_again(self, cases: Collection[Case], group: Sequence[Case], recording: Recording) -> None:
-        """Takes back those cases of a group that have not begun in its run."""
+        """Puts cases that did not begin in their shared run back into the queue."""
         has_warnings = any(checkpoint.assessment.warnings for checkpoint in recording.checkpoints)
         was_stopped = recording.has_failed or has_warnings or recording.is_late or bool(recording.exits)
         for position, case in reversed(list(enumerate(group))):
@@ -165,7 +171,10 @@ class Scheduler:
                 await self._split(begun, recording, runs[-1])
 
     async def _split(self, cases: Sequence[Case], recording: Recording, result: Run) -> None:
-        """Repeats a run that cannot decide its cases. `result` is what that run has shown for the last case."""
+        """Repeats the cases of a shared run that did not pass, in smaller runs, to find out which case is the cause.
+
+        `result` is what the shared run has shown for its last case.
+        """
         *earlier, last = cases
         confirmation = self._confirmation
         has_failed = result.verdict in FAILURES
@@ -198,7 +207,11 @@ class Scheduler:
         self._accept(last, run, alone)
 
     def _accept(self, case: Case, run: Run, recording: Recording) -> None:
-        """Takes the result of a case that has begun. A fault may still have missed its effect."""
+        """Records the result of a case that has begun.
+
+        If its fault did not happen as planned, the case is tried again. If the case has a variant, the variant is
+        queued.
+        """
         self._confirmation.suspects.pop(case, None)
         if run.fault is not None and run.verdict == "not checked":
             self._retry(case, run, recording)
@@ -243,7 +256,10 @@ def _list_begun(group: Sequence[Case], recording: Recording) -> list[Case]:
 
 
 def _explains(alone: Run, shared: Run, recording: Recording) -> bool:
-    """Returns whether the result of a case accounts for that of a shared run, whose recording is given."""
+    """Returns whether the result of one case, `alone`, explains why the shared run did not pass.
+
+    `shared` is the result of that shared run, and `recording` is its recording.
+    """
     if alone.verdict in FAILURES:
         return True  # races decide how much damage a bug does
     if alone.is_late and recording.is_late:
@@ -257,7 +273,7 @@ def _explains(alone: Run, shared: Run, recording: Recording) -> bool:
 
 
 def _is_uneventful(recording: Recording, runs: Sequence[Run]) -> bool:
-    """Returns whether a shared run has nothing that would have to be attributed to one of its cases."""
+    """Returns whether all cases of a shared run can pass: the run had no failure, warning, exit or new RBAC denial."""
     return (
         recording.ending is Ending.FINISHED
         and not recording.exits  # the restart may have repaired what an earlier fault had left in the operator's memory
@@ -272,7 +288,10 @@ def _has_new_denial(requests: Sequence[LoggedRequest], profile: Profile) -> bool
 
 
 def _rank_severity(profile: Profile, run: Run) -> tuple[bool, ...]:
-    """Orders the variants of one fault. A denial becomes an alarm later, and only if its run is kept."""
+    """Returns a sort key by which the worst result among the variants of one fault is kept.
+
+    An RBAC denial ranks high, because it becomes an alarm later, but only if its run is kept.
+    """
     is_denied = _has_new_denial(run.requests, profile)
     return (
         run.verdict in FAILURES,

@@ -1,4 +1,8 @@
-"""Where a run stands: what its samples add up to, and what it expects next. The rules in waiting.py only read this."""
+"""The current state of one run, accumulated from the observations (`RunSample`) so far.
+
+For example, it has the operator's requests, how long the operator has been idle, whether the fault has begun, and which
+state is expected at the next checkpoint. machine.py updates it, and the rules in waiting.py only read it.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +22,10 @@ from apiserver.testing.operator.samples import ClientSample
 
 
 class Conditions(NamedTuple):
-    """What a run needs to know besides its experiment.
+    """The settings of a run that are not part of its experiment, such as the patience and the rate of the clock.
 
     Attributes:
-        patience_s: The user's patience.
+        patience_s: How long the operator may take to reach the right state, as the user has set it.
         tolerances: The tolerances of the exploration.
         rate: How much faster than real time the operator's clock runs in this run.
         has_deployment: Whether the operator takes the place of a Deployment's pod.
@@ -36,22 +40,23 @@ class Conditions(NamedTuple):
 
 
 class Situation:
-    """The present moment of one run.
+    """The current state of one run: its latest observation, its requests so far, its faults and its timeout.
 
     Attributes:
         sample: The latest sample.
         operator: The history of the operator. It has the run's clock.
-        judgment: What `judge_client` says about the operator now.
-        criteria: The criteria for that.
+        judgment: Whether the operator is idle, busy or waiting for a retry right now, according to `judge_client`.
+        criteria: The criteria by which the operator counts as idle in the present step.
         requests: The requests of all clients so far.
-        own_requests: Those of the operator.
+        own_requests: The operator's requests so far.
         exit_codes: The codes with which the operator has exited by itself.
         step_log: The requests since the last checkpoint.
         trials: The faults or checks.
-        timers: The durations, which grow with each pause that a reference shows.
-        real_pause_s: The longest pause in real time that a request of the operator has ended, since a trial has begun.
+        timers: The waiting times of the run. They grow with each pause of the operator that a reference shows.
+        real_pause_s: The operator's longest pause before a request, in real time, since a fault or a check has begun.
         is_past_the_end: Whether the run has got to `Experiment.afterward`.
-        unawaited_start: The number of the process whose webhooks need not respond; 0 if there is none.
+        unawaited_start: The number of the operator's start for which the run has stopped waiting for webhooks; 0 if
+            there is none.
     """
 
     def __init__(self, experiment: Experiment, conditions: Conditions) -> None:
@@ -75,7 +80,7 @@ class Situation:
         self._writes_before_steps = 0
 
     def add(self, sample: RunSample) -> None:
-        """Takes the next sample."""
+        """Updates the situation with the next observation of the run."""
         previous, self.sample = self.sample, sample
         client = sample.client
         if sample.scenario.timed_calls != previous.scenario.timed_calls:
@@ -164,7 +169,11 @@ class Situation:
 
     @property
     def is_patient(self) -> bool:
-        """A run in which several trials have begun does not wait for a timer, since it would have to be split anyway."""
+        """Whether the run gives the operator the whole patience.
+
+        It does not if several faults or checks have begun, because a failure would have to be repeated in separate runs
+        anyway.
+        """
         return self.experiment.is_patient and self.trials.begun <= 1
 
     @property
@@ -184,7 +193,7 @@ class Situation:
 
     @property
     def expectation(self) -> Expectation:
-        """What must hold at that checkpoint."""
+        """The expectation at the checkpoint `checkpoint_number`: how to wait, and which state is right."""
         experiment, steps = self.experiment, self.scenario.steps
         if self.is_past_the_end:
             assert experiment.afterward is not None

@@ -33,7 +33,7 @@ HANDLER_LINES = 24
 _REQUEST_ERROR = re.compile(r"(?i)(api|http|client|connect|protocol|retry)\w*(error|exception)\b|disconnected")
 """The types of the errors that client libraries raise for a request, such as ApiException or ConnectionResetError."""
 _NODE_MESSAGES = ("socket hang up", "fetch failed")
-"""Node has no such types."""
+"""The messages of failed requests in Node, which has no special types for these errors."""
 _QUOTED = re.compile(r"'[^']*'|\"[^\"]*\"")
 
 
@@ -69,7 +69,10 @@ def find_stack_traces(log: Sequence[str]) -> list[StackTrace]:
 
 
 def _find_in_python(lines: Sequence[str]) -> list[StackTrace]:
-    """The innermost frame comes last. Of chained exceptions only the last counts, since the others were handled."""
+    """Returns the Python tracebacks in a log, each with its innermost frame, which Python prints last.
+
+    Of chained exceptions only the last counts, since the others were handled.
+    """
     traces: list[StackTrace] = []
     frame = None  # None outside of a traceback
     for line in lines:

@@ -1,4 +1,4 @@
-"""What the operator has sent during one step of a run, and whether that is a hot loop."""
+"""Counts the operator's requests during one step of a run, and detects a hot loop: requests that repeat without a backoff."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from apiserver.testing.operator.samples import ClientSample
 from apiserver.testing.operator.writes import REJECTIONS, is_write
 
 HOT_REQUESTS = 500
-"""A step is a hot loop once it has this many requests more than ten whole references.
+"""A step is a hot loop if its requests exceed ten times those of a whole reference by more than this number.
 
 Restarts and retries with a backoff stay far below that number, and a loop without a backoff reaches it within seconds.
 """
@@ -27,8 +27,8 @@ class StepLog:
         requests: The requests.
         rejected: The writes of all clients that validation, admission or RBAC has rejected.
         counts: The numbers of the requests by verb and resource, as in `Activity`.
-        pause_s: The longest time for which the operator was quiet before one of those.
-        last_pause_s: That time for the latest of those.
+        pause_s: The longest time for which the operator was quiet before one of the counted requests.
+        last_pause_s: The time for which the operator was quiet before the latest counted request.
         requests_during_fault: How many were sent until the end of a lasting fault, which can cause any number.
     """
 
@@ -77,7 +77,7 @@ class StepLog:
         return has_grown
 
     def forget_pauses(self) -> None:
-        """Lets the step begin now, with the requests so far."""
+        """Restarts the step's clock, and forgets the pauses so far. The requests so far are kept."""
         self.began_s = self._operator.now_s
         self.pause_s = self._longest_quiet_s = 0.0
 
@@ -101,5 +101,8 @@ class StepLog:
 
 
 def _is_update(request: LoggedRequest) -> bool:
-    """Creates do not count, since all creates of one resource have the same path."""
+    """Returns whether a request writes to an existing object.
+
+    Creates do not count toward a hot object, since all creates of one resource have the same path.
+    """
     return is_write(request) and request.verb != "create"

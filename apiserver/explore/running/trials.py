@@ -20,7 +20,7 @@ REQUEST_ERRORS: tuple[FaultKind, ...] = ("lost-response", "500", "429", "409")
 
 @dataclass
 class ArmedTrial:
-    """A trial that the run has got to.
+    """A fault or a check that a run has prepared, with the times at which it began and ended.
 
     Attributes:
         position: Its index among the trials of the experiment.
@@ -56,7 +56,7 @@ class ArmedTrial:
 
     @property
     def awaited_point(self) -> Point | None:
-        """The request at which the fault is still to begin; None if there is no such request."""
+        """The request that the fault is waiting for. None if the fault has begun, or does not begin at a request."""
         planned = self.trial.planned
         if self.has_begun or not isinstance(planned, PlannedFault) or not isinstance(planned.at, Point):
             return None
@@ -79,7 +79,7 @@ class ArmedTrial:
 
 
 class Trials:
-    """Arms the trials of an experiment one after another.
+    """Prepares (arms) the faults or checks of an experiment one after another, as the run reaches their steps.
 
     Attributes:
         armed: The trials so far.
@@ -104,19 +104,19 @@ class Trials:
         return self.current is not None and self.current.is_lasting
 
     def _find_unarmed(self, step: int) -> Trial | None:
-        """Returns the next trial if it belongs to a step."""
+        """Returns the next trial that is not armed yet, if it is due at this step; otherwise None."""
         for trial in self._experiment.trials[len(self.armed) :][:1]:
             if trial.step == step:
                 return trial
         return None
 
     def is_dropped_check(self, step: int) -> bool:
-        """Returns whether a step begins a check that the run does not take."""
+        """Returns whether this step would start another check, although the run accepts no further checks. The run ends there."""
         trial = self._find_unarmed(step)
         return not self.takes_further and trial is not None and isinstance(trial.planned, Check)
 
     def is_spanned(self, scenario: ScenarioStatus) -> bool:
-        """Returns whether the scenario is paused at a checkpoint beyond which the fault is to last."""
+        """Returns whether the scenario is paused before a step through which the present fault is meant to last."""
         current = self.current
         if current is None or not current.is_lasting:
             return False

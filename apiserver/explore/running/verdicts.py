@@ -32,7 +32,9 @@ VERDICTS: Mapping[Ending, Verdict] = {
 
 
 def summarize(recording: Recording, planned: PlannedFault | Check | None = None) -> Run:
-    """Returns the result of a run for one of its faults or checks, by its ending and its differences."""
+    """Returns the result of a run for one of its faults or checks. The verdict follows from the run's ending and its
+    differences.
+    """
     run = Run(
         fault=planned if isinstance(planned, PlannedFault) else None,
         check=planned if isinstance(planned, Check) else None,
@@ -66,13 +68,16 @@ def _quote_log(recording: Recording, log: Sequence[str]) -> list[str]:
 
 
 def mark_not_checked(run: Run, reason: str, *, is_applicable: bool = True) -> Run:
-    """Returns a run that has tested nothing. `is_applicable` is false if there was nothing to test."""
+    """Returns the run with the verdict "not checked" and a reason. `is_applicable` is false if there was nothing to test."""
     run = run._replace(is_applicable=is_applicable)
     return run._replace(verdict="not checked", remark=reason, error="", differences=(), tolerance="", is_late=False)
 
 
 def tolerate(run: Run, tolerance: Tolerance, tolerances: Tolerances, reason: str = "") -> Run:
-    """Turns a failure into a warning, unless the tolerance is turned off. `reason` continues "wrong state, but"."""
+    """Turns a failure into a warning, unless the tolerance is turned off.
+
+    `reason` becomes part of the run's remark, as in "wrong state, but a control run shows the same".
+    """
     remarks = [run.remark]
     if reason:
         remarks.append(f"{run.verdict}, but {reason}")
@@ -83,7 +88,7 @@ def tolerate(run: Run, tolerance: Tolerance, tolerances: Tolerances, reason: str
 
 
 def report_exits(run: Run, recording: Recording, tolerances: Tolerances) -> Run:
-    """Adds an exit of the operator to a result that has nothing else to report."""
+    """Changes the verdict of a passed run if the operator exited during it, unless the tolerance `exit-after-fault` applies."""
     if run.verdict != "passed":
         return run
     for code, is_tested in recording.exits:

@@ -52,7 +52,7 @@ def is_users_reference(run: Situation) -> bool:
 
 
 def is_idle(run: Situation, expectation: Expectation) -> bool:
-    """Returns whether the operator has been idle for so long that the state counts."""
+    """Returns whether the operator has been idle for long enough that the state can be compared."""
     if run.trials.is_lasting or run.judgment.idle_s < _find_min_idle_s(run, expectation):
         return False
     if expectation.wait is Wait.QUIET:
@@ -101,7 +101,11 @@ def _find_min_idle_s(run: Situation, expectation: Expectation) -> float:
 
 
 def find_max_busy_s(run: Situation) -> float:
-    """An operator that works periodically gets one period more than the patience, to be judged while it is idle."""
+    """Returns how long the operator may stay busy at a checkpoint before the run fails as "never idle".
+
+    An operator that works periodically gets one period more than the patience, so that it can be judged while it is
+    idle.
+    """
     patience_s = run.patience_s
     if not run.experiment.has_faults:
         patience_s = max(patience_s, START_S)
@@ -109,7 +113,10 @@ def find_max_busy_s(run: Situation) -> float:
 
 
 def is_pod_warming_up(run: Situation) -> bool:
-    """Returns whether a pod is about to become ready. A user's scenario says by itself what it waits for."""
+    """Returns whether the run should wait for a pod that is about to become ready.
+
+    This applies only to derived scenarios. A scenario that the user has written has its own waits.
+    """
     patience_s = run.conditions.patience_s
     if not run.experiment.is_derived or run.waited_s > patience_s:
         return False
@@ -117,23 +124,30 @@ def is_pod_warming_up(run: Situation) -> bool:
 
 
 def is_held_up(run: Situation) -> bool:
-    """Returns whether a backoff, within the patience, may be why the operator has done nothing yet.
+    """Returns whether the operator has done nothing yet, is waiting to retry a request, and still has patience left.
 
-    An operator that has worked is not awaited: an informer that lacks an optional right retries for ever beside that work.
+    The run does not wait for the retries of an operator that has already worked, because an informer that lacks an
+    optional RBAC rule retries forever.
     """
     is_in_backoff = run.judgment.state is ClientState.AWAITING_RETRY
     return is_in_backoff and not run.has_operator_worked and run.waited_s < run.conditions.patience_s
 
 
 def find_failing_work(run: Situation) -> str:
-    """Returns a sentence on work that the operator has failed to do, and will retry; "" if nothing shows."""
+    """Describes work that the operator has failed to do and will retry, such as a rejected write; "" if there is no
+    sign of any.
+    """
     if rejected := run.operator.find_rejected_write():
         return f"the operator keeps sending a write that the server rejects: {rejected}"
     return find_failing_handler(run.sample.state)
 
 
 def is_late(run: Situation) -> bool:
-    """Returns whether only a timer can explain why the run is still waiting for the operator after a trial has begun."""
+    """Returns whether the operator seems to be waiting for a retry timer.
+
+    That is so if a fault or a check has begun, and the operator has been idle for long although the run still waits for
+    it.
+    """
     if not run.is_tested or run.trials.is_lasting:
         return False
     if run.judgment.idle_s < QUIET_S or run.operator.unchanged_s < run.timers.late_s:
@@ -142,10 +156,12 @@ def is_late(run: Situation) -> bool:
 
 
 class TimerWatch:
-    """The wait of `Wait.TIMERS`. It learns after which pauses the operator goes on.
+    """Watches an idle operator for slow timers, at a checkpoint with `Wait.TIMERS`.
+
+    For example, it learns that the operator writes again after a pause of 5 s, so that other runs can wait that long.
 
     Attributes:
-        longest_change_pause_s: The longest time without a change that a change has ended.
+        longest_change_pause_s: The longest pause after which an object has changed again.
     """
 
     def __init__(self, run: Situation, hold_s: float) -> None:
@@ -188,7 +204,7 @@ class TimerWatch:
 
 
 def should_end_fault(run: Situation, *, has_step_written: bool) -> bool:
-    """Returns whether a lasting fault blocks the run, so that nothing is gained by letting it last."""
+    """Returns whether a lasting fault should end, because nothing makes progress any more while it lasts."""
     scenario, fault, timers = run.scenario, run.trials.current, run.timers
     assert fault is not None
     assert fault.is_lasting

@@ -10,7 +10,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Type
 
 _NEVER_ADDED = ("immutable", "stringData")
-"""Top-level fields that no patch can take back."""
+"""Top-level fields that are never added to a sample, because no patch could undo that."""
 _ANY_VALUE = {"x-kubernetes-preserve-unknown-fields": True}
 _SCALARS: dict[str, Object] = {
     "string": {"type": "string"},

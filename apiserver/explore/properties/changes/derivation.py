@@ -1,4 +1,4 @@
-"""The changes of a sample and their order, and the specs that cannot work. The results are deterministic."""
+"""Derives the changes of a sample from its schema, in a fixed order, and also the changes that cannot work."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ MAX_NEW_LEVELS = 3
 """An added field brings at most this many levels of maps with it, as in `worker.metadata.labels`."""
 
 _ESSENTIAL = re.compile(r"\b(image|containers|template|spec|name|port|ports|command|args|version|type|path|key)$")
-"""Schemas often call these optional, although nothing works without them."""
+"""Matches the names of fields that are never removed. Schemas often call them optional, but nothing works without them."""
 _SCHEMALESS_CONTAINER = ("env", "resources")
 _SCHEMALESS_POD = ("tolerations", "nodeSelector")
-"""What is added to a container and to a pod for which the CRD has no schema."""
+"""The fields that are added to a pod spec, and above to a container, if the CRD has no schema for them."""
 
 
 class Change(NamedTuple):
@@ -51,7 +51,7 @@ class Change(NamedTuple):
         in_sample: Whether the sample has the field.
         text: What happens in words, such as 'set to "nginx:1.28"'.
         patch: The JSON merge patch that turns the sample into `changed`.
-        undo: The one that turns `changed` into the sample.
+        undo: The JSON merge patch that turns `changed` back into the sample.
         is_increase: Whether it raises a number that the sample has.
     """
 
@@ -169,7 +169,10 @@ class _Derivation:
         self.ties = Ties(self.fields, names)
 
     def choose(self, field: Field, kind: Kind, candidates: Iterable[Any]) -> Change | None:
-        """Returns the change to the first candidate that is another value, and valid. None removes the field."""
+        """Returns the change that sets a field to the first valid candidate that differs from its value; None if there is none.
+
+        The candidate None removes the field.
+        """
         for value in candidates:
             if equal_json(value, field.value) or (value is None and kind != "remove"):
                 continue
@@ -208,7 +211,10 @@ class _Derivation:
         return self.choose(field, "remove-item", shorter)
 
     def _remove(self, field: Field) -> Change | None:
-        """Where the CRD has no schema, only well-known fields and the entries of maps are known to be optional."""
+        """Returns the change that removes a field; None if the field may be needed.
+
+        Where the CRD has no schema, only well-known fields and the entries of maps are known to be optional.
+        """
         is_known = values.find_well_known(field) not in (None, "image")
         if isinstance(field.key, int) or not (is_known or field.is_declared or is_free_entry(field)):
             return None
@@ -223,7 +229,10 @@ class _Derivation:
         return bool(is_named or self.ties.find(field) or (field.key == "value" and is_in_pod(field)))
 
     def _is_selected(self, field: Field) -> bool:
-        """Returns whether a selector needs the field. Without a nodeSelector or an affinity, a pod fits more nodes."""
+        """Returns whether a field is part of a selector or is matched by one, so that it must not be removed.
+
+        A nodeSelector and an affinity are exceptions, because a pod fits more nodes without them.
+        """
         is_placement = values.find_well_known(field) in ("node selector", "affinity")
         return not is_placement and any(self.ties.find(inner) == SELECTOR for inner in (field, *field.walk()))
 
@@ -235,7 +244,7 @@ class _Derivation:
                 yield change
 
     def _invent(self, field: Field) -> Iterator[Any]:
-        """Leaves out the values in which a required field would refer to an object that does not exist."""
+        """Yields values for an absent field, except for those that would refer to an object that does not exist."""
         for value in values.invent(field):
             added = Field(field.parent, field.key, field.path, value, field.schema)
             if values.find_well_known(field) or not any(map(self._refers, added.walk())):
@@ -254,7 +263,11 @@ class _Derivation:
         )
 
     def _find_absent(self, outer: Field, levels: int) -> Iterator[Field]:
-        """Most fields of a pod, of metadata and of a Service depend on the cluster, so they get only well-known ones."""
+        """Yields the absent fields of a map that can be added, down to `levels` levels.
+
+        Most fields of a pod, of metadata and of a Service depend on the cluster, so only their well-known fields are
+        added.
+        """
         if outer.parent and self.ties.find(outer):
             return
         names: Iterable[str] = outer.schema.properties if outer.schema else ()
@@ -281,7 +294,7 @@ def _is_number(value: Any) -> bool:
 
 
 def _describe(kind: Kind, old: Any, new: Any) -> str:
-    """Shows only new values, since those of the sample may be secret."""
+    """Describes a change, such as 'set to "nginx:1.28"'. It omits the old value, which may be secret."""
     if kind == "remove":
         return "remove"
     if kind == "remove-item":

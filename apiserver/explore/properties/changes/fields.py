@@ -1,4 +1,4 @@
-"""The fields of a sample, and those that its schema adds."""
+"""`Field`, which represents a field of a sample together with its schema. The field may be absent from the sample."""
 
 from __future__ import annotations
 
@@ -11,12 +11,15 @@ from apiserver.diagnosis.differences import join_path
 from apiserver.objects.meta.structural import Schema
 
 NOT_DESIRED_STATE = ("apiVersion", "kind", "metadata", "status")
-"""All other top-level fields are changed, since not every custom resource has a `spec`."""
+"""The top-level fields that are not part of the desired state.
+
+All other top-level fields are changed, since not every custom resource has a `spec`.
+"""
 
 
 @dataclass(frozen=True, eq=False)
 class Field:
-    """A place in a sample.
+    """One field of a sample, such as `spec.replicas`, with its value and its schema. The field may be absent.
 
     Attributes:
         parent: The map or list that contains it. None for the sample itself.
@@ -43,7 +46,7 @@ class Field:
 
     @property
     def lineage(self) -> list[Field]:
-        """The field and all that contain it, from the inside out, without the sample itself."""
+        """This field, its parent, that parent's parent and so on, without the sample itself."""
         return [self, *self.parent.lineage] if self.parent else []
 
     @property
@@ -80,7 +83,10 @@ class Field:
                 yield from child.walk()
 
     def replace(self, value: Any) -> Object:
-        """Returns the whole sample with this value here; None removes the field. It shares all else with the sample."""
+        """Returns a copy of the whole sample in which this field has another value. None removes the field.
+
+        The copy is shallow: it shares all unchanged parts with the sample.
+        """
         if self.parent is None:
             return dict(value)
         container = self.parent.value.copy() if self.parent.value is not None else {}

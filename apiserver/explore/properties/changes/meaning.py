@@ -1,4 +1,6 @@
-"""What the name and the place of a field say about it. A schema does not tell that a string names another object.
+"""Guesses from the name and the position of a field what it means, for example that `secretName` refers to another object.
+
+A schema does not say that.
 
 The rules follow the Kubernetes API conventions. If one is wrong, a field stays unchanged, which the coverage shows.
 """
@@ -47,7 +49,7 @@ def is_in_pod(field: Field) -> bool:
 
 
 def is_free_entry(field: Field) -> bool:
-    """Returns whether the user has chosen the field's name, as that of a label. Such a name means nothing."""
+    """Returns whether a user has chosen the field's name, as with the key of a label. Nothing may be guessed from such a name."""
     if field.parent is None or field.is_declared or isinstance(field.key, int):
         return False
     is_map = bool(field.parent.schema and field.parent.schema.additional)
@@ -73,7 +75,7 @@ def is_namespace_list(field: Field) -> bool:
 
 
 def takes_any_word(field: Field) -> bool:
-    """Returns whether an absent string is free text, as far as its name and its description tell."""
+    """Guesses from its name and its description whether an absent string field accepts free text, such as "other"."""
     described = field.parent if isinstance(field.key, int) else field
     description = described.schema.source.get("description", "") if described and described.schema else ""
     is_in_policy = words_of(field.parent_name).endswith(("policy", "strategy"))
@@ -81,7 +83,9 @@ def takes_any_word(field: Field) -> bool:
 
 
 class Ties:
-    """Knows which fields must keep their values, since the sample would stop working with others.
+    """Finds the fields of a sample that must not be changed, because the sample would stop working.
+
+    Examples are the name of a Secret, a label that a selector matches, and `paused`.
 
     Args:
         fields: All fields of the sample.
@@ -95,7 +99,7 @@ class Ties:
         self._selected = {(field.key, field.value) for field in self._strings if _is_in_selector(field)}
 
     def find(self, field: Field) -> str | None:
-        """Returns why a field keeps its value, or None if it is free."""
+        """Returns the reason why a field must not be changed, such as REFERENCE; None if it may be changed."""
         value, words = field.value, read_api_name(field)
         if _is_in_selector(field) or (isinstance(value, str) and (field.key, value) in self._selected):
             return SELECTOR

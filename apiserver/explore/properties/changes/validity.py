@@ -1,4 +1,4 @@
-"""Whether a changed sample is valid by its schema, and its pod templates by the rules of pods."""
+"""Checks without a server whether a changed sample is valid by its schema, and whether its pod templates are valid pods."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ def read_schema(source: Object) -> Schema:
 
 
 def list_problems(sample: Object, schema: Schema) -> set[str]:
-    """Returns what is wrong with a sample, as far as that is known without a server. A change must add nothing to it.
+    """Returns the validation errors of a sample that can be found without a server.
+
+    A change is valid if it adds no error to those of the original sample.
 
     A CRD has only the structure of a pod template. The rules of pods apply when the operator creates one.
     """

@@ -1,4 +1,6 @@
-"""Plausible values. Each function yields candidates, the best first; the caller takes the first that is valid.
+"""Generates plausible values for the fields of a sample.
+
+Each function yields candidates, the best first, and the caller takes the first that is valid.
 
 An operator copies values into its dependents, whose rules the CRD does not know. So another value stays close to that of
 the sample, and a new field gets a value that every cluster accepts.
@@ -27,14 +29,17 @@ from apiserver.objects.meta.structural import Schema
 WORD = "other"
 KEY = "example.com/other"
 BYTES = b64encode(b"other-bytes").decode()
-"""Reports hide each value that a Secret has had. So this is not WORD, which is also part of names."""
+"""The new value for a field in base64.
+
+It is not the encoding of WORD: reports hide each value that a Secret has had, and WORD is also part of names.
+"""
 NAMESPACES = ("kube-public", "default")
-"""They exist in every cluster."""
+"""The values for a field that lists namespaces. These namespaces exist in every cluster."""
 IMAGE = "registry.k8s.io/pause:3.10"
 SCHEDULES = ("0 3 1 1 *", "0 4 1 7 *")
-"""They fire once a year, so that no run sees it."""
+"""The values for a cron schedule. They fire only once a year, so that no Job starts during a run."""
 HOUR_S = 3600
-"""A new timeout or deadline outlasts each run."""
+"""The value for a new timeout or deadline. It is longer than any run, so it never expires."""
 
 WELL_KNOWN: dict[str, Any] = {
     "labels": {KEY: WORD},
@@ -69,7 +74,7 @@ _ALTERNATIVES = (
     ("Retain", "Delete"), ("Cluster", "Local"), ("info", "debug"), ("warn", "info"), ("error", "info"), ("INFO", "DEBUG"),
     ("true", "false"), ("True", "False"), ("yes", "no"), ("on", "off"), ("enabled", "disabled"), ("Enabled", "Disabled"),
 )  # fmt: skip
-"""Pairs from enums that schemas often do not declare."""
+"""Pairs of values that can replace each other. They are from enums that schemas often do not declare."""
 _OPPOSITES = {second: first for first, second in reversed(_ALTERNATIVES)} | dict(_ALTERNATIVES)
 _ENUM_NAME = re.compile(
     r"\b(type|policy|mode|strategy|operator|effect|level|format|protocol|scheme|provider|engine|method|action|algorithm"
@@ -107,7 +112,7 @@ _BY_NAME = {
 
 
 def find_well_known(field: Field) -> str | None:
-    """Returns the key of a field in WELL_KNOWN."""
+    """Returns the key in WELL_KNOWN that matches a field's name, such as "labels" for `podLabels`; None if there is none."""
     words = words_of(field.name)
     is_of_whole_pod = words == "resources" and field.parent is not None and is_pod_spec(field.parent)
     if is_free_entry(field) or "match" in words or is_of_whole_pod:  # few operators know the resources of a whole pod
@@ -192,7 +197,10 @@ def _vary_string(field: Field) -> Iterator[str]:
 
 
 def _vary_text(text: str) -> Iterator[str]:
-    """Keeps the syntax of what the text may be: a version, a duration, an address, a label, a configuration file."""
+    """Yields variants of a string that keep its syntax, such as "1.28" for "1.27".
+
+    The string may be a version, a duration, an address, a label or a configuration file.
+    """
     yield from _count(text)
     if "\n" in text or text.startswith(("{", "[", "<")):
         yield f"{text}\n"
@@ -228,7 +236,10 @@ def _is_base64(field: Field) -> bool:
 
 
 def vary_list(field: Field) -> Iterator[list[Any]]:
-    """Yields a list of scalars with one other item. In a command line, only a number can be changed safely."""
+    """Yields copies of a list of scalars in which one item has another value.
+
+    In a command line, only an item that ends in a number is changed, because other changes would break the command.
+    """
     for index in reversed(range(len(field.value))):
         item = field.child(index)
         is_fixed = _is_command_line(field) and not re.search(r"(^|[= ])\d+[a-z]?$", str(item.value))
@@ -268,7 +279,10 @@ def grow(field: Field) -> Iterator[Any]:
 
 
 def _copy_item(item: Field) -> Iterator[Any]:
-    """Yields copies with another identity. A container loses its ports, which are taken."""
+    """Yields variants of a list item that can be added beside it, with another name, port, path or key.
+
+    The copy of a container has no `ports`, because the original already uses them.
+    """
     list_keys = item.parent.schema.list_keys if item.parent and item.parent.schema else ()
     keys = [key for key in item.value if key in list_keys or re.search(r"\b(name|port|path|key)$", words_of(key))]
     copy = {key: value for key, value in item.value.items() if key != "ports"}
@@ -281,7 +295,10 @@ def _copy_item(item: Field) -> Iterator[Any]:
 
 
 def shrink(field: Field) -> Iterator[tuple[Field, list[Any]]]:
-    """Yields each item that a list can lose, from the last, with the rest of the list. The list keeps one."""
+    """Yields each item that can be removed from a list, together with the remaining list. The last item comes first.
+
+    A list with only one item, and a command line, yield nothing.
+    """
     if len(field.value) > 1 and not _is_command_line(field):
         for index in reversed(range(len(field.value))):
             yield field.child(index), field.value[:index] + field.value[index + 1 :]

@@ -33,7 +33,9 @@ markdown_extensions:
 
 plugins:
   - meta
-  - search
+  - search:
+      # The default splits only at spaces and hyphens, so a search would miss a word that follows a quote or a dot, as in `kube.why`.
+      separator: '[\s\-,:;!?=\[\]()"`/.]+|&(?:quot|lt|gt);'
   - mkdocstrings:
       handlers:
         python:

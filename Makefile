@@ -168,6 +168,7 @@ lint: $(LINT_STAMP) docs  ## Check style, types, layers, the public API and the 
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/python tools/check_api.py
 	$(BIN)/python -m tools.reference --check
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/check_search.py
 
 reference: $(LINT_STAMP)  ## Rebuild the pages of the commands and the fixtures, in docs/commands and docs/fixtures
 	$(BIN)/python -m tools.reference

@@ -34,8 +34,8 @@ markdown_extensions:
 plugins:
   - meta
   - search:
-      # The default splits only at spaces and hyphens, so a search would miss a word that follows a quote or a dot, as in `kube.why`.
-      separator: '[\s\-,:;!?=\[\]()"`/.]+|&(?:quot|lt|gt);'
+      # The default splits only at spaces and hyphens, so a search would miss a word that follows a quote or a parenthesis.
+      separator: '[\s\-,:;!?=\[\]()"`/]+|\.(?!\w)|&(?:quot|lt|gt);'
   - mkdocstrings:
       handlers:
         python:

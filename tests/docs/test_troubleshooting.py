@@ -44,6 +44,7 @@ def test_every_quoted_message_is_checked():
     assert sorted(MESSAGES) == sorted([*SOURCES, NOT_IN_A_POD, NO_KUBECONFIG])
 
 
+@pytest.mark.integration  # it reads files of the load tester, which `make test-core` deletes
 def test_our_messages_exist():
     assert [message for message, file in SOURCES.items() if message not in (ROOT / file).read_text()] == []
 

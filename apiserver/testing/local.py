@@ -336,7 +336,7 @@ class LocalCluster(KubeCluster):
     def fence(self, **requests: Unpack[FaultMatch]) -> Fault:
         """Serves one request without responding, and then blocks all further requests from its process.
 
-        Use it to test a crash at an exact point: wait for the rule, and then kill the client. To the cluster, the client
+        Use it to test a crash at an exact point: wait for the fault, and then kill the client. To the cluster, the client
         has died right after this request, however long the kill takes. Its requests hang until the fault ends; then their
         connections break, and they are never served. Requests that were already being served are completed.
 

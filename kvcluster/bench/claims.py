@@ -90,7 +90,8 @@ def find_claims(run: Run) -> list[Claim]:
     if needs_lists or watch.lists or watch.wrong_lists:
         gap = ""
         if watch.unconfirmed_lists:
-            gap = f"{watch.unconfirmed_lists:,} lists have a revision above all writes, and the server's could not be read"
+            lists = "1 list has" if watch.unconfirmed_lists == 1 else f"{watch.unconfirmed_lists:,} lists have"
+            gap = f"{lists} a revision above all writes, and the server's could not be read"
         right = max(watch.lists - watch.wrong_lists - watch.unconfirmed_lists, 0)
         claims.append(
             BenchStatement.LISTS.claim(right=right, wrong=watch.wrong_lists, undecided=watch.unconfirmed_lists, gap=gap)
@@ -195,8 +196,9 @@ def _claim_deliveries(model: Model, watch: WatchResult) -> Claim:
         # the watchers list again, has not shown that it delivers events.
         if starved and not _is_cut_off(settings, model):
             undecided += starved
+            watchers, their = ("1 watcher", "its") if starved == 1 else (f"{starved:,} watchers", "their")
             gap = (
-                f"{starved:,} watchers of the group {group.name!r} received none of their events, "
+                f"{watchers} of the group {group.name!r} received none of {their} events, "
                 "for example because compactions or relists skipped them all"
             )
 

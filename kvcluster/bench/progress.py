@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TextIO
 
+from kvcluster.bench.metrics import format_count
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.workers import BenchProgress
 
@@ -29,7 +30,7 @@ def progress_display(
 def _describe(progress: BenchProgress) -> str:
     if progress.is_warming_up:
         return "warming up"
-    return f"{progress.operations:>12,} done  {progress.rate:>10,.0f}/s  {progress.errors:,} errors"
+    return f"{progress.operations:>12,} done  {progress.rate:>10,.0f}/s  {format_count(progress.errors, 'error')}"
 
 
 @contextmanager

@@ -448,11 +448,13 @@ async def clean_up(plan: Any, *, should_delete: bool, is_interrupted: bool) -> i
     """
     from kvcluster.bench import LoadError, delete_keys
     from kvcluster.bench.cleanup import describe_removal
+    from kvcluster.bench.metrics import format_count
 
     code = 0
     if should_delete:
         try:
-            echo(f"Deleted {await stop_on_signal(delete_keys(plan), asyncio.Event()):,} keys.")
+            deleted = await stop_on_signal(delete_keys(plan), asyncio.Event())
+            echo(f"Deleted {format_count(deleted, 'key')}.")
             return 0
         except LoadError as error:
             code = fail(str(error), NOT_RUN)
@@ -490,6 +492,7 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
     Returns the results so far, and the reason why the next run could not start, or "".
     """
     from kvcluster.bench import progress_display, run_on_dask, run_plan
+    from kvcluster.bench.metrics import format_count
 
     runs: list[Result] = []
     for number in range(1, output["runs"] + 1):
@@ -503,7 +506,7 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
         if result.outcome is not Outcome.PASSED:
             break
         if output["runs"] > 1:
-            summary = f"{result.throughput:,.0f} {result.unit}/s, {result.errors:,} errors"
+            summary = f"{result.throughput:,.0f} {result.unit}/s, {format_count(result.errors, 'error')}"
             print_progress(f"Run {number} of {output['runs']}: {summary}")
     return runs, ""
 

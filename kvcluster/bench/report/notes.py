@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.measurements import Host, ServerMetrics
+from kvcluster.bench.metrics import format_count
 from kvcluster.bench.plan import WATCH_WORKLOADS
 from kvcluster.bench.result import Result
 
@@ -23,7 +26,8 @@ def describe_environment(result: Result) -> list[str]:
         if result.host.other_cores is None:
             lines.append("It was not checked whether other processes used the CPUs.")
     if quota := result.cpu_quota:
-        lines.append(f"CPU quota: {quota.cores:g} cores, used up in {quota.throttled_periods:,} periods")
+        cores = "1 core" if quota.cores == 1 else f"{quota.cores:g} cores"
+        lines.append(f"CPU quota: {cores}, used up in {format_count(quota.throttled_periods, 'period')}")
     if result.watch is not None and result.clock_uncertainty_ms:
         lines.append(
             f"The workers' clocks were corrected by up to {result.clock_offset_ms:,.1f} ms. "
@@ -35,22 +39,22 @@ def describe_environment(result: Result) -> list[str]:
 def describe_host(host: Host) -> str:
     loads = [f"{load:g}" for load in host.load if load is not None]
     load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
-    return f"Machine: {host.cpus} CPUs{load}, {host.system}, Python {host.python}"
+    return f"Machine: {format_count(host.cpus, 'CPU')}{load}, {host.system}, Python {host.python}"
 
 
 def describe_server_metrics(server: ServerMetrics) -> list[str]:
     """Returns report lines with the highest values that a server reported, and with the reason if a reading failed."""
-    formats = {
-        "cpu_cores": "{:.2f} cores",
-        "rss_mb": "{:,.0f} MB resident",
-        "slow_watchers": "{:,.0f} slow watchers",
-        "terminated_watchers": "{:,.0f} terminated watchers",
+    formats: dict[str, Callable[[float], str]] = {
+        "cpu_cores": "{:.2f} cores".format,
+        "rss_mb": "{:,.0f} MB resident".format,
+        "slow_watchers": lambda count: format_count(count, "slow watcher"),
+        "terminated_watchers": lambda count: format_count(count, "terminated watcher"),
     }
     peaks = []
-    for name, template in formats.items():
+    for name, format_peak in formats.items():
         values = [sample[name] for sample in server.samples if sample[name] is not None]
         if values:
-            peaks.append(template.format(max(values)))
+            peaks.append(format_peak(max(values)))
     lines = [f"/metrics of {server.endpoint}, at most: {', '.join(peaks)}"] if peaks else []
     if server.error:
         lines.append(f"/metrics of {server.endpoint} could not {'always ' if peaks else ''}be read: {server.error}")

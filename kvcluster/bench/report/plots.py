@@ -22,7 +22,7 @@ from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import Series, TimelineRow
-from kvcluster.bench.metrics import format_number
+from kvcluster.bench.metrics import format_count, format_number
 from kvcluster.bench.report.notes import describe_environment
 from kvcluster.bench.report.tables import titled_series
 from kvcluster.bench.result import Result
@@ -328,17 +328,19 @@ def _build_header(result: Result) -> list[Caption]:
     facts = [f"{result.throughput:,.0f} {result.unit}/s"]
     if result.latency_ms.max:
         facts.append(f"p50 {format_number(result.latency_ms.p50)} ms, p99 {format_number(result.latency_ms.p99)} ms")
-    facts.append(f"{result.errors:,} errors")
+    facts.append(format_count(result.errors, "error"))
     lines = [", ".join(facts)]
     if watch := result.watch:
-        title += f", {watch.watchers:,} watchers, {format_number(watch.puts_per_s)} writes/s"
+        title += f", {format_count(watch.watchers, 'watcher')}, {format_number(watch.puts_per_s)} writes/s"
         if watch.unchecked:
-            lines.append(f"{watch.delivered:,} events delivered; the number of undelivered events is unknown")
+            lines.append(
+                f"{format_count(watch.delivered, 'event')} delivered; the number of undelivered events is unknown"
+            )
         elif watch.watchers:
             lines.append(
-                f"{watch.delivered:,} of {watch.expected:,} events delivered: {watch.undelivered:,} undelivered, "
-                f"{watch.lost:,} lost, {watch.duplicates:,} duplicates, {watch.out_of_order:,} out of order, "
-                f"{watch.wrong:,} wrong"
+                f"{watch.delivered:,} of {format_count(watch.expected, 'event')} delivered: "
+                f"{watch.undelivered:,} undelivered, {watch.lost:,} lost, {format_count(watch.duplicates, 'duplicate')}, "
+                f"{watch.out_of_order:,} out of order, {watch.wrong:,} wrong"
             )
 
     header = [Caption(title, size=14, color=color, weight="bold")]

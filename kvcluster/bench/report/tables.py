@@ -46,7 +46,8 @@ def explain_untimed_events(result: Result) -> list[str]:
     untimed = result.watch.delivered - timed
     if untimed <= 0:
         return []
-    return [f"{untimed:,} more events have no latency: deletions, and writes from before the test, are not timed."]
+    events = "1 more event has" if untimed == 1 else f"{untimed:,} more events have"
+    return [f"{events} no latency: deletions, and writes from before the test, are not timed."]
 
 
 def group_table(watch: WatchResult) -> Table:

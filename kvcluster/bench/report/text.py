@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from kvcluster.bench.advice import explain_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import WatchResult
-from kvcluster.bench.metrics import METRICS, SCENARIO_METRICS, format_number, metrics_of
+from kvcluster.bench.metrics import METRICS, SCENARIO_METRICS, format_count, format_number, metrics_of
 from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, explain_untimed_events, group_table, series_table
@@ -96,9 +96,9 @@ def _watch(watch: WatchResult, metrics: Mapping[str, float]) -> list[str]:
     rare = [name for name in RARE_WATCH_METRICS if metrics.get(name) or watch.sync_ms is not None]
     lines = [
         "",
-        f"Watch: {format_number(watch.watchers)} watchers on {format_number(watch.streams)} streams, "
-        f"{format_number(watch.puts)} puts, "
-        f"{format_number(watch.delivered)} of {format_number(watch.expected)} events delivered",
+        f"Watch: {format_count(watch.watchers, 'watcher')} on {format_count(watch.streams, 'stream')}, "
+        f"{format_count(watch.puts, 'put')}, "
+        f"{format_number(watch.delivered)} of {format_count(watch.expected, 'event')} delivered",
         *_metric_rows(metrics, [*WATCH_METRICS, *rare]),
         *_table(group_table(watch)),
     ]
@@ -148,7 +148,8 @@ def _histogram(histogram: Histogram) -> list[str]:
 def _resource_usage(result: Result) -> list[str]:
     lines = ["", *describe_environment(result)]
     generator = result.generator
-    usage = f"{generator.cpu_share:.0%} of a core in the busiest of {generator.workers} workers"
+    worker = "its only worker" if generator.workers == 1 else f"the busiest of {generator.workers} workers"
+    usage = f"{generator.cpu_share:.0%} of a core in {worker}"
     waited = f"{generator.waited_share:.0%} of the time without a free CPU"
     lines += [
         f"Generator: {generator.cpu_s:.2f} s of CPU, {usage}",

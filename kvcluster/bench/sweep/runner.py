@@ -11,6 +11,7 @@ from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.claims import BenchStatement, merge_claims
 from kvcluster.bench.doubts import collect_doubts
 from kvcluster.bench.measurements import STOPPED_BY_USER
+from kvcluster.bench.metrics import format_count
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import History, find_bracket
@@ -158,7 +159,8 @@ async def run_sweep(
     steps: list[Step] = []
     while (load := search.next_load(_history(steps))) is not None:
         if len(steps) == sweep.max_steps:
-            return Curve(sweep=sweep, steps=steps, interrupted=f"reached the limit of {sweep.max_steps} steps")
+            limit = format_count(sweep.max_steps, "step")
+            return Curve(sweep=sweep, steps=steps, interrupted=f"reached the limit of {limit}")
         try:
             result = await run(build_step_plan(plan, sweep, load))
         except LoadError as error:

@@ -12,7 +12,7 @@ from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR, THROTTLED
 from kvcluster.bench.durability import LOST_WRITES
 from kvcluster.bench.engine.phases import NOT_SENT
-from kvcluster.bench.metrics import FailCondition, format_number, is_about_condition, metrics_of
+from kvcluster.bench.metrics import FailCondition, format_count, format_number, is_about_condition, metrics_of
 from kvcluster.bench.plan import PlanError
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
@@ -95,7 +95,7 @@ def _find_errors(result: Result) -> list[str]:
     errors = [result.interrupted] if result.interrupted else []
     if result.errors:
         messages = result.error_messages
-        errors.append(f"{result.errors:,} errors: {max(messages, key=messages.__getitem__)}")
+        errors.append(f"{format_count(result.errors, 'error')}: {max(messages, key=messages.__getitem__)}")
     metrics = metrics_of(result)
     if result.incidents or "failover_ms" in metrics:
         errors.append("a member failed")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -82,3 +83,26 @@ def test_the_picture_has_the_verdict_and_only_what_fits_and_informs(monkeypatch:
     picture = plots.to_svg(figure)
     assert "FAILED: watch, 2 watchers, 20 writes/s" in picture and "40 undelivered" in picture
     assert "slow watchers" not in picture
+
+
+@pytest.mark.parametrize(
+    ("count", "summary"), [(1, "1 watcher on 1 stream, 1 put,"), (2000, "2,000 watchers on 2,000 streams, 2,000 puts,")]
+)
+@pytest.mark.parametrize("relists", [0, 1])
+def test_a_noun_in_the_report_agrees_with_its_number(count: int, summary: str, relists: int):
+    names = (
+        "watchers",
+        "streams",
+        "puts",
+        "expected",
+        "delivered",
+        "compacted",
+        "compacted_events",
+        "lists",
+        "wrong_lists",
+    )
+    result = make_result()
+    watch = WatchResult(relists=relists, **dict.fromkeys(names, count))
+    report = build_text(replace(result, watch=watch, generator=replace(result.generator, workers=count)))
+    assert summary in report
+    assert not re.findall(r"(?<![\d.,])(?<!of )1 [a-z]+[^sm\W]s\b|busiest of 1 ", report)

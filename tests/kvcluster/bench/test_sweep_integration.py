@@ -119,7 +119,7 @@ async def test_each_step_runs_the_load_that_it_reports(plan: Plan, vary: str, lo
         ({"p99_ms": 900, "host": BUSY}, "inconclusive", "the host is busy"),
         ({"lost": 2, "host": BUSY}, "failed", "2 lost events"),
         ({"lost": 2, "saturated": True}, "failed", "2 lost events"),
-        ({"errors": 1, "error_messages": {"no space": 1}}, "failed", "1 errors: no space"),
+        ({"errors": 1, "error_messages": {"no space": 1}}, "failed", "1 error: no space"),
         ({"lost": 2}, "failed", "2 lost events"),
         ({"duplicates": 2}, "failed", "2 duplicate events"),
         ({"out_of_order": 2}, "failed", "2 events out of order"),

@@ -206,7 +206,7 @@ def _list_addresses(name: ObjectName, obj: Object) -> list[str]:
 
 
 def _describe_node(node: Object, *, is_chosen: bool) -> Iterator[Token]:
-    """Yields tokens for the name, the UID and the addresses of a node, which make it equal to any other node.
+    """Yields tokens for the name, the UID and the addresses of a node. With `is_chosen`, they equal those of any node.
 
     The scheduler's choice of a node depends on the order of the pods, which a fault changes.
     """

@@ -31,6 +31,7 @@ class _Damage(NamedTuple):
 
     `items` has the kind, the object and the field of each difference, but no values. `shape` is the same without the
     names of the objects. Differences that only follow from others, such as those of pods, are left out.
+    For a check, `items` has only the kinds and names of the objects, and `shape` is empty.
     """
 
     position: int

@@ -27,8 +27,9 @@ class Progress(Protocol):
     """Shows how far an exploration is."""
 
     def __call__(self, finished: Collection[Run], planned: int, waiting: int) -> None:
-        """Updates the display with the finished runs, the number of planned runs, and the number of runs that wait for
-        a retry.
+        """Updates the display with the finished runs and the number of planned runs.
+
+        `waiting` counts the faults and checks that wait for a retry of the operator, or for their confirmation.
         """
 
     def say(self, message: str) -> None:

@@ -62,7 +62,8 @@ class Case(ABC):
     def build_control(self, failure: Recording, hold_s: float) -> Control | None:
         """Returns the control run for a failure; None if this kind of case has no control.
 
-        The control waits for `hold_s` seconds at the checkpoint at which the failed run ended.
+        The control leaves out the fault or the check, and waits for `hold_s` seconds in the state that corresponds to the
+        checkpoint at which the run failed.
         """
 
     @abstractmethod
@@ -72,7 +73,8 @@ class Case(ABC):
     async def refine(self, recording: Recording) -> bool:
         """Improves the expected state before the case is repeated alone, for example with a second direct create.
 
-        Returns whether the improved expectation shows that the differences in `recording` were only random values.
+        Returns whether that explains the failure in `recording`: its differences were only random values, or the changed
+        sample does not work even when it is created directly.
         """
         return False
 

@@ -88,6 +88,7 @@ class Confirmation:
         """Records a case as a suspect while its run is still waiting in a wrong state.
 
         It also starts the control that waits for the whole patience, so that the two long waits overlap.
+        It does not if the runs must take turns, or if the run has a faster clock.
         """
         run = case.judge(recording)
         if run.verdict in FAILURES and run.symptoms:

@@ -74,7 +74,7 @@ class Scheduler:
                 tasks = {task for task in tasks if not task.done()}
 
     def _choose_within_budget(self, cases: Sequence[Case], spent_share: float) -> list[Case]:
-        """Returns the queued cases in the order in which a budget prefers them.
+        """Returns the queued cases that may be in the next run, in the order in which a budget prefers them.
 
         A case whose pass would prove nothing is returned only if no other case is waiting.
         """

@@ -13,6 +13,8 @@ theme:
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
 
+extra_css: [tables.css]
+
 validation:
   omitted_files: warn
   absolute_links: warn

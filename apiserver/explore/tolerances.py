@@ -53,8 +53,8 @@ class Tolerance:
     Attributes:
         id: The name by which a report refers to it, and by which it is turned off.
         effect: What it does.
-        condition: When it applies, as a sentence for users.
-        reason: Why that is no alarm, as a sentence for users.
+        condition: When it applies, in sentences for users. A report prints them without any other explanation.
+        reason: Why that is no alarm, in sentences for users. A warning prints them after the condition.
         covers_field: Returns whether a field is not compared at all.
         covers_difference: Returns whether it applies to a difference. Outside of a check, the context is None.
     """
@@ -88,24 +88,26 @@ def _references_disagree(observations: Iterable[Hashable]) -> bool:
 VARYING = ToleranceWithCondition(
     "varying",
     Effect.IGNORE,
-    "The references disagree on it.",
-    "It is random, like a password.",
+    "A field, the order of a list, or how often an object is created differs even between the reference runs.",
+    "What varies without any fault, such as a generated password, has no single right value.",
     holds=_references_disagree,
 )
 
 INCIDENTAL = Tolerance(
     "incidental",
     Effect.IGNORE,
-    "A UID, address, generated name, node, CA or time of the run differs, or an APIService's status.",
-    "Each run has its own.",
+    "A value differs only in a UID, an IP address, a generated name, a pod's node, the cluster's CA certificate, or a "
+    "timestamp from the run. Or the status of an APIService differs.",
+    "These values change from run to run, even with a correct operator.",
     covers_field=predicates.is_incidental,
 )
 
 BOOKKEEPING = Tolerance(
     "bookkeeping",
     Effect.IGNORE,
-    "Kubernetes records writes in the field, as in `generation` or `managedFields`.",
-    "Retries change it.",
+    "A field differs in which Kubernetes keeps track of writes, such as `metadata.generation` or "
+    "`metadata.managedFields`.",
+    "Two runs can reach the same content of an object with different writes, for example after a retry.",
     covers_field=predicates.is_bookkeeping,
 )
 
@@ -117,8 +119,8 @@ def _only_shows_activity(name: ObjectName) -> bool:
 EVENTS_AND_LEASES = ToleranceWithCondition(
     "events-and-leases",
     Effect.IGNORE,
-    "The object is an Event, a Lease or a kopf peering.",
-    "It only shows activity.",
+    "Events, Leases, LeaseCandidates and the peering objects of the kopf framework are not compared.",
+    "These objects only show that a process was active, and are no part of the operator's result.",
     holds=_only_shows_activity,
 )
 
@@ -134,25 +136,27 @@ def _has_other_forms(path: Path, *, is_quantity: bool = False, is_empty: bool = 
 EQUIVALENT_FORM = ToleranceWithCondition(
     "equivalent-form",
     Effect.IGNORE,
-    "A quantity is written differently, or a spec or status field is empty instead of absent.",
-    "The meaning is the same.",
+    "A quantity is written in another form, such as `1000m` instead of `1`. Or a whole spec, a whole status, or a map "
+    "or list in a status is empty in one run and absent in another.",
+    "Both forms mean the same, and a client library may turn one form into the other when it updates an object.",
     holds=_has_other_forms,
 )
 
 LIST_ORDER = Tolerance(
     "list-order",
     Effect.IGNORE,
-    "A list that is not atomic has another order; in a check, any list.",
-    "Items are added as things happen.",
+    "A list has the same items in another order. In a run with a fault, this covers only unordered lists, such as "
+    "conditions. In a property check, it covers every list.",
+    "An operator often appends items in the order in which things happen, and that order varies between runs.",
     covers_difference=predicates.is_order,
 )
 
 STATUS_MESSAGE = Tolerance(
     "status-message",
     Effect.IGNORE,
-    "A condition's `message` differs; in a check, any `message` or `reason` field of a status. "
-    "The references do not show that the field follows the spec.",
-    "It says how the state was reached.",
+    "The `message` of a status condition differs. In a property check, this also covers other status fields that are "
+    "named `message` or `reason`.",
+    "Such a text often says how the state was reached, so two correct runs can have different texts.",
     covers_field=predicates.is_built_in_condition_message,
     covers_difference=predicates.is_wording,
 )
@@ -160,8 +164,9 @@ STATUS_MESSAGE = Tolerance(
 KOPF_RECORD = Tolerance(
     "kopf-record",
     Effect.IGNORE,
-    "kopf's records of retries differ; in a check, any of its records.",
-    "They say what was handled.",
+    "The kopf framework has recorded another retry count or error message for a handler. In a property check, this "
+    "covers kopf's own annotations and `status.kopf` as a whole.",
+    "These records describe kopf's progress with its handlers, and not the result of those handlers.",
     covers_field=predicates.is_kopf_attempt,
     covers_difference=predicates.is_kopf_record,
 )
@@ -181,17 +186,20 @@ def _is_retired(name: ObjectName, obj: Object) -> bool:
 RETIRED_OBJECT = ToleranceWithCondition(
     "retired-object",
     Effect.IGNORE,
-    "A terminating pod, a ControllerRevision or a ReplicaSet without replicas exists.",
-    "It is left from a deletion or rollout.",
+    "A leftover object counts as absent: a terminating pod without finalizers, an owned ReplicaSet that is scaled to "
+    "zero, or an owned ControllerRevision.",
+    "Kubernetes keeps such objects after a deletion or a rollout, and a correct run may have had fewer rollouts.",
     holds=_is_retired,
 )
 
 HISTORY_FIELD = Tolerance(
     "history-field",
     Effect.WARN,
-    "A status field looks like a duration or generation; in a check also like a counter, "
-    "message or past value, or is additional, or a number in metadata grows.",
-    "It may record history, but that is a guess.",
+    "A field differs that seems to record the past, such as a duration in a status, or a condition's message from the "
+    "previous step. In a property check, this also covers counters and additional fields in a status, and a larger "
+    "number in a label or annotation.",
+    "A record of the past may rightly differ between runs. But explore only guesses what the field means, so make "
+    "sure that its value is not stale.",
     covers_difference=predicates.may_record_history,
 )
 
@@ -200,16 +208,18 @@ HISTORY_FIELD = Tolerance(
 ADDED_RECORD = Tolerance(
     "added-record",
     Effect.IGNORE,
-    "A check adds an annotation with a time, or Kubernetes adds a status field that reports no failure.",
-    "A check takes more steps than its references.",
+    "A property check left a record of its steps, such as an additional annotation with a timestamp, a pod's higher "
+    "`restartCount`, or an additional status field in a kind that the operator does not write.",
+    "A property check takes more steps than the reference runs, so it leaves more records behind.",
     covers_difference=predicates.is_added_record,
 )
 
 MANAGED_OBJECT = Tolerance(
     "managed-object",
     Effect.IGNORE,
-    "In a check, ReplicaSets or endpoints differ or volumes remain, and the operator writes none.",
-    "Kubernetes manages them.",
+    "In a property check, a ReplicaSet, Endpoints, EndpointSlice or IPAddress differs, or a volume is left over. The "
+    "operator itself writes no object of that kind.",
+    "Kubernetes manages these objects, so the difference is not the operator's work.",
     covers_difference=predicates.is_managed_by_kubernetes,
 )
 
@@ -233,8 +243,9 @@ def _may_be_shared(difference: Difference, *, is_sample_second: bool, existed: b
 SHARED_OBJECT = ToleranceWithCondition(
     "shared-object",
     Effect.IGNORE,
-    "A second custom resource adds to a dependent without a controller.",
-    "The object may serve both.",
+    "In a property check with two custom resources, the second one changes an object that the operator created for "
+    "the first one. No owner reference of that object has `controller: true`.",
+    "An object without a controlling owner may be meant to serve both custom resources.",
     holds=_may_be_shared,
 )
 
@@ -256,8 +267,10 @@ def _as_words(text: str) -> str:
 SHARED_NAME = ToleranceWithCondition(
     "shared-name",
     Effect.WARN,
-    "Two custom resources want one dependent, whose name contains a value of both specs.",
-    "A user might choose different values.",
+    "In a property check, two custom resources each need an object with the same name. That name contains a value "
+    "that both specs have, such as a host name.",
+    "Explore made the second custom resource by copying the sample. A real user might choose different values, and "
+    "then the names would not collide.",
     holds=_is_named_by_both_specs,
 )
 
@@ -269,8 +282,10 @@ def _is_missing_after_deletion(difference: Difference, *, is_sample_deleted: boo
 DESTROYED_OBJECT = ToleranceWithCondition(
     "destroyed-object",
     Effect.WARN,
-    "After the sample's deletion, an object that existed before the sample is missing.",
-    "The operator may have adopted it.",
+    "A property check deleted the sample custom resource. Now an object is missing that existed before the sample was "
+    "created.",
+    "The operator may have adopted that object on purpose. If not, the operator deletes an object that belongs to "
+    "somebody else.",
     holds=_is_missing_after_deletion,
 )
 
@@ -307,8 +322,9 @@ def _are_hashes_of_dependents(
 OPAQUE_ANNOTATION = ToleranceWithCondition(
     "opaque-annotation",
     Effect.WARN,
-    "In a check, only hashes in dependents' own annotations differ.",
-    "A hash may include the generation.",
+    "In a property check, the only differences are hashes in the annotations of objects that the operator manages.",
+    "Explore cannot tell what was hashed. The hash may include a value that rightly differs, such as "
+    "`metadata.generation`.",
     holds=_are_hashes_of_dependents,
 )
 
@@ -322,8 +338,8 @@ def _is_less_often(count: int, usual_count: int) -> bool:
 FEWER_WRITES = ToleranceWithCondition(
     "fewer-writes",
     Effect.IGNORE,
-    "An object is created or deleted less often.",
-    "An operator may skip intermediate states.",
+    "An object was created or deleted fewer times than in the reference runs.",
+    "An operator may skip intermediate states, as long as it reaches the right state in the end.",
     holds=_is_less_often,
 )
 
@@ -355,16 +371,17 @@ def _is_due_to_missed_steps(
 MISSED_STEP = ToleranceWithCondition(
     "missed-step",
     Effect.IGNORE,
-    "After missed steps, something is as it was earlier with the same spec, or a volume was never needed.",
-    "An operator acts only on the newest state.",
+    "The operator may have missed steps, for example while it was down. Either those steps undid each other and an "
+    "object is still as it was before them, or Kubernetes never created a volume that the reference runs have.",
+    "An operator acts only on the newest spec, so it need not leave the traces of a spec that it never saw.",
     holds=_is_due_to_missed_steps,
 )
 
 TRANSIENT_OBJECT = Tolerance(
     "transient-object",
     Effect.WARN,
-    "A surplus object existed for a while.",
-    "Nothing was lost.",
+    "An extra object, which the reference runs did not have, was created and then deleted again.",
+    "The extra object is gone, and it did not replace an object that was needed.",
     covers_difference=predicates.is_transient,
 )
 
@@ -390,8 +407,9 @@ def _has_lost_its_owner(
 RECREATED_DEPENDENT = ToleranceWithCondition(
     "recreated-dependent",
     Effect.WARN,
-    "A dependent is created again after its owner's deletion.",
-    "A stale cache makes most operators do so.",
+    "After a step deleted the sample custom resource or another owner, a dependent object was created again.",
+    "Most operators do this now and then: a reconcile that is already under way, or that reads a stale cache, still "
+    "sees the deleted owner.",
     holds=_has_lost_its_owner,
 )
 
@@ -406,8 +424,8 @@ def _has_recovered_from_exit(run: Run, *, has_fault_begun: bool) -> bool:
 EXIT_AFTER_FAULT = ToleranceWithCondition(
     "exit-after-fault",
     Effect.IGNORE,
-    "The operator exits after a fault, and recovers when it is restarted.",
-    "A kubelet restarts it too.",
+    "The operator exited after an injected fault. Explore restarted the operator, and the run then passed.",
+    "In a real cluster, the kubelet restarts the operator too, so an exit is a valid way to handle an error.",
     holds=_has_recovered_from_exit,
 )
 
@@ -425,8 +443,8 @@ def _has_failed_only_once(failed_runs: int) -> bool:
 UNCONFIRMED = ToleranceWithCondition(
     "unconfirmed",
     Effect.WARN,
-    "No second run failed.",
-    "The failure may be chance.",
+    "A run failed, but explore could not confirm the failure with a second run.",
+    "A single failure may be chance, such as a rare race or a busy machine.",
     holds=_has_failed_only_once,
 )
 
@@ -442,8 +460,9 @@ def _also_shows_without_fault(symptoms: Set[Hashable], without_fault: Set[Hashab
 ALSO_WITHOUT_FAULT = ToleranceWithCondition(
     "also-without-fault",
     Effect.WARN,
-    "A run without the fault shows the same.",
-    "The fault is not the cause.",
+    "The same failure also occurred without the injected fault or the property check, either in a separate control "
+    "run or earlier in the same run.",
+    "So the fault or the property check is not the cause. The operator or the scenario may be flaky.",
     holds=_also_shows_without_fault,
 )
 
@@ -460,8 +479,8 @@ def _has_only_kept_edit(violations: Iterable[Difference], *, has_edit_stayed: bo
 EDIT_NOT_REVERTED = ToleranceWithCondition(
     "edit-not-reverted",
     Effect.WARN,
-    "An edit of a dependent stays, and no object is lost.",
-    "Many operators create objects only once.",
+    "A property check edited an object that the operator had created, and the operator did not undo the edit.",
+    "Many operators create an object once and deliberately leave later edits alone.",
     holds=_has_only_kept_edit,
 )
 
@@ -475,8 +494,9 @@ def _needs_real_pod(request: LoggedRequest, *, has_exec_handlers: bool) -> bool:
 SIMULATED_POD = ToleranceWithCondition(
     "simulated-pod",
     Effect.WARN,
-    "A check fails after an exec, attach, portforward or proxy request without a handler.",
-    "A real pod might have responded.",
+    "A property check failed after the operator sent an attach, portforward or proxy request, or an exec request "
+    "while the test had no `on_exec` handler.",
+    "Simulated pods run no programs. With a real pod that responds, the property check might have passed.",
     holds=_needs_real_pod,
 )
 
@@ -488,8 +508,9 @@ def _is_new_stack_trace(trace: StackTrace, usual_frames: Collection[str]) -> boo
 STACK_TRACE = ToleranceWithCondition(
     "stack-trace",
     Effect.WARN,
-    "The log has a stack trace that no reference has.",
-    "Only the state decides.",
+    "The operator logged a stack trace from a place in the code that logged none in the reference runs.",
+    "Explore judges an operator by the objects in the cluster, and those gave no cause for an alarm. The stack trace "
+    "may still point to a bug.",
     holds=_is_new_stack_trace,
 )
 
@@ -501,8 +522,9 @@ def _reports_injected_error(trace: StackTrace, requests: Iterable[LoggedRequest]
 INJECTED_ERROR = ToleranceWithCondition(
     "injected-error",
     Effect.IGNORE,
-    "A stack trace reports the injected fault.",
-    "Logging an error is correct.",
+    "In a run with a fault, the operator logged the stack trace of a failed request. The error has a type such as "
+    "`ApiException`, or its message has the HTTP status of a failed request.",
+    "Faults make requests fail, and an operator is right to log such an error.",
     holds=_reports_injected_error,
 )
 
@@ -514,8 +536,9 @@ def _is_denied_read(missing: MissingRule) -> bool:
 DENIED_READ = ToleranceWithCondition(
     "denied-read",
     Effect.WARN,
-    "RBAC denies a read without a fault.",
-    "Operators probe for optional rights.",
+    "RBAC denied a read request of the operator in a run without a fault.",
+    "Some operators try to read optional resources, and go on without them. If your operator needs this resource, add "
+    "the RBAC rule.",
     holds=_is_denied_read,
 )
 
@@ -528,8 +551,9 @@ def _is_pending(pod: Object) -> bool:
 PENDING_POD = ToleranceWithCondition(
     "pending-pod",
     Effect.WARN,
-    "A pod stays Pending in a reference.",
-    "The cluster may lack something.",
+    "A pod stayed Pending in a reference run, which is a run without a fault.",
+    "The operator may not be to blame: the fake cluster may lack something that the pod needs, such as a node with a "
+    "certain label.",
     holds=_is_pending,
 )
 
@@ -545,8 +569,9 @@ def _has_obstacle(obstacle: str) -> bool:
 SAMPLE_NOT_CHECKED = ToleranceWithCondition(
     "sample-not-checked",
     Effect.WARN,
-    "A sample is rejected or does not work.",
-    "Other samples can be checked.",
+    "Explore could not test a sample custom resource, or left one of the sample's steps out of the runs with a fault, "
+    "because that sample or step already fails without a fault.",
+    "Explore can still test the other samples and steps, but the result says nothing about the part that was left out.",
     holds=_has_obstacle,
 )
 
@@ -559,8 +584,8 @@ def _is_unused(*, has_matched: bool, has_untried_faults: bool) -> bool:
 UNUSED_ENTRY = ToleranceWithCondition(
     "unused-entry",
     Effect.WARN,
-    "An accepted alarm matches no run.",
-    "The bug may be fixed.",
+    "An entry in the file of accepted alarms matched no run.",
+    "The bug that the entry describes may have been fixed. If so, remove the entry.",
     holds=_is_unused,
 )
 

@@ -6,7 +6,7 @@ import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
-from apiserver.explore.reporting.layout import indent, limit, pluralize, section
+from apiserver.explore.reporting.layout import indent, limit, pluralize, section, wrap
 from apiserver.explore.results import FAILURES, PROPERTIES, Exploration, FieldCoverage, Run
 from kvcluster.support.terminal import align
 
@@ -60,7 +60,7 @@ def _format_fields(entries: Sequence[FieldCoverage]) -> list[str]:
 
 
 def _wrap(names: Iterable[str]) -> list[str]:
-    return textwrap.wrap(", ".join(names), 110, break_long_words=False, break_on_hyphens=False)
+    return wrap(", ".join(names))
 
 
 def _list_by_reason(pairs: Iterable[tuple[str, str]]) -> list[str]:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterable, Sequence
+
+TEXT_WIDTH = 110
+"""With two levels of indentation, a wrapped line still fits a terminal of 120 columns."""
 
 
 def limit(lines: Sequence[str], count: int) -> list[str]:
@@ -12,6 +16,11 @@ def limit(lines: Sequence[str], count: int) -> list[str]:
 
 def indent(lines: Iterable[str]) -> list[str]:
     return [f"    {line}".rstrip() for line in lines]
+
+
+def wrap(text: str) -> list[str]:
+    """Breaks a text into lines at spaces only, so that names and ids stay whole."""
+    return textwrap.wrap(text, TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)
 
 
 def section(heading: str, lines: Sequence[str]) -> list[str]:

@@ -13,7 +13,7 @@ from apiserver.explore.reporting.accepted import suggest_entry
 from apiserver.explore.reporting.claims import explain_outcome, find_outcome, find_unclaimed, list_claims
 from apiserver.explore.reporting.coverage import count_verdicts, format_coverage
 from apiserver.explore.reporting.evidence import format_evidence
-from apiserver.explore.reporting.layout import indent, limit, pluralize, section
+from apiserver.explore.reporting.layout import indent, limit, pluralize, section, wrap
 from apiserver.explore.reporting.matrix import format_matrix
 from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
 from apiserver.explore.tolerances import OPAQUE_ANNOTATION, TOLERANCES, UNUSED_ENTRY
@@ -93,7 +93,7 @@ def format_alarm(alarm: Alarm, replay: Replay) -> str:
     lines = limit([line for symptom in alarm.symptoms for line in symptom.splitlines()], MAX_SYMPTOMS)
     if alarm.tolerance:
         tolerance = TOLERANCES[alarm.tolerance]
-        lines += ["", f"{tolerance.condition} {tolerance.reason}"]
+        lines += ["", *wrap(tolerance.condition), *wrap(tolerance.reason)]
     if alarm.runs:
         first, *others = alarm.runs
         assert first.trial is not None
@@ -236,7 +236,10 @@ def _format_not_compared(exploration: Exploration) -> list[str]:
 
 
 def _list_tolerances(exploration: Exploration) -> list[str]:
-    return align([(tolerance_id, TOLERANCES[tolerance_id].condition) for tolerance_id in exploration.tolerances])
+    lines = []
+    for tolerance_id in exploration.tolerances:
+        lines += [f"{tolerance_id}:", *indent(wrap(TOLERANCES[tolerance_id].condition))]
+    return lines
 
 
 def _name_some(names: Sequence[str]) -> str:

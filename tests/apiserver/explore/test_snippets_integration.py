@@ -22,7 +22,7 @@ def test_a_list_in_a_yaml_snippet_has_steps_or_accepted_alarms(text: str):
 
 def test_the_reference_has_each_tolerance():
     page = (Path(__file__).parents[3] / "docs/explore-tolerances.md").read_text()
-    ignored, warnings = page.split("### Differences that are warnings")
+    ignored, warnings = " ".join(page.split()).split("### Differences that are warnings")
     for tolerance in TOLERANCES.values():
-        table = {"ignore": ignored, "warn": warnings}[tolerance.effect.value]
-        assert f"| `{tolerance.id}` | {tolerance.condition} | {tolerance.reason} |" in table
+        entries = {"ignore": ignored, "warn": warnings}[tolerance.effect.value]
+        assert f"**`{tolerance.id}`** - Condition: {tolerance.condition} - Reason: {tolerance.reason} - " in entries

@@ -76,6 +76,7 @@ class RecordsKeys(dict):
         return default
 
 
+@pytest.mark.pure  # compiled code does not call the method of a subclass of dict
 def test_a_selectable_field_of_the_spec_or_the_status_needs_nothing_else():
     """Selectors decode only the end of an object for such a field."""
     checked = set()

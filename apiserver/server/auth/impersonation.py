@@ -102,7 +102,9 @@ async def impersonate(access: AuthorizationRequest, headers: Mapping[str, str], 
 def _parse_headers(headers: Mapping[str, str]) -> User | None:
     """Returns the user that the headers name, or None. Raises BadRequest."""
     sent = {name: value for name, value in headers.items() if name.startswith((USER, GROUP, UID, EXTRA))}
-    if not sent.get(USER):
+    # Of a repeated header that takes one value, kube-apiserver uses the first.
+    name, uid = (sent.get(header, "").partition("\n")[0] for header in (USER, UID))
+    if not name:
         if requested := ", ".join(sorted(header for header in sent if header != USER)):
             raise bad_request(f"requested [{requested}] without impersonating a user")
         return None
@@ -114,7 +116,7 @@ def _parse_headers(headers: Mapping[str, str]) -> User | None:
     }
     if len(groups) + sum(map(len, extra.values())) >= MAX_CHECKS:
         raise bad_request(f"too many impersonation headers: at most {MAX_CHECKS} are understood")
-    return User(sent[USER], sent.get(UID, ""), groups, extra)
+    return User(name, uid, groups, extra)
 
 
 def _modes(requester: User, wanted: User) -> Iterator[str]:

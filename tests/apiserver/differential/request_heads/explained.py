@@ -42,8 +42,6 @@ def _explain_rejection(case: Case, real: Outcome, ours: Outcome) -> str:
         return "a write with a parameter that Go drops"
     if ours.status == 400 and headers["content-type"] > 1:
         return "a repeated header"
-    if ours.status == 403 and headers["impersonate-user"] > 1:
-        return "a repeated header"
     if statuses == (500, 400) and headers["impersonate-group"]:
         return "an impersonated group without a user"
     if ours.status in (404, 405) and is_write and _is_unlisted_custom_path(case.method, path):

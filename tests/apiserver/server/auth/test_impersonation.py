@@ -42,6 +42,11 @@ def test_the_impersonated_user_has_the_requested_groups(headers, groups):
     assert act_as({"impersonate-user": "ada", **headers}).groups == groups
 
 
+def test_the_first_of_repeated_users_and_uids_counts():
+    user = act_as({"impersonate-user": "ada\neve", "impersonate-uid": "1\n2"})
+    assert (user.name, user.uid) == ("ada", "1")
+
+
 def test_a_service_account_is_in_its_own_groups():
     user = act_as({"impersonate-user": "system:serviceaccount:shop:bot"})
     assert user.groups == ("system:serviceaccounts", "system:serviceaccounts:shop", "system:authenticated")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import functools
 import platform
+import re
 import sys
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
@@ -26,6 +27,29 @@ PASS_ON_UNKNOWN = {"ignore_unknown_options": True, "allow_extra_args": True}
 
 _SHOWS_ALL = "kvcluster.shows_all"
 """The key in `context.meta` that --help-all sets."""
+_FLAG = re.compile(r"--\w[\w-]*")
+_UNBREAKABLE_HYPHEN = "\N{NON-BREAKING HYPHEN}"
+
+
+def _protect_flags(text: str) -> str:
+    return _FLAG.sub(lambda flag: flag[0].replace("-", _UNBREAKABLE_HYPHEN), text)
+
+
+class _HelpFormatter(click.HelpFormatter):
+    """Keeps the name of a flag in one line. click breaks lines at any hyphen, and has no setting against that."""
+
+    def write_text(self, text: str) -> None:
+        super().write_text(_protect_flags(text))
+
+    def write_dl(self, rows: Iterable[tuple[str, str]], col_max: int = 30, col_spacing: int = 2) -> None:
+        super().write_dl([(term, _protect_flags(description)) for term, description in rows], col_max, col_spacing)
+
+    def getvalue(self) -> str:
+        return super().getvalue().replace(_UNBREAKABLE_HYPHEN, "-")
+
+
+class _Context(click.Context):
+    formatter_class = _HelpFormatter
 
 
 def _write_sections(
@@ -63,6 +87,8 @@ class _DescribedArgument(click.Argument):
 
 class Command(click.Command):
     """A command that rejects a repeated flag which takes a single value. click would ignore all values but the last."""
+
+    context_class = _Context
 
     def __init__(self, *arguments: Any, **attributes: Any) -> None:
         super().__init__(*arguments, **attributes)

@@ -82,6 +82,13 @@ def test_help_fits_on_a_screen(path: str):
 
 
 @pytest.mark.parametrize("path", COMMANDS)
+def test_help_breaks_no_line_within_the_name_of_a_flag(path: str):
+    text = read_help(path, flag="--help-all")
+    assert re.findall(r"--\w[\w-]*-$", text, re.MULTILINE) == []
+    assert "\N{NON-BREAKING HYPHEN}" not in text
+
+
+@pytest.mark.parametrize("path", COMMANDS)
 def test_help_shows_the_required_flags_and_says_if_it_leaves_others_out(path: str):
     shown = read_names(path, "--help")
     is_complete = shown == read_names(path, "--help-all")

@@ -200,7 +200,7 @@ def _build_class_page(
     check_groups(path, members, table["groups"])
     rows = {name: _build_member_row(member, modules, locations) for name, member in members.items()}
     tables = _format_groups(table["groups"], ("member", "description"), rows, guides)
-    return format_page(table["title"], "\n".join(introduction), *tables)
+    return format_page(table["title"], "\n".join(introduction), table.get("note", "").strip(), *tables)
 
 
 def _build_marker_page(name: str, table: Mapping[str, Any], modules: griffe.ModulesCollection, guides: Guides) -> str:

@@ -93,7 +93,8 @@ class InstallingCommands(ObjectCommands):
 
         await write(lambda obj: obj["kind"] in ("CustomResourceDefinition", "Namespace"))
         absent = await self._find_absent(objects)
-        await self._create_namespaces([obj for obj in objects if obj not in absent], namespace)
+        # A Certificate that is not stored still needs its namespace, for its Secret.
+        await self._create_namespaces([obj for obj in objects if obj not in absent or _is_certificate(obj)], namespace)
         await write(lambda obj: obj["kind"] in (*PREREQUISITES, "Secret"))
         if secrets := await cert_manager.issue_certificates(self._client, objects, namespace, self._on_note):
             self._on_note(f"These Secrets were issued in place of cert-manager: {', '.join(secrets)}.")
@@ -122,7 +123,8 @@ class InstallingCommands(ObjectCommands):
         existing = {obj["metadata"]["name"] for obj in (await self._client.list_all("namespaces"))[0]}
         for obj in objects:
             name = _read_metadata(obj).get("namespace") or default
-            if (await self._resources.resolve_kind(obj)).namespaced and name not in existing:
+            is_namespaced = _is_certificate(obj) or (await self._resources.resolve_kind(obj)).namespaced
+            if is_namespaced and name not in existing:
                 await self._client.create("namespaces", {"metadata": {"name": name}})
                 existing.add(name)
                 self._on_note(f"The namespace {name} was created, because the manifests use it but do not have it.")
@@ -142,6 +144,10 @@ def _find_intended_namespace(objects: Sequence[Object]) -> str:
         if subject.get("kind") == "ServiceAccount" and subject.get("name") in names and subject.get("namespace")
     }
     return str(namespaces.pop()) if len(namespaces) == 1 and "default" not in namespaces else ""
+
+
+def _is_certificate(obj: Object) -> bool:
+    return cert_manager.is_provided(obj) and obj["kind"] == "Certificate"
 
 
 def _read_metadata(obj: Object) -> Object:

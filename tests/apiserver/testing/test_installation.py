@@ -121,6 +121,11 @@ def test_a_certificate_without_its_issuer_is_not_issued(
     assert "ops/serving was not issued, because its issuer does not exist" in caplog.text
 
 
+def test_a_namespace_that_only_certificates_use_is_created(kube: LocalCluster):
+    kube.install(CERTIFICATES)
+    assert kube.get("secret/serving-cert", namespace="ops")
+
+
 @pytest.mark.integration
 def test_the_crd_of_an_installation_counts_although_the_start_stores_it_separately():
     with LocalCluster(install=[EXAMPLES / "faulty_operators/site-crd.yaml", *installation()[1:]]) as kube:

@@ -86,21 +86,32 @@ class FrontProxies:
 
     def find_user(self, headers: Mapping[str, str], der: bytes) -> User | None:
         """Returns the user that the proxy names; None if there is no name, or the certificate is not an accepted proxy's."""
-        name = next((headers[header] for header in self._headers.user if headers.get(header)), "")
+        name = _read_single_value(headers, self._headers.user)
         if not name:
             return None
         issuers = self._find_issuers(der)
         if not issuers.is_from_proxy_ca or (self._allowed and issuers.common_name not in self._allowed):
             return None
         groups = [group for header in self._headers.group for group in headers.get(header, "").split("\n") if group]
-        uid = next((headers[header] for header in self._headers.uid if headers.get(header)), "")
+        uid = _read_single_value(headers, self._headers.uid)
         extra: dict[str, tuple[str, ...]] = {}
         for prefix in self._headers.extra:
             for header, value in headers.items():
                 if header.startswith(prefix) and len(header) > len(prefix):
                     key = unquote(header[len(prefix) :]).lower()
                     extra[key] = (*extra.get(key, ()), *value.split("\n"))
-        return User(name.partition("\n")[0], uid, tuple(groups), extra)
+        return User(name, uid, tuple(groups), extra)
+
+
+def _read_single_value(headers: Mapping[str, str], names: Sequence[str]) -> str:
+    """Returns the value of the first of these headers that is not empty, or "".
+
+    Of a repeated header, kube-apiserver reads only the first value, even if that is empty.
+    """
+    for name in names:
+        if value := headers.get(name, "").partition("\n")[0]:
+            return value
+    return ""
 
 
 def _find_issuers(der: bytes, proxies: Sequence[Any], clients: Sequence[Any]) -> _Issuers:

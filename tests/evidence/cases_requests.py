@@ -187,7 +187,7 @@ def a_component_waits_in_the_time_of_the_clock(kube: LocalCluster) -> None:
     assert kube.now_s() >= started_s + 30
 
 
-@without_effect(LocalCluster.delay, "the clock skipped the delay", time="auto", **BARE)
+@without_effect(LocalCluster.delay, 'the clock skipped the delay.* time="manual" and `advance`', time="auto", **BARE)
 def the_clock_skips_a_long_delay(kube: LocalCluster) -> None:
     fault = kube.delay(3000, probability=1.0)
     send(kube)

@@ -31,10 +31,7 @@ MAX_NEAREST = 3
 """The number of different requests that the error of an unused fault shows. More would hide the nearest."""
 LATE_EFFECTS_S = 10.0
 """How long the end of a rule waits for its late effects: longer than etcd's request timeout. A paused member has them later."""
-SKIPPED = (
-    "the clock skipped the delay, so no client waited. "
-    'Use time="real", or time="manual" with a delay above one second and `advance`'
-)
+SKIPPED = 'the clock skipped the delay, so no client waited. Use time="real", or time="manual" and `advance`'
 """The reason why a delay was no hit."""
 
 Selection = TypeVar("Selection", bound=Matcher[Any], covariant=True)

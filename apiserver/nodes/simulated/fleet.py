@@ -38,7 +38,7 @@ from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.simulated.annotation_checks import validate_node_annotations, validate_pod_annotations
 from apiserver.nodes.simulated.containers.behaviors import Behavior
-from apiserver.nodes.simulated.containers.container_logs import ContainerLogs, container_names
+from apiserver.nodes.simulated.containers.container_logs import ContainerLogs, container_names, describe_inactivity
 from apiserver.nodes.simulated.containers.node_images import read_loaded_images
 from apiserver.nodes.simulated.containers.run_log import MAX_LINES, LogFollower
 from apiserver.nodes.simulated.devices.devices import DeviceSource
@@ -379,11 +379,22 @@ class Fleet:
                     if selection.container in ("", name) and self._logs.write(pod, name, lines):
                         has_written = True
         if not has_written:
-            phases = [f"{key_of(pod)} is {pod['status'].get('phase')}" for pod in pods[:MAX_NEAREST]]
-            reason = ", ".join(phases) or "no pod matches"
+            states = [self._explain_unwritten_log(pod, selection.container) for pod in pods[:MAX_NEAREST]]
+            reason = ", ".join(states) or "no pod matches"
             raise ValueError(
                 f"write_log for {selection}: no selected container is running on a simulated node ({reason})"
             )
+
+    def _explain_unwritten_log(self, pod: api.Pod, container: str) -> str:
+        """Says why no line was written for a pod. `container` is the selected container, or "" for all."""
+        phase = pod["status"].get("phase")
+        if phase != "Running":
+            return f"{key_of(pod)} is {phase}"
+        if self._nodes.find_present(pod["spec"].get("nodeName") or "") is None:
+            return f"{key_of(pod)} is not on a simulated node"
+        # A pod keeps the phase Running while its containers wait for a restart, as in CrashLoopBackOff.
+        names = [container] if container else container_names(pod)
+        return ", ".join(f"container {name} of {key_of(pod)} {describe_inactivity(pod, name)}" for name in names)
 
     def _find_pod(self, namespace: str, name: str) -> api.Pod | None:
         pod = self._pods.get(name, namespace)

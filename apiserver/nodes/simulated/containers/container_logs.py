@@ -415,6 +415,19 @@ def container_names(pod: api.Pod | Object) -> list[str]:
     return [container["name"] for field in SPEC_FIELDS for container in spec.get(field) or ()]
 
 
+def describe_inactivity(pod: api.Pod, container: str) -> str:
+    """Returns the state of a container whose log takes no lines, such as "is waiting: CrashLoopBackOff"."""
+    status = _find_status(pod, container)
+    state = status.get("state") if status else None
+    if not state:
+        return "has not started"
+    if waiting := state.get("waiting"):
+        return f"is waiting: {waiting.get('reason') or 'no reason is given'}"
+    if terminated := state.get("terminated"):
+        return f"has terminated: {terminated.get('reason') or 'no reason is given'}"
+    return "has exited, although the pod's status does not show that yet"
+
+
 def _find_status(pod: api.Pod, container: str) -> api.ContainerStatus | None:
     status = pod.get("status") or {}
     known = [container_status for field in STATUS_FIELDS for container_status in status.get(field) or ()]

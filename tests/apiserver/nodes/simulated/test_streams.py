@@ -239,6 +239,23 @@ def test_writing_needs_a_running_container(kube):
         kube.pods(name="p").write_log("lost")
 
 
+def test_the_error_of_writing_describes_the_selected_containers_of_a_running_pod(kube):
+    containers = [shell_container("crashing", "exit 1"), shell_container("healthy", "sleep 3000")]
+    kube.create(builders.pod("p", containers=containers, initContainers=[shell_container("setup", "true")]))
+    kube.advance(5)
+    with pytest.raises(ValueError, match=r"\(container crashing of default/p is waiting: CrashLoopBackOff\)"):
+        kube.pods(container="crashing").write_log("lost")
+    with pytest.raises(ValueError, match=r"\(container setup of default/p has terminated: Completed\)"):
+        kube.pods(container="setup").write_log("lost")
+
+
+def test_the_error_of_writing_says_that_a_running_pod_is_not_on_a_simulated_node(kube):
+    kube.create(builders.pod("p", nodeName="elsewhere"))
+    kube.set_status("pod/p", {"phase": "Running"})
+    with pytest.raises(ValueError, match=r"\(default/p is not on a simulated node\)"):
+        kube.pods().write_log("lost")
+
+
 @pytest.mark.integration
 def test_written_lines_survive_a_restore_with_their_timestamps(kube):
     start_pod(kube, "echo own; sleep 3000")

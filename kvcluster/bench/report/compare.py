@@ -30,7 +30,7 @@ MIN_RUNS = 2
 """One run has no spread, so the comparison is reported as invalid."""
 IGNORED_FIELDS = frozenset({
     "endpoints", "ca_file", "cert_file", "key_file", "insecure_skip_verify", "kubeconfig", "token_file", "server_pids",
-    "target_leader", "prefix", "namespace", "seed", "workers", "clock", "timeout_s", "server_metrics",
+    "target_leader", "prefix", "namespace", "seed", "workers", "clock", "timeout_s", "server_metrics", "yes",
 })  # fmt: skip
 """The fields of Plan that do not change the load. All others must be equal for a verdict."""
 

@@ -93,6 +93,7 @@ def test_doubts_excuse_no_fault_and_no_other_run(compare: Compare, runs: Runs, c
     ("runs", "condition", "code", "message"),
     [
         (make_runs(900, 900), "throughput < -10%", 0, ""),
+        (make_runs(900, 900, plan=Plan(workload="put", yes=True)), "throughput < -10%", 0, ""),
         (make_runs(800, 800), "throughput < -10%", 1, "the median changed by -20.0%, from 1,000 to 800\n"),
         (make_runs(800, 800, 990), "throughput < -10 %", 1, "the spreads overlap"),
         (make_runs(1300, 1300), "throughput > +25%", 1, "+30.0%"),

@@ -51,6 +51,8 @@ class Link:
         self.tasks: list[asyncio.Future] = []
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # Otherwise a response in several writes waits 40 ms for a delayed ACK, but `eventually` counts only turns of the loop.
+        writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with closing(writer):
             try:
                 while True:

@@ -322,22 +322,32 @@ class FieldSelector(NamedTuple):
 
     def bind(self, labels: Mapping[str, Callable[[Subject], str]]) -> Callable[[Subject], bool]:
         """Returns a predicate on objects. `labels` has a getter for each supported field. Raises BadRequest."""
-        checks = []
+        # A getter may have to decode the object, so it is called once, however many terms name its field.
+        checks: dict[str, tuple[Callable[[Subject], str], set[str], set[str]]] = {}
         for field, negated, value in self.terms:
             read = labels.get(field)
             if read is None:
                 raise bad_request(f"field label not supported: {field}")
-            checks.append((read, negated, value))
-        return partial(_passes, checks)
+            _, required, excluded = checks.setdefault(field, (read, set(), set()))
+            if negated:
+                excluded.add(value)
+            else:
+                required.add(value)
+        return partial(_passes, list(checks.values()))
 
     def __str__(self) -> str:
         return ",".join(f"{field}{'!=' if negated else '='}{_escape(value)}" for field, negated, value in self.terms)
 
 
-def _passes(checks: list[tuple[Callable[[Subject], str], bool, str]], subject: Subject) -> bool:
-    for read, negated, value in checks:  # noqa: SIM110 - with a generator, a scan would take twice as long
-        if (read(subject) == value) is negated:
+def _passes(checks: list[tuple[Callable[[Subject], str], set[str], set[str]]], subject: Subject) -> bool:
+    """Each check has the getter of a field, the values that the field must equal, and those that it must not equal."""
+    for read, required, excluded in checks:
+        value = read(subject)
+        if value in excluded:
             return False
+        for required_value in required:
+            if value != required_value:
+                return False
     return True
 
 

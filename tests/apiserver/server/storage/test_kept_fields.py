@@ -65,6 +65,16 @@ def test_an_object_keeps_few_and_short_values():
         assert 0 < stored.field_bytes <= MAX_KEPT_FIELDS * FIELD_BYTES
 
 
+def test_many_terms_on_a_value_that_is_not_kept_decode_the_object_once():
+    """Otherwise one request could keep the server busy for as long as its selector is long."""
+    value = encode_value({"metadata": {"name": "e"}, "reason": "x" * (MAX_KEPT_CHARS + 1)})
+    events = catalog_of(DEFAULT_VERSION).builtin("", "v1", "events")
+    selector = ",".join(f"reason!={number}" for number in range(10))
+    before_bytes = decoding.total_bytes
+    assert parse_selection(events, "", "", {"fieldSelector": selector}).accepts(Stored(b"key", value, 1))
+    assert decoding.total_bytes - before_bytes == len(value)
+
+
 class RecordsKeys(dict):
     """An empty object that records which of its top-level fields were looked up."""
 

@@ -21,7 +21,7 @@ import kvcluster
 from apiserver.cli.app import app as apiserver_app
 from apiserver.cli.kind.commands import kind
 from kvcluster.cli.app import app as kvcluster_app
-from tools.reference.pages import Guides, TableError, check_groups, find_differences, format_text, write_pages
+from tools.reference.pages import NOTICE, Guides, TableError, check_groups, find_differences, format_text, write_pages
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
@@ -114,7 +114,8 @@ def test_the_groups_must_match_the_members(members: list[str], message: str):
 
 
 def test_stale_missing_and_orphaned_pages_are_found_and_corrected(tmp_path: Path):
-    write_pages(tmp_path, {"commands/removed.md": "", "commands/up.md": "old"})
+    write_pages(tmp_path, {"commands/removed.md": NOTICE, "commands/up.md": "old"})
+    (tmp_path / "commands/draft.md").write_text("handwritten")
     pages = {"commands/up.md": "new", "fixtures/kube.md": ""}
     assert find_differences(tmp_path, pages) == [
         "docs/commands/removed.md describes nothing that exists",
@@ -123,6 +124,7 @@ def test_stale_missing_and_orphaned_pages_are_found_and_corrected(tmp_path: Path
     ]
     write_pages(tmp_path, pages)
     assert find_differences(tmp_path, pages) == []
+    assert (tmp_path / "commands/draft.md").exists()
 
 
 def test_a_link_to_a_heading_that_has_moved_is_an_error(tmp_path: Path):

@@ -102,7 +102,12 @@ def _build_anchor(heading: str) -> str:
 
 
 def _list_orphans(docs: Path, pages: Mapping[str, str]) -> list[str]:
-    found = [path.relative_to(docs).as_posix() for name in DIRECTORIES for path in (docs / name).rglob("*.md")]
+    """Returns the pages that an earlier run has generated, but this one does not. A handwritten page has no NOTICE."""
+    found = []
+    for name in DIRECTORIES:
+        for path in (docs / name).rglob("*.md"):
+            if NOTICE in path.read_text(encoding="utf-8"):
+                found.append(path.relative_to(docs).as_posix())
     return sorted(set(found) - set(pages))
 
 

@@ -285,7 +285,7 @@ DESTROYED_OBJECT = ToleranceWithCondition(
     "A property check deleted the sample custom resource. Now an object is missing that existed before the sample was "
     "created.",
     "The operator may have adopted that object on purpose. If not, the operator deletes an object that belongs to "
-    "somebody else.",
+    "another client.",
     holds=_is_missing_after_deletion,
 )
 

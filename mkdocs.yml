@@ -119,6 +119,7 @@ nav:
           - contributor-recipes.md
   - Reference:
       - commands.md
+      - command-rules.md
       - fixtures.md
       - Python API:
           - reference.md

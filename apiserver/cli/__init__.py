@@ -11,8 +11,8 @@
     image, kubeconfig                       manage container images; issue a kubeconfig for a user
 
 app.py defines the commands and their flags, and help_sections.py groups them for --help. Each command imports its
-implementation lazily. An invalid flag gives exit code 2 and a failure gives 1, each with a one-line error message. Ctrl-C
-and SIGTERM stop a command with exit code 0; only `explore` and `run` exit with 130 or 143, so that they do not pass in CI.
+implementation lazily. An invalid flag gives exit code 2 and a failure gives 1, each with a one-line error message.
+The `lifetime` of a command decides its exit code after a signal (kvcluster/cli/signals.py).
 
 `serve` bypasses click: it takes kube-apiserver's flags in Go's notation (serve/flags.py), and must start fast.
 """
@@ -37,12 +37,14 @@ With the default of Python 3.11, 700, collections take a tenth of the startup ti
 def main() -> None:
     """Runs the command line. This is the entry point of the console script."""
     gc.set_threshold(GC_THRESHOLD)
-    with fast_exit():
+    with fast_exit("apiserver"):
         if sys.argv[1:2] == ["serve"]:
             gc.disable()  # until the server has started; what it loads stays in memory
             from apiserver.cli.serve.command import main_serve
+            from kvcluster.cli.signals import Lifetime, handling_signals
 
-            sys.exit(main_serve(sys.argv[2:]))
+            with handling_signals(Lifetime.ENDLESS, "apiserver"):
+                sys.exit(main_serve(sys.argv[2:]))
         from apiserver.cli.app import app
 
         app()

@@ -29,13 +29,16 @@ from kvcluster.cli.click_flags import (
     version_option,
     with_flags,
 )
+from kvcluster.cli.signals import Lifetime
 from kvcluster.support.configuration.settings import arguments_of, split_list
 from kvcluster.support.errors import ConfigError
+from kvcluster.support.terminal import new_console
 
 EXPERIMENTAL = "This command is experimental: any release may change or remove it."
 
 
 @click.group(
+    name="apiserver",
     cls=Group,
     sections=help_sections.COMMANDS,
     epilog="Also experimental: `scheduler simulate`, device plugins on real nodes, and the compiled build. "
@@ -117,7 +120,11 @@ def _import_aiohttp_for(options: UpOptions) -> None:
         import_aiohttp()
 
 
-@app.command(cls=CommandWithSections, sections=help_sections.UP)
+@app.command(
+    cls=CommandWithSections,
+    sections=help_sections.UP,
+    lifetime=lambda values: Lifetime.FINITE if values["detach"] else Lifetime.ENDLESS,
+)
 @with_flags("options", UpOptions, without=("assume-success",))
 @option("--detach", is_flag=True, help="Run in the background: return when the nodes are Ready.")
 @state_dir_option
@@ -148,6 +155,7 @@ def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path
 @app.command(
     cls=CommandWithSections,
     sections=help_sections.RUN,
+    lifetime=Lifetime.WRAPPER,
     # Existing suites were written for real clusters, which have RBAC and TLS.
     context_settings={"allow_interspersed_args": False, "default_map": {"authorization_mode": ["RBAC"]}},
 )
@@ -188,7 +196,7 @@ def status(state_dir: Path | None, json: bool) -> None:
     sys.exit(run_status(state_dir, as_json=json))
 
 
-@app.command()
+@app.command(lifetime=Lifetime.ENDLESS)
 @positional(
     "object",
     default="",
@@ -205,7 +213,7 @@ def watch(object: str, namespace: str | None, actor: str, kubeconfig: Path | Non
     sys.exit(run_watch(kubeconfig, Filter(object, namespace, actor)))
 
 
-@app.command()
+@app.command(lifetime=Lifetime.ENDLESS)
 @option("--namespace", "-n", help="Only the objects in this namespace. Default: all.")
 @running_cluster_option
 def dashboard(namespace: str | None, kubeconfig: Path | None) -> None:
@@ -226,7 +234,7 @@ def why(object: str, namespace: str | None, kubeconfig: Path | None) -> None:
     sys.exit(run_why(kubeconfig, object, namespace))
 
 
-@app.command()
+@app.command(lifetime=lambda _: Lifetime.ENDLESS if new_console().is_terminal else Lifetime.FINITE)
 @option("--namespace", "-n", help="Only the pods in this namespace. Default: all.")
 @running_cluster_option
 def top(namespace: str | None, kubeconfig: Path | None) -> None:
@@ -426,8 +434,7 @@ def explore(
 ) -> None:
     """Find bugs in an operator. This checks properties of its samples, and injects a fault at each of its writes.
 
-    Exit code 1 if there are alarms, 2 if the exploration could not run, 3 if it is inconclusive, 130 or 143 if it was
-    interrupted.
+    Exit code 1 if there are alarms, 2 if the exploration could not run, 3 if it is inconclusive.
     """
     from apiserver.cli.explore.command import run_explore
 
@@ -582,7 +589,7 @@ def start(names: tuple[str, ...], kubeconfig: Path | None) -> None:
     sys.exit(run_component_action("start", list(names), kubeconfig))
 
 
-@app.command(add_help_option=False, context_settings=PASS_ON_UNKNOWN)
+@app.command(add_help_option=False, context_settings=PASS_ON_UNKNOWN, lifetime=Lifetime.ENDLESS)
 @click.pass_context
 def serve(context: click.Context) -> None:
     """Run only the API server, on any etcd. It takes kube-apiserver's flags."""
@@ -634,7 +641,7 @@ def kind(bin_dir: Path | None) -> None:
     sys.exit(run_kind(bin_dir))
 
 
-@app.group(invoke_without_command=True, sections=help_sections.SCHEDULER_COMMANDS)
+@app.group(invoke_without_command=True, sections=help_sections.SCHEDULER_COMMANDS, lifetime=Lifetime.ENDLESS)
 @option("--kubeconfig", type=PATH, help="Kubeconfig file of the API server to connect to.")
 @with_flags("options", SchedulerOptions)
 @leader_elect_option
@@ -687,7 +694,7 @@ def simulate(
     sys.exit(run_simulate(list(nodes), list(pods), options, reschedule=reschedule, with_scores=scores))
 
 
-@app.command(name="controllers")
+@app.command(name="controllers", lifetime=Lifetime.ENDLESS)
 @kubeconfig_option
 @controllers_option
 @option("--cloud", default="none", help="Cloud provider for Services of type LoadBalancer: simulated, or none.")
@@ -713,7 +720,7 @@ def controllers_(**values: Any) -> None:
     sys.exit(run_controllers(**values))
 
 
-@app.command(cls=CommandWithSections, sections=help_sections.NODES)
+@app.command(cls=CommandWithSections, sections=help_sections.NODES, lifetime=Lifetime.ENDLESS)
 @kubeconfig_option
 @option("--count", type=click.IntRange(1, 5000), default=3, help="Number of nodes.")
 @option(

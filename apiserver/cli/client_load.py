@@ -77,16 +77,7 @@ def run_load(
             command = partial(_run, load, [parse_condition(expression) for expression in fail_if], output)
     except (ConfigError, ValueError) as error:
         return fail(str(error), NOT_RUN)
-    return run_command(
-        command,
-        PlanError,
-        LoadError,
-        OSError,
-        stop_s=CLEANUP_S,
-        prog="apiserver",
-        error_code=NOT_RUN,
-        stops_on_hangup=True,
-    )
+    return run_command(command, PlanError, LoadError, OSError, stop_s=CLEANUP_S, prog="apiserver", error_code=NOT_RUN)
 
 
 def _parse_seconds(flag: str, text: str) -> float:

@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from kvcluster.cli.click_flags import PATH, Group, option, positional
+from kvcluster.cli.signals import Lifetime
 from kvcluster.support.terminal import echo
 
 app = Group("image", help="Build, load, run and list images for `up --runtime cri`.")
@@ -63,7 +64,8 @@ def _parse_port(text: str) -> tuple[int, int]:
     return int(host_port), int(container_port)
 
 
-@app.command(context_settings={"allow_interspersed_args": False})  # flags after the image belong to the command
+# Flags after the image belong to the command.
+@app.command(context_settings={"allow_interspersed_args": False}, lifetime=Lifetime.WRAPPER)
 @positional("name", metavar="IMAGE", help="Name of the image, such as web:1.")
 @positional("command", nargs=-1, metavar="[COMMAND…]", help="Command to run instead of that of the image.")
 @option("--port", "-p", multiple=True, help="8080:80 publishes container port 80 on host port 8080. Can be repeated.")

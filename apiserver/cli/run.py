@@ -29,6 +29,7 @@ from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.concurrency.lifecycle import EXIT_S
 from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.files.private_dir import PrivateDir
+from kvcluster.support.process.fast_exit import DIED_BY_SIGINT
 from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.terminal import echo
 
@@ -62,7 +63,7 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
             if code == 0:
                 if assumptions := describe_assumptions(await fetch_assumptions(running.client)):
                     echo(f"apiserver: {outcome}. {assumptions}", file=sys.stderr)
-            elif code != 128 + signal.SIGINT:
+            elif code not in (DIED_BY_SIGINT, 128 + signal.SIGINT):
                 await _print_diagnosis(running.client.with_user_agent(OWN_AGENT), outcome)
                 if reports is not None and (states := reports.describe_seen_states()):
                     echo(indent(states, "  "), file=sys.stderr)
@@ -72,7 +73,7 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
 
     # As with --json, the cluster takes a free port and a temporary kubeconfig, and prints nothing about its start.
     options = options._replace(json=True)
-    return run_cluster(options, log_level, use, is_version_given=is_version_given, fails_on_signal=True)
+    return run_cluster(options, log_level, use, is_version_given=is_version_given)
 
 
 def _prepare_environment(running: RunningCluster, run_dir: Path) -> dict[str, str]:

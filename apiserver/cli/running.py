@@ -1,4 +1,4 @@
-"""Runs a CLI command: sets up logging, prints one-line errors, and cancels on SIGINT or SIGTERM."""
+"""Runs a CLI command: sets up logging, prints one-line errors, and cancels on a signal."""
 
 from __future__ import annotations
 
@@ -28,14 +28,12 @@ def run_command(
     *errors: type[Exception],
     stop_s: float = running.STOP_S,
     new_event_loop: running.LoopFactory | None = None,
-    fails_on_signal: bool = False,
 ) -> int:
     """Runs a command and returns its exit code, which is 0 if the command returns None.
 
     Args:
         errors: The exceptions that are printed as one line, without a traceback.
         stop_s: The shutdown timeout. Commands that stop other processes need a longer one.
-        fails_on_signal: Whether signal N gives the exit code 128 + N, and not 0.
     """
     if log_level not in LEVELS:
         return fail(f"--log-level {log_level}: expected one of {', '.join(LEVELS)}", 2)
@@ -44,9 +42,7 @@ def run_command(
     async def run() -> int:
         return await command() or 0
 
-    return running.run_command(
-        run, *errors, stop_s=stop_s, prog="apiserver", new_event_loop=new_event_loop, fails_on_signal=fails_on_signal
-    )
+    return running.run_command(run, *errors, stop_s=stop_s, prog="apiserver", new_event_loop=new_event_loop)
 
 
 def fail(message: str, code: int) -> int:

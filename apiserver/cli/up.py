@@ -315,14 +315,12 @@ def run_cluster(
     *,
     is_version_given: bool,
     prepare: Prepare | None = None,
-    fails_on_signal: bool = False,
 ) -> int:
     """Starts a cluster, calls `use`, and stops the cluster. Returns the exit code: that of `use`, unless the start fails.
 
     Args:
         is_version_given: Whether the user has chosen the Kubernetes version. If not, a data directory keeps its version.
         prepare: Called when the nodes are Ready, before any pod is created.
-        fails_on_signal: Whether signal N gives the exit code 128 + N, and not 0.
     """
     if options.has_processes and (options.time != "real" or options.seed is not None or options.test_api):
         flag = "--data-dir" if options.data_dir else "--processes"
@@ -384,5 +382,4 @@ def run_cluster(
         *expected_errors,
         stop_s=EXIT_S,
         new_event_loop=None if clock is None else clock.new_event_loop,
-        fails_on_signal=fails_on_signal,
     )

@@ -2,8 +2,8 @@
 
 app.py defines the commands, serving.py runs a member, and clusters.py, snapshots.py and bench.py implement the rest.
 help_sections.py groups the commands and their flags for --help.
-A usage error exits with code 2 and a failure with code 1, each with one line that says what to do. Ctrl-C and SIGTERM
-stop every command within two seconds, except that `serve` first waits for its open calls after SIGTERM.
+A usage error exits with code 2 and a failure with code 1, each with one line that says what to do. A signal stops
+most commands within two seconds, but `serve` first waits for its open calls after SIGTERM. signals.py has the exit codes.
 
 `serve` bypasses click, because the imports of the other commands (click, rich, cluster) would double a member's
 start-up time. `up` imports the server once, and forks its members (support/process/spares.py).
@@ -41,8 +41,10 @@ def run(arguments: list[str]) -> None:
     if arguments[:1] == ["serve"]:
         gc.disable()  # imported modules stay in memory; scanning them repeatedly would take a tenth of the start-up time
         from kvcluster.cli.serving import main_serve  # noqa: PLC0415 - only `serve` needs the server
+        from kvcluster.cli.signals import Lifetime, handling_signals  # noqa: PLC0415 - `up` must fork first
 
-        sys.exit(main_serve(arguments[1:]))
+        with handling_signals(Lifetime.ENDLESS, "kvcluster"):
+            sys.exit(main_serve(arguments[1:]))
     from kvcluster.cli.app import app  # noqa: PLC0415 - `serve` starts faster without click
 
     app(arguments)

@@ -11,6 +11,7 @@ from kvcluster.cli.bench import bench
 from kvcluster.cli.bench_sweep import sweep
 from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, Group, version_option
 from kvcluster.cli.clusters import clusters
+from kvcluster.cli.signals import Lifetime
 from kvcluster.cli.snapshots import snapshots
 
 
@@ -21,6 +22,7 @@ def _etcd_version() -> str:
 
 
 @click.group(
+    name="kvcluster",
     cls=Group,
     sections=help_sections.COMMANDS,
     epilog="The compiled build is experimental; --version shows whether this is one.",
@@ -30,7 +32,7 @@ def app() -> None:
     """Run an etcd-compatible key-value store in Python, and load-test any etcd."""
 
 
-@app.command(add_help_option=False, context_settings=PASS_ON_UNKNOWN)
+@app.command(add_help_option=False, context_settings=PASS_ON_UNKNOWN, lifetime=Lifetime.ENDLESS)
 @click.pass_context
 def serve(context: click.Context) -> None:
     """Run one member in the foreground. It accepts etcd's flags."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from collections.abc import Collection, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -43,6 +43,7 @@ from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.claims import Outcome, derive_outcome
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.settings import split_list
+from kvcluster.support.files.result_files import write_result
 from kvcluster.support.terminal import echo
 
 if TYPE_CHECKING:
@@ -338,7 +339,7 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
             delete_code = await clean_up(plan, should_delete=output["delete"], is_interrupted=is_interrupted)
         return outcome.exit_code or file_code or delete_code
 
-    return run_command(run, KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN, stops_on_hangup=True)
+    return run_command(run, KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN)
 
 
 def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> Any:
@@ -547,15 +548,23 @@ def write_files(result: Result, for_json: Result | list[Result], output: Mapping
     """Writes the files that `output` names, and returns the exit code."""
     from kvcluster.bench.report import build_csv, build_html, draw_png, encode_json
 
-    try:
-        if output["json_file"]:
-            output["json_file"].write_text(encode_json(for_json), encoding="utf-8")
-        if output["csv_file"]:
-            output["csv_file"].write_text(build_csv(result), encoding="utf-8")
-        if output["html_file"]:
-            output["html_file"].write_text(build_html(result), encoding="utf-8")
-        if output["png_file"]:
-            draw_png(result, output["png_file"])
-    except OSError as error:
-        return fail(f"{error.filename}: {error.strerror}", NOT_RUN)
-    return 0
+    writers: dict[str, Callable[[Path], None]] = {
+        "json_file": lambda path: write_result(path, encode_json(for_json)),
+        "csv_file": lambda path: write_result(path, build_csv(result)),
+        "html_file": lambda path: write_result(path, build_html(result)),
+        "png_file": partial(draw_png, result),
+    }
+    return write_requested(writers, output)
+
+
+def write_requested(writers: Mapping[str, Callable[[Path], None]], output: Mapping[str, Any]) -> int:
+    """Calls the writer of each file that `output` names, even if an earlier one has failed. Returns the exit code."""
+    code = 0
+    for name, write in writers.items():
+        if output[name] is None:
+            continue
+        try:
+            write(output[name])
+        except OSError as error:
+            code = fail(f"{error.filename}: {error.strerror}", NOT_RUN)
+    return code

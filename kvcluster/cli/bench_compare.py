@@ -23,6 +23,7 @@ from kvcluster.cli.click_flags import (
 from kvcluster.cli.running import fail
 from kvcluster.errors import ConfigError
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
+from kvcluster.support.files.result_files import write_result
 from kvcluster.support.terminal import echo
 
 NOT_RUN = Outcome.ERROR.exit_code
@@ -67,7 +68,7 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
     if conditions and not comparison.validity_errors:
         gate = find_gate_claims(comparison, conditions)
     if html is not None:
-        html.write_text(compare_html(comparison, gate), encoding="utf-8")
+        write_result(html, compare_html(comparison, gate))
     echo(compare_text(comparison), end="")
     if not conditions:
         return 0

@@ -10,9 +10,10 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -31,6 +32,7 @@ from kvcluster.cli.bench import (
     check_files,
     clean_up,
     print_progress,
+    write_requested,
 )
 from kvcluster.cli.bench_compare import NOT_RUN
 from kvcluster.cli.click_flags import (
@@ -43,6 +45,7 @@ from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import UsageError, fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.configuration.settings import settings_of, split_list
+from kvcluster.support.files.result_files import write_result
 from kvcluster.support.terminal import echo
 
 if TYPE_CHECKING:
@@ -115,12 +118,7 @@ def run_sweeps(workload: str, values: dict[str, Any]) -> int:
         return fail(str(error), 2)
     report = SweepReport(workload=workload, vary=settings.vary, slo=settings.slo)
     return run_command(
-        partial(_run, plans, settings, report, output),
-        KvClusterError,
-        OSError,
-        stop_s=CLEANUP_S,
-        error_code=NOT_RUN,
-        stops_on_hangup=True,
+        partial(_run, plans, settings, report, output), KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN
     )
 
 
@@ -231,17 +229,12 @@ def write_sweep(report: SweepReport, output: Mapping[str, Any]) -> int:
         encode_json,
     )
 
-    try:
-        if output["json_file"]:
-            output["json_file"].write_text(encode_json(report), encoding="utf-8")
-        if output["csv_file"]:
-            output["csv_file"].write_text(build_sweep_csv(report), encoding="utf-8")
-        if output["html_file"]:
-            output["html_file"].write_text(build_sweep_html(report, draw_knee_svg(report)), encoding="utf-8")
-        if output["png_file"]:
-            draw_knee_png(report, output["png_file"])
-    except OSError as error:
-        return fail(f"{error.filename}: {error.strerror}", NOT_RUN)
-    finally:
-        echo(build_sweep_text(report), end="")
-    return 0
+    writers: dict[str, Callable[[Path], None]] = {
+        "json_file": lambda path: write_result(path, encode_json(report)),
+        "csv_file": lambda path: write_result(path, build_sweep_csv(report)),
+        "html_file": lambda path: write_result(path, build_sweep_html(report, draw_knee_svg(report))),
+        "png_file": partial(draw_knee_png, report),
+    }
+    code = write_requested(writers, output)
+    echo(build_sweep_text(report), end="")
+    return code

@@ -14,9 +14,9 @@ from typing import Any, Literal, Union, get_args, get_origin
 import click
 from click.core import ParameterSource
 
+from kvcluster.cli.signals import Lifetime, handling_signals
 from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.settings import Setting, build, settings_of
-from kvcluster.support.process.fast_exit import INTERRUPTED
 from kvcluster.support.terminal import echo
 from kvcluster.version import build_version
 
@@ -86,18 +86,37 @@ class _DescribedArgument(click.Argument):
 
 
 class Command(click.Command):
-    """A command that rejects a repeated flag which takes a single value. click would ignore all values but the last."""
+    """A command that rejects a repeated flag which takes a single value. click would ignore all values but the last.
+
+    Args:
+        lifetime: How the command ends, or a function that derives that from the values of its parameters.
+    """
 
     context_class = _Context
 
-    def __init__(self, *arguments: Any, **attributes: Any) -> None:
+    def __init__(
+        self,
+        *arguments: Any,
+        lifetime: Lifetime | Callable[[Mapping[str, Any]], Lifetime] = Lifetime.FINITE,
+        **attributes: Any,
+    ) -> None:
         super().__init__(*arguments, **attributes)
+        self._lifetime = lifetime
         if self.add_help_option:
             # Every command accepts the flag, but only a --help that leaves options out mentions it.
             help_all = click.Option(
                 ["--help-all"], is_flag=True, is_eager=True, expose_value=False, hidden=True, callback=_show_all_help
             )
             self.params.append(help_all)
+
+    def find_lifetime(self, context: click.Context) -> Lifetime:
+        """Returns how the command ends with the flags of `context`."""
+        return self._lifetime(context.params) if callable(self._lifetime) else self._lifetime
+
+    def invoke(self, ctx: click.Context) -> Any:
+        prog = ctx.find_root().command.name or ""
+        with handling_signals(self.find_lifetime(ctx), prog):
+            return super().invoke(ctx)
 
     def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         super().format_help_text(ctx, formatter)
@@ -181,8 +200,6 @@ class Group(Command, click.Group):
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
-        except KeyboardInterrupt:  # click would exit with 1, which is a verdict of `try`, `why` and `status`
-            sys.exit(INTERRUPTED)
         except ModuleNotFoundError as error:
             # An application, such as apiserver.explore, is a package that an installation may leave out.
             parent, _, _ = (error.name or "").rpartition(".")
@@ -191,6 +208,11 @@ class Group(Command, click.Group):
             message = f"this command needs the package {error.name}, which is not part of this installation"
             echo(f"{parent}: {message}", file=sys.stderr)
             sys.exit(2)  # as for an invalid flag, because 1 is a verdict
+
+
+def endless_with(flag: str) -> Callable[[Mapping[str, Any]], Lifetime]:
+    """Returns the `lifetime` of a command that is endless with a flag such as "watch", and otherwise finite."""
+    return lambda values: Lifetime.ENDLESS if values[flag] else Lifetime.FINITE
 
 
 def positional(name: str, *, help: str, **attributes: Any) -> Decorator:

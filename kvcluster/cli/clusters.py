@@ -20,10 +20,11 @@ from typing import Any, Never
 import click
 from click.core import ParameterSource
 
-from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Command, Group, option, positional
+from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Command, Group, endless_with, option, positional
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
+from kvcluster.cli.signals import Lifetime
 from kvcluster.cluster import ProcessCluster
 from kvcluster.cluster.processes.faults import check_running
 from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
@@ -34,7 +35,6 @@ from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.process.daemon import is_running
-from kvcluster.support.process.fast_exit import INTERRUPTED
 from kvcluster.support.shell import format_command, format_export
 from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.terminal import echo
@@ -213,7 +213,7 @@ def up(
             try:
                 await cluster.start()
             except asyncio.CancelledError:
-                return fail("interrupted; all members were stopped", INTERRUPTED)
+                return fail("interrupted; all members were stopped", 1)
         else:
             cluster = ProcessCluster.attach(state_dir, ready_s=timeout, credentials=credentials)
             if conflict := _find_conflict(cluster, layout, flags, faults=faults):
@@ -246,7 +246,7 @@ class _RunCommand(Command):
         return [*super().collect_usage_pieces(ctx), "-- COMMAND..."]
 
 
-@clusters.command(cls=_RunCommand, context_settings=PASS_ON_UNKNOWN)
+@clusters.command(cls=_RunCommand, context_settings=PASS_ON_UNKNOWN, lifetime=Lifetime.WRAPPER)
 @members_option
 @option(
     "--base-port",
@@ -318,7 +318,7 @@ def run(
                 return await run_wrapped(command, environment, TERMINATE_S)
 
     errors = (KvClusterError, OSError, ValueError)
-    sys.exit(run_command(run_with_cluster, *errors, stop_s=TERMINATE_S, fails_on_signal=True))
+    sys.exit(run_command(run_with_cluster, *errors, stop_s=TERMINATE_S))
 
 
 def _has_data(data_dir: str | None) -> bool:
@@ -397,7 +397,7 @@ def _describe_started(replaced: Mapping[str, bool]) -> str:
     return message
 
 
-@clusters.command()
+@clusters.command(lifetime=endless_with("watch"))
 @option("--watch", "-w", is_flag=True, help="Keep the table and a timeline up to date, until Ctrl-C.")
 @option("--timeline", is_flag=True, help="Also show past elections, lost peers, membership changes and alarms.")
 @state_dir_option
@@ -438,7 +438,7 @@ def _to_shell(variables: Mapping[str, str]) -> str:
     return "\n".join(format_export(name, value) for name, value in variables.items())
 
 
-@clusters.command()
+@clusters.command(lifetime=endless_with("follow"))
 @positional("names", nargs=-1, metavar="[NAME]", help="Members, such as m0 or leader; by default all.")
 @option("--follow", "-f", is_flag=True, help="Keep printing new lines, until Ctrl-C.")
 @state_dir_option

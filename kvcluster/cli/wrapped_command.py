@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from kvcluster.cli.running import fail
 from kvcluster.support.files.private_dir import list_private_dirs
 from kvcluster.support.process.child import Child
+from kvcluster.support.process.fast_exit import DIED_BY_SIGINT, exit_now
 from kvcluster.support.process.foreground_guard import NOT_EXECUTABLE, build_guard_command, list_forwarded_signals
 from kvcluster.support.process.guard import CANNOT_START
 
@@ -36,7 +37,8 @@ async def run_wrapped(command: Sequence[str], environment: Mapping[str, str], st
         stop_s: How long this process may go on cleaning up after a signal that arrives when the command has exited.
 
     Returns:
-        The command's exit code; 128 + N if signal N has terminated it. Its descendants have been killed by then.
+        The command's exit code; DIED_BY_SIGINT if SIGINT has terminated it, and 128 + N for another signal N.
+        Its descendants have been killed by then.
     """
     loop = asyncio.get_running_loop()
     signals = list_forwarded_signals()
@@ -48,8 +50,8 @@ async def run_wrapped(command: Sequence[str], environment: Mapping[str, str], st
         code = await guard.wait()
     finally:
         guard.close_lifeline()
-    if code < 0:  # the guard itself was killed
+    if code < 0 and code != DIED_BY_SIGINT:  # the guard itself was killed
         code = 128 - code
     for number in signals:
-        loop.add_signal_handler(number, loop.call_later, stop_s, os._exit, code)
+        loop.add_signal_handler(number, loop.call_later, stop_s, exit_now, code)
     return code

@@ -26,6 +26,8 @@ OTHERS = {
     "apiserver/real_nodes/kubelet/": "volumes, whose modes pods choose, in a private directory",
     "apiserver/real_nodes/runtimes/": "what containers see, their logs, images, and files of the kernel",
     "apiserver/sandbox/": "files of the kernel, and empty mount points",
+    "kvcluster/support/files/result_files.py": "what the callers of `write_result` give it",
+    "kvcluster/bench/report/plots.py save_png": "results of load tests",
     "kvcluster/cli/bench.py write_files": "results of load tests",
     "kvcluster/cli/bench_compare.py _compare": "results of load tests",
     "kvcluster/cli/bench_sweep.py write_sweep": "results of load tests",
@@ -43,7 +45,7 @@ OTHERS = {
 """The functions and packages that create files without `open_private_file`, and what these files contain."""
 
 
-CREATES = re.compile(r"\b(open|open_without_link|write_text|write_bytes|touch)\(")
+CREATES = re.compile(r"\b(open|open_without_link|write_text|write_bytes|write_result|touch)\(")
 """Only files with this text are parsed, because parsing all takes seconds."""
 
 
@@ -54,7 +56,7 @@ def _creates_a_file(call: ast.Call) -> bool:
         given = [*call.args, *(keyword.value for keyword in call.keywords)]
         texts = {node.value for node in given if isinstance(node, ast.Constant) and isinstance(node.value, str)}
         return "O_CREAT" in ast.unparse(call) or any(set(text) <= set("rwxabt+") and text[0] != "r" for text in texts)
-    return name in ("write_text", "write_bytes") or (name == "touch" and not call.args)
+    return name in ("write_text", "write_bytes", "write_result") or (name == "touch" and not call.args)
 
 
 def _creators(node: ast.AST, names: tuple[str, ...] = ()) -> Iterator[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import signal
 import traceback
 from collections.abc import Sequence
 from pathlib import Path
@@ -24,32 +23,9 @@ from apiserver.features import KubernetesVersion
 from apiserver.testing.local import LocalCluster
 from kvcluster.cli.running import UsageError
 from kvcluster.support.configuration.settings import parse_duration, split_list
+from kvcluster.support.files.result_files import write_result
 from kvcluster.support.sockets.listening import raise_open_files_limit
 from kvcluster.support.terminal import echo, log_to_terminal
-
-
-class _Interruption:
-    """Turns SIGTERM into KeyboardInterrupt, like SIGINT.
-
-    Only a second Ctrl-C cuts the report short. SIGTERM often follows a first signal: `timeout` sends it to the process
-    and then to its group.
-    """
-
-    def __init__(self) -> None:
-        self._first: int | None = None
-        signal.signal(signal.SIGTERM, self._handle)
-        if signal.getsignal(signal.SIGINT) != signal.SIG_IGN:  # as in a background job of a shell
-            signal.signal(signal.SIGINT, self._handle)
-
-    @property
-    def exit_code(self) -> int:
-        """128 plus the number of the signal, as in a shell."""
-        return 128 + (self._first or signal.SIGINT)
-
-    def _handle(self, number: int, _: object) -> None:
-        if self._first is None or number == signal.SIGINT:
-            self._first = self._first or number
-            raise KeyboardInterrupt
 
 
 def run_explore(
@@ -82,7 +58,6 @@ def run_explore(
     """
     log_to_terminal("ERROR")
     raise_open_files_limit()
-    interruption = _Interruption()
     try:
         if steps is None and options["samples"] is None:
             raise UsageError("expected --sample, --steps, or both")
@@ -108,13 +83,11 @@ def run_explore(
             echo((PLAN_FORMATS if list_only else FORMATS)[output](exploration), flush=True)
         if list_only:
             return 0
-        exit_code = interruption.exit_code if exploration.interrupted else find_outcome(exploration).exit_code
+        exit_code = find_outcome(exploration).exit_code
         if reason := explain_outcome(exploration):
             return fail(reason, exit_code)
         if rbac is not None:
-            rbac.write_text(format_roles(exploration), encoding="utf-8")
-    except KeyboardInterrupt:
-        return fail("interrupted", interruption.exit_code)
+            write_result(rbac, format_roles(exploration))
     except (*KNOWN_ERRORS, ManifestError, ExplorationError, ValueError) as error:
         return fail(str(error), NOT_RUN)
     except Exception:  # unexpected, so print the traceback; exit code 1 would mean an alarm

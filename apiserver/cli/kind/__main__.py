@@ -6,7 +6,7 @@ from contextlib import closing
 from apiserver.cli.kind.launcher import Launcher
 from kvcluster.support.process.fast_exit import fast_exit
 
-with fast_exit(), closing(Launcher()) as launcher:
+with fast_exit("kind"), closing(Launcher()) as launcher:
     if "create" in sys.argv[2:]:  # only a guess, because the parser of the command line is slow to load
         launcher.prepare()
 

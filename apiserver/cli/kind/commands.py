@@ -10,7 +10,6 @@ import json
 import os
 import platform
 import shlex
-import signal
 import subprocess
 import sys
 import tempfile
@@ -27,12 +26,13 @@ from apiserver.cli.kind import kubeconfig as kubeconfigs
 from apiserver.cli.kind.config import DEFAULT_NAME, OPTIONS_VARIABLE, KindError, read_config
 from apiserver.cli.kind.launcher import Launcher
 from apiserver.cli.kind.state import ClusterInfo, Clusters, Order
+from kvcluster.cli.running import fail
+from kvcluster.cli.signals import Lifetime, handling_signals
 from kvcluster.support.configuration.settings import parse_duration
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.files.own_dir import read_own_file
 from kvcluster.support.files.private_dir import PrivateDir, write_private_file
 from kvcluster.support.files.user_files import read_file
-from kvcluster.support.process.fast_exit import INTERRUPTED
 from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.shell import format_command
 from kvcluster.support.terminal import echo
@@ -519,19 +519,14 @@ kind.add_command(unsupported, "completion")
 
 
 def main(state_dir: Path, arguments: Sequence[str], launcher: Launcher | None = None) -> int:
-    """Runs a command, and returns its exit code. Like kind, it has 1 for all errors."""
-    # A CI job that is cancelled gets SIGTERM. As Ctrl-C does, that must stop a cluster that is still starting.
-    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        kind.main(arguments, "kind", standalone_mode=False, obj=Clusters(state_dir, launcher or Launcher()))
-    except click.Abort:
-        return INTERRUPTED
-    except click.ClickException as error:
-        _say(f"ERROR: {error.format_message()}")
-    except (KvClusterError, OSError) as error:
-        _say(f"ERROR: {error}")
-    else:
-        return 0
-    finally:
-        signal.signal(signal.SIGTERM, previous)
-    return 1
+    """Runs a command, and returns its exit code. Like kind, it has 1 for all errors. A signal raises SystemExit."""
+    with handling_signals(Lifetime.FINITE, "kind"):
+        try:
+            kind.main(arguments, "kind", standalone_mode=False, obj=Clusters(state_dir, launcher or Launcher()))
+        except click.Abort:  # click's name for KeyboardInterrupt
+            raise KeyboardInterrupt from None
+        except click.ClickException as error:
+            return fail(error.format_message(), 1, "ERROR")
+        except (KvClusterError, OSError) as error:
+            return fail(str(error), 1, "ERROR")
+    return 0

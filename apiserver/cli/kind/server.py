@@ -50,10 +50,11 @@ from apiserver.protocols.forwarding import open_port
 from apiserver.testing.access import find_real_nodes
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.click_flags import option, with_flags
+from kvcluster.cli.signals import Lifetime, handling_signals
 from kvcluster.support.files.private_dir import RECORD_VARIABLE
 from kvcluster.support.process.child import open_log
 from kvcluster.support.process.fast_exit import fast_exit
-from kvcluster.support.process.guard import exit_with_stdin
+from kvcluster.support.process.guard import accept_stop_signals, exit_with_stdin
 from kvcluster.support.terminal import echo
 
 DEFAULTS = {
@@ -188,5 +189,6 @@ def _main() -> int:
 
 
 if __name__ == "__main__":
-    with fast_exit():
+    accept_stop_signals()
+    with fast_exit("kind"), handling_signals(Lifetime.ENDLESS, "kind"):
         sys.exit(_main())

@@ -24,6 +24,7 @@ from apiserver.explore.reporting.json_report import describe_run, format_json
 from apiserver.explore.reporting.report import format_report, replay_in_shell
 from apiserver.explore.results import Exploration, Run
 from apiserver.server.interception import LoggedRequest
+from kvcluster.support.files.result_files import write_result
 
 MAX_NAME_CHARS = 200
 """The longest name of a run's directory. File systems allow 255 bytes, and the name of an object alone can have 253."""
@@ -111,7 +112,7 @@ def _create_numbered(parent: Path, name: str) -> Path:
 
 def _write(directory: Path, files: Mapping[str, str]) -> None:
     for name, content in files.items():
-        (directory / name).write_text(content, encoding="utf-8", errors="backslashreplace")
+        write_result(directory / name, content)
 
 
 def _describe(request: LoggedRequest, redact: Callable[[str], str]) -> dict[str, Any]:

@@ -38,6 +38,7 @@ from kvcluster.bench import (
     parse_slo,
     run_sweep,
 )
+from kvcluster.support.files.result_files import write_result
 from kvcluster.support.predicates import check_callback
 
 WEBHOOK_CONFIGURATIONS = (
@@ -272,4 +273,4 @@ class _Session:
         if self._load.log is not None:
             output = "".join(f"{line}\n" for line in self._supervisor.read_whole_log())
             output = redact(output, await self._cluster.read_hidden_values())
-            await asyncio.to_thread(Path(self._load.log).write_text, output, encoding="utf-8")
+            await asyncio.to_thread(write_result, Path(self._load.log), output)

@@ -55,4 +55,6 @@ def build_csv(result: Result) -> str:
     doubts = "; ".join([*interrupted, *find_doubts(result), *describe_remedies([result])])
     for row in result.timeline:
         writer.writerow((result.workload, *(row[column] for column in COLUMNS), doubts))
+    if interrupted and not result.timeline:
+        writer.writerow((result.workload, *("" for _ in COLUMNS), doubts))
     return out.getvalue()

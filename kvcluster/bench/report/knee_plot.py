@@ -65,6 +65,8 @@ def _draw(report: SweepReport) -> Any:
     axes.legend(frameon=False, loc="upper center", bbox_to_anchor=(0.5, -0.13), ncols=2)
     warnings = []
     for name, curve in report.curves:
+        if curve.interrupted:
+            warnings.append(f"{name}: The sweep was interrupted: {curve.interrupted}.")
         remedies = describe_remedies([curve.limit.result]) if curve.limit else []
         warnings += [f"{name}: {warning}" for warning in [*describe_curve_doubts(curve), *remedies]]
     add_captions(figure, "; ".join(describe_sweep_host(report)), warnings)

@@ -28,6 +28,7 @@ from kvcluster.bench.report.tables import titled_series
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 from kvcluster.support.claims import Outcome
+from kvcluster.support.files.result_files import write_result
 
 BLUE = "#2f6fb4"
 ORANGE = "#d9822b"
@@ -294,10 +295,12 @@ def _stack_captions(figure: Any, captions: Sequence[Caption], y_inches: float) -
 
 def save_png(figure: Any, path: Path) -> None:
     """Writes a figure to a PNG file, and closes it."""
+    image = io.BytesIO()
     try:
-        figure.savefig(path, dpi=110, format="png")
+        figure.savefig(image, dpi=110, format="png")
     finally:
         load_pyplot().close(figure)
+    write_result(Path(path), image.getvalue())
 
 
 def to_svg(figure: Any) -> str:

@@ -170,19 +170,35 @@ def build_sweep_text(report: SweepReport) -> str:
 
 
 def build_sweep_csv(report: SweepReport) -> str:
-    """Returns a row for each step."""
+    """Returns a row for each step. A sweep that was interrupted during its first step has a row without numbers."""
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
-    writer.writerow(
-        ("name", "load", "achieved_rate", "throughput", "p50_ms", "p99_ms", "max_ms", "verdict", "reasons", "doubts")
+    columns = (
+        "name",
+        "load",
+        "achieved_rate",
+        "throughput",
+        "p50_ms",
+        "p99_ms",
+        "max_ms",
+        "verdict",
+        "reasons",
+        "doubts",
     )
+    writer.writerow(columns)
     for name, curve in report.curves:
+        interrupted = [f"interrupted: {curve.interrupted}"] if curve.interrupted else []
         for step in curve.steps:
             result = step.result
             rates = (step.achieved_rate, result.throughput)
             latencies = (result.latency_ms.p50, result.latency_ms.p99, result.latency_ms.max)
-            remarks = ("; ".join(step.reasons), "; ".join([*find_doubts(result), *describe_remedies([result])]))
+            remarks = (
+                "; ".join(step.reasons),
+                "; ".join([*interrupted, *find_doubts(result), *describe_remedies([result])]),
+            )
             writer.writerow((name, step.load, *rates, *latencies, step.verdict, *remarks))
+        if interrupted and not curve.steps:
+            writer.writerow((name, *("" for _ in columns[1:-1]), *interrupted))
     return out.getvalue()
 
 

@@ -6,5 +6,6 @@ private_dir     files and directories that only this user may read, and the path
 file_locks      locks that are released when their process exits
 reserved_files  marks the files that a running cluster hands out
 user_files      reading user-supplied paths without blocking
+result_files    writing a report or a plot, without risking an earlier one
 fake_files      detects pyfakefs
 """

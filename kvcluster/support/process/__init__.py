@@ -11,6 +11,7 @@ foreground_guard  the guard of a user's command, such as a test suite
 inspection        the identity, state, CPU time, memory and sockets of processes
 systemd           tells systemd that a service is ready
 fast_exit         a fast exit for processes with a large heap
+stdout            remembers whether a command could not write its output
 gc_tuning         tuning of Python's garbage collector
 free_memory       returning free memory to the operating system
 """

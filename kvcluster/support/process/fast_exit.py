@@ -5,43 +5,89 @@ from __future__ import annotations
 import atexit
 import io
 import os
+import signal
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from typing import Never
 
-INTERRUPTED = 130
-"""The shell's exit code for Ctrl-C (SIGINT)."""
+from kvcluster.support.process import stdout
+
+DIED_BY_SIGINT = -signal.SIGINT
+"""The exit code that makes the process die by SIGINT. The notation is that of `subprocess`; a shell shows 130.
+
+After Ctrl-C, bash ends its script only if the command has died by the signal. It takes an exit with 130 to mean that the
+command has dealt with Ctrl-C, and runs the next line. Source: the section SIGNALS of bash(1).
+"""
+READER_IS_GONE = 128 + 13
+"""The exit code of a process that SIGPIPE has killed, as after `| head`."""
+OUTPUT_FAILED = 2
+"""The exit code if stdout cannot be written for another reason. 1 is a verdict of commands such as `status`."""
 
 
 @contextmanager
-def fast_exit() -> Iterator[None]:
+def fast_exit(prog: str = "kvcluster") -> Iterator[None]:
     """Skips Python's object teardown at exit, so that the system frees the memory as a whole. Wrap `main` in it.
 
     Python itself would free every object one by one, which takes 4 s after 147,000 events. Functions registered with
-    atexit still run. Ctrl-C, for example during the imports, exits with INTERRUPTED and without a traceback.
+    atexit still run. After KeyboardInterrupt, for example during the imports, the process dies by SIGINT without a traceback.
     A standard stream that the parent has closed is opened on /dev/null, so that the exit does not fail.
     A character that the encoding of stdout lacks is printed as an escape sequence, as Python does on stderr.
+    If stdout could not be written, the exit code is READER_IS_GONE, or OUTPUT_FAILED with one line on stderr.
+
+    Args:
+        prog: The name with which that line begins.
     """
     _open_closed_streams()
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding != "utf-8":
         sys.stdout.reconfigure(errors="backslashreplace")
+    stdout.record_errors()
     code = 1
 
-    def exit_now() -> None:
-        sys.stdout.flush()
-        sys.stderr.flush()
-        os._exit(code)
-
-    atexit.register(exit_now)  # functions registered first run last
+    atexit.register(lambda: exit_now(_flush_output(code, prog)))  # functions registered first run last
     try:
         yield
         code = 0
     except KeyboardInterrupt:
-        code = INTERRUPTED
+        code = DIED_BY_SIGINT
         sys.exit(code)
     except SystemExit as error:
         code = error.code if isinstance(error.code, int) else int(error.code is not None)
         raise
+    except OSError as error:
+        if not stdout.is_own_error(error):
+            raise
+        sys.exit(code)
+
+
+def exit_now(code: int) -> Never:
+    """Ends the process without any cleanup. The code may be DIED_BY_SIGINT."""
+    if code == DIED_BY_SIGINT:
+        if os.name == "posix":
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+            signal.raise_signal(signal.SIGINT)
+        code = 128 + signal.SIGINT  # on Windows, and in process 1 of a container, which no such signal kills
+    os._exit(code)
+
+
+def _flush_output(code: int, prog: str) -> int:
+    """Flushes stdout and stderr. Returns the exit code, which is `code` unless a part of the output is lost."""
+    try:
+        with suppress(OSError):  # it is recorded
+            sys.stdout.flush()
+        error = stdout.find_error()
+        with suppress(OSError):
+            if error is not None and not isinstance(error, BrokenPipeError):
+                sys.stderr.write(f"{prog}: cannot write to standard output: {error.strerror}\n")
+            sys.stderr.flush()
+    except KeyboardInterrupt:  # while a reader such as `less` holds the output up
+        return DIED_BY_SIGINT
+
+    # Ctrl-C also stops the reader of a pipeline, so the signal is the cause.
+    is_interrupted = code == DIED_BY_SIGINT or code > 128
+    if error is None or is_interrupted:
+        return code
+    return READER_IS_GONE if isinstance(error, BrokenPipeError) else OUTPUT_FAILED
 
 
 def _open_closed_streams() -> None:

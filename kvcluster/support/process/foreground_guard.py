@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 
+from kvcluster.support.process.fast_exit import DIED_BY_SIGINT, exit_now
 from kvcluster.support.process.guard import CANNOT_START, adopt_orphans, kill_children, shell_exit_code
 from kvcluster.support.process.interpreter import python_command
 
@@ -69,7 +70,8 @@ def _guard(pipe: int, directories: Sequence[str], command: Sequence[str]) -> int
     status = _wait(pid, pipe, own_signals)
     if status is not None:
         kill_children()
-        return shell_exit_code(status)
+        has_died_by_sigint = os.waitstatus_to_exitcode(status) == DIED_BY_SIGINT
+        return DIED_BY_SIGINT if has_died_by_sigint else shell_exit_code(status)
 
     from kvcluster.support.files.private_dir import remove_private_dir  # noqa: PLC0415 - it would delay the command
 
@@ -109,4 +111,4 @@ def _wait(pid: int, pipe: int, own_signals: int) -> int | None:
 
 if __name__ == "__main__":
     _separator = sys.argv.index("--")
-    os._exit(_guard(int(sys.argv[-1]), sys.argv[1:_separator], sys.argv[_separator + 1 : -1]))
+    exit_now(_guard(int(sys.argv[-1]), sys.argv[1:_separator], sys.argv[_separator + 1 : -1]))

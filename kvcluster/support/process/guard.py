@@ -100,6 +100,15 @@ def _terminate_orphan() -> None:
     os.kill(os.getpid(), signal.SIGTERM)
 
 
+def accept_stop_signals() -> None:
+    """Makes a child stop on SIGINT and SIGTERM, even if its parent ignores them, as a shell's background job does.
+
+    The child has its own session, so these signals come only from a process that means to stop it, such as `kvcluster down`.
+    """
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
 def run_module() -> None:
     """Runs the module of `child_command` in this process."""
     import runpy  # noqa: PLC0415 - a guard need not load it
@@ -108,6 +117,7 @@ def run_module() -> None:
 
     del sys.argv[0]
     keep_inherited_locks()
+    accept_stop_signals()
     exit_with_stdin()
     runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
 

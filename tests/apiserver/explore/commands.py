@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from contextlib import chdir
 from pathlib import Path
 
@@ -14,12 +13,7 @@ from apiserver.cli.explore import command
 
 
 def run_explore(directory: Path, *arguments: str) -> Result:
-    """Runs the command in a directory. The signal handlers and the logging of this process stay as they are."""
-    handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
-    try:
-        with chdir(directory), pytest.MonkeyPatch.context() as monkeypatch:
-            monkeypatch.setattr(command, "log_to_terminal", lambda level: None)
-            return CliRunner().invoke(app, ["explore", *arguments])
-    finally:
-        for number, handler in handlers.items():
-            signal.signal(number, handler)
+    """Runs the command in a directory. The logging of this process stays as it is."""
+    with chdir(directory), pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr(command, "log_to_terminal", lambda level: None)
+        return CliRunner().invoke(app, ["explore", *arguments])

@@ -150,7 +150,7 @@ async def test_a_signal_ends_with_a_report_of_what_is_known(tmp_path: Path, numb
                 process.terminate()
             break
     out = (await process.communicate())[0].decode()
-    assert process.returncode == 128 + number
+    assert process.returncode == (-number if number == signal.SIGINT else 128 + number)
     assert re.search(r"create secrets/blog-b: 500|status 500 for: create secrets/blog-b", out), (
         "left out, or unconfirmed"
     )

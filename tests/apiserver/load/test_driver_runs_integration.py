@@ -209,6 +209,6 @@ async def test_signal_ends_the_command_with_a_report_and_after_a_slow_cleanup(nu
             if process.returncode is None:
                 os.killpg(process.pid, signal.SIGKILL)
         assert cluster.list("secrets", namespace="bench") == []
-    assert process.returncode == 3 and b"HTTP/1.1" in out
+    assert process.returncode == (-number if number == signal.SIGINT else 128 + number) and b"HTTP/1.1" in out
     assert b"delete secrets --namespace bench --selector kvcluster-load=" in err
     assert json.loads((tmp_path / "result.json").read_text())["watch"]["wrong"] == 0

@@ -74,7 +74,7 @@ async def test_progress_is_printed_as_lines_without_a_terminal(url: str):
         process.send_signal(signal.SIGINT)
         out, _ = await process.communicate()
     assert "done" in lines[-1] and "/s" in lines[-1] and "errors" in lines[-1]
-    assert process.returncode == 3
+    assert process.returncode == -signal.SIGINT
     assert out.decode().startswith("INTERRUPTED: stopped by the user")
 
 
@@ -97,7 +97,10 @@ async def test_a_sweep_without_a_sustained_step_does_not_pass(url: str, tmp_path
 
 @pytest.mark.parametrize(
     ("is_interrupted", "code", "line"),
-    [(True, 3, "The sweep was interrupted: stopped by the user."), (False, 3, "is inconclusive: generator saturated.")],
+    [
+        (True, -signal.SIGINT, "The sweep was interrupted: stopped by the user."),
+        (False, 3, "is inconclusive: generator saturated."),
+    ],
 )
 def test_a_sweep_that_finds_no_limit_reports_its_finished_steps(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], is_interrupted: bool, code: int, line: str
@@ -110,7 +113,7 @@ def test_a_sweep_that_finds_no_limit_reports_its_finished_steps(
         return replace(empty, operations=300, generator=replace(empty.generator, saturated=plan.rate > 100))
 
     monkeypatch.setattr("kvcluster.bench.run_plan", run_step)
-    monkeypatch.setattr("kvcluster.cli.running.os._exit", lambda code: None)  # a busy host may miss the time to stop
+    monkeypatch.setattr("kvcluster.cli.running.exit_now", lambda code: None)  # a busy host may miss the time to stop
     with pytest.raises(SystemExit) as exit:
         cli.run(["bench", "sweep", "put"])
     out = capsys.readouterr().out

@@ -37,7 +37,7 @@ async def command():
     return 0
 
 signal.signal(signal.SIGHUP, getattr(signal, sys.argv[1]))
-run_command(command, stop_s=600, stops_on_hangup=True)
+run_command(command, stop_s=600)
 """
 MAIN = "import signal; signal.signal(signal.SIGHUP, signal.SIG_DFL); from kvcluster.cli import main; main()"
 """The command line with SIGHUP enabled, because these tests may run under `nohup`."""
@@ -49,7 +49,7 @@ def test_hangups_stop_a_command_once_unless_they_are_ignored(handler: str, expec
     assert output.strip() == expected
 
 
-@pytest.mark.parametrize(("ending", "code"), [("hangup", 3), ("closed pipe", 141), ("ascii", 0)])
+@pytest.mark.parametrize(("ending", "code"), [("hangup", 129), ("closed pipe", 141), ("ascii", 0)])
 async def test_the_result_is_written_and_the_keys_are_deleted(tmp_path: Path, ending: str, code: int):
     file = tmp_path / "result.json"
     reader, writer = os.openpty() if ending == "hangup" else os.pipe()

@@ -115,6 +115,11 @@ def test_csv_has_a_line_for_each_second():
     assert lines[1] == "put,0,1,1000,0,0.501,0.991,1.0,"  # the highest latencies in the buckets of 500 and 990 µs
 
 
+def test_csv_marks_a_run_that_was_interrupted_before_its_first_second():
+    _, row = build_csv(replace(make_result(interrupted="stopped by the user"), timeline=[])).splitlines()
+    assert row == "put,,,,,,,,interrupted: stopped by the user"
+
+
 def test_html_report_loads_nothing_and_escapes_text():
     page = build_html(make_result(errors=2, interrupted="<b>gone</b>"))
     assert page.count("<svg") == 3

@@ -216,7 +216,10 @@ async def test_the_reports_have_the_knee_of_each_curve():
     assert "fast: at least 300 writes/s" in text and "325 writes/s is inconclusive: generator saturated." in text
     assert "<slow>: 50 writes/s" in text and "53 writes/s failed: p99_ms is 500." in text
     assert "down: no step was sustained\n    The sweep was interrupted: Connection refused." in text
-    assert len(build_sweep_csv(report).splitlines()) == 1 + sum(len(curve.steps) for curve in curves.values())
+    _, *step_rows, last_row = build_sweep_csv(report).splitlines()
+    assert len(step_rows) == sum(len(curve.steps) for curve in curves.values())
+    assert last_row == "down,,,,,,,,,interrupted: Connection refused"
+    assert "down: The sweep was interrupted: Connection refused." in draw_knee_svg(report)
     page = build_sweep_html(report, draw_knee_svg(report))
     assert "knee ≥ 300" in page and "knee 50" in page and ">inconclusive<" in page and "<slow>" not in page
 

@@ -190,7 +190,7 @@ def test_an_interrupted_up_leaves_no_process_and_no_file(environment: dict[str, 
                 members = known["members"] and [*known["members"], known["proxy"]]
         up.send_signal(signal.SIGINT)
         assert up.communicate(timeout=WAIT_S) == ("", "kvcluster: interrupted; all members were stopped\n")
-        assert up.returncode == 130
+        assert up.returncode == -signal.SIGINT
     assert not any(is_alive(int(str(member["pid"])), str(member["started"])) for member in members)
     assert not state.exists()
 

@@ -37,7 +37,7 @@ with fast_exit():
             ("sys.exit()", 0, ""),
             ("sys.exit(3)", 3, ""),
             ("sys.exit('no')", 1, "no"),
-            ("raise KeyboardInterrupt", 130, ""),
+            ("raise KeyboardInterrupt", -signal.SIGINT, ""),
             ("1 / 0", 1, "ZeroDivisionError"),
         ],
     ),
@@ -54,6 +54,7 @@ def test_a_command_with_a_closed_stdout_exits_without_a_message(lines: int):
     script = f"""
 import sys
 from kvcluster.cli.running import run_command
+from kvcluster.support.process.fast_exit import fast_exit
 
 async def command():
     sys.stdin.read()
@@ -61,7 +62,8 @@ async def command():
         print("line")
     return 0
 
-sys.exit(run_command(command, OSError))
+with fast_exit():
+    sys.exit(run_command(command, OSError))
 """
     command = [sys.executable, "-c", script]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as run:
@@ -77,13 +79,15 @@ def test_an_error_is_reported_although_stdout_is_closed():
     script = """
 import sys
 from kvcluster.cli.running import run_command
+from kvcluster.support.process.fast_exit import fast_exit
 
 async def command():
     print("ready", flush=True)
     sys.stdin.read()
     raise OSError("the disk has failed")
 
-sys.exit(run_command(command, OSError))
+with fast_exit():
+    sys.exit(run_command(command, OSError))
 """
     command = [sys.executable, "-c", script]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as run:

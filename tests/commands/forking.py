@@ -1,0 +1,149 @@
+"""Runs commands in forks of one process that has loaded them, because the imports are most of a command's CPU time.
+
+Each fork runs the real entry point, so its exit status is what a shell would get. A signal is sent at a fixed step, and not after
+a time: when the command's event loop has taken over the signals, or, without a loop, when the command first prints.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import resource
+import runpy
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from kvcluster.cli.signals import Interruption
+
+PRELOADED = (
+    "aiohttp",
+    "apiserver.cli.app",
+    "apiserver.cli.detached",
+    "apiserver.cli.kind.commands",
+    "apiserver.cli.up",
+    "kvcluster.cli.app",
+    "kvcluster.cli.serving",
+    "kvcluster.cli.status",
+)
+
+
+class Ending(NamedTuple):
+    """How a command has ended. The code is negative if the process has died by a signal."""
+
+    code: int
+    out: str
+    err: str
+
+
+class Commands:
+    """Runs command lines in `home`, which is also their home directory."""
+
+    def __init__(self, home: Path, server: subprocess.Popen[str]) -> None:
+        self.home = home
+        self._server = server
+
+    def run(self, line: str, *, send: int = 0, ignored: int = 0, stdout: str = "", max_bytes: int = 0) -> Ending:
+        """Runs a line such as "kvcluster status".
+
+        Args:
+            send: The signal that interrupts the command.
+            ignored: A signal that is ignored from the start.
+            stdout: "full" for a full disk, or "closed" for a pipe without a reader.
+            max_bytes: No file may grow beyond this size, which fails as a full disk does.
+        """
+        assert self._server.stdin and self._server.stdout
+        print(json.dumps([shlex.split(line), send, ignored, stdout, max_bytes]), file=self._server.stdin, flush=True)
+        return Ending(*json.loads(self._server.stdout.readline()))
+
+    def check(self, line: str) -> str:
+        """Runs a line that must succeed, and returns its output."""
+        ending = self.run(line)
+        assert ending.code == 0, ending
+        return ending.out
+
+
+@contextmanager
+def open_commands() -> Iterator[Commands]:
+    with tempfile.TemporaryDirectory() as home:  # short enough for Unix sockets
+        root = str(Path(__file__).resolve().parents[2])
+        variables = {"PATH": os.environ["PATH"], "HOME": home, "TMPDIR": home, "PYTHONPATH": root}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        command = [sys.executable, "-m", __name__]
+        with subprocess.Popen(command, cwd=home, env=variables, text=True, start_new_session=True, **pipes) as server:
+            yield Commands(Path(home), server)
+
+
+def _send_at_first_step(number: int) -> None:
+    pending = [number]
+
+    def send() -> None:
+        if pending:
+            signal.raise_signal(pending.pop())
+
+    call_on_signal = Interruption.call_on_signal
+
+    def call_and_send(*arguments: Any) -> None:
+        call_on_signal(*arguments)
+        send()
+
+    def send_at_print(_frame: object, event: str, function: object) -> None:
+        is_write = getattr(function, "__self__", None) is sys.stdout and getattr(function, "__name__", "") == "write"
+        if event == "c_call" and (function is print or is_write):
+            sys.setprofile(None)
+            send()
+
+    Interruption.call_on_signal = call_and_send
+    sys.setprofile(send_at_print)
+
+
+def _run_command(words: list[str], send: int, ignored: int, stdout: str, max_bytes: int) -> None:
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # these tests may run under `nohup`
+    if ignored:
+        signal.signal(ignored, signal.SIG_IGN)
+    if stdout == "full":
+        os.dup2(os.open("/dev/full", os.O_WRONLY), 1)
+    if stdout == "closed":
+        reader, writer = os.pipe()
+        os.close(reader)
+        os.dup2(writer, 1)
+    if max_bytes:
+        sys.dont_write_bytecode = True
+        resource.setrlimit(resource.RLIMIT_FSIZE, (max_bytes, max_bytes))
+    if send:
+        _send_at_first_step(send)
+    module, *arguments = words
+    if module == "kind":
+        module, arguments = "apiserver.cli.kind", [os.path.abspath("kind"), *arguments]
+    sys.argv[1:] = arguments
+    runpy.run_module(module, run_name="__main__")
+
+
+def _serve() -> None:
+    for module in PRELOADED:
+        __import__(module)
+    for request in sys.stdin:
+        # The limit on the size of files does not apply to pipes, so `cat` copies each output to its file.
+        with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
+            copiers = [subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file) for file in (out, err)]
+            if (pid := os.fork()) == 0:
+                os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+                for descriptor, copier in enumerate(copiers, start=1):
+                    os.dup2(copier.stdin.fileno(), descriptor)
+                _run_command(*json.loads(request))
+                sys.exit(0)
+            code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+            for copier in copiers:
+                copier.communicate()
+            outputs = [os.pread(file.fileno(), 1 << 24, 0).decode(errors="replace") for file in (out, err)]
+        print(json.dumps([code, *outputs]), flush=True)
+
+
+if __name__ == "__main__":
+    _serve()

@@ -1,0 +1,78 @@
+"""`write_result` replaces a file only with complete content, and writes in place where a rename cannot work."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from pathlib import Path
+
+import pytest
+
+from kvcluster.support.files.result_files import write_result
+
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs symlinks and /dev/fd")
+
+
+@pytest.fixture
+def result(tmp_path: Path) -> Path:
+    path = tmp_path / "result.json"
+    path.write_text("earlier")
+    return path
+
+
+def raising(error: BaseException):
+    def fail(*_: object, **__: object) -> None:
+        raise error
+
+    return fail
+
+
+@pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "No space left on device"), KeyboardInterrupt()], ids=repr)
+def test_a_write_that_fails_leaves_only_the_earlier_file(
+    result: Path, monkeypatch: pytest.MonkeyPatch, error: BaseException
+):
+    monkeypatch.setattr(os, "fsync", raising(error))
+    with pytest.raises(type(error)) as raised:
+        write_result(result, "new")
+    assert getattr(raised.value, "filename", str(result)) == str(result)
+    assert [(path, path.read_text()) for path in result.parent.iterdir()] == [(result, "earlier")]
+
+
+def test_a_symlink_and_the_permissions_stay(result: Path):
+    result.chmod(0o640)
+    link = result.with_name("latest.json")
+    link.symlink_to(result.name)
+    write_result(link, "new")
+    assert link.is_symlink() and result.read_text() == "new"
+    assert stat.S_IMODE(result.stat().st_mode) == 0o640
+
+
+def test_a_new_file_has_the_usual_permissions(result: Path):
+    write_result(new := result.with_name("n" * 255), b"new")
+    assert new.stat().st_mode == result.stat().st_mode
+
+
+@pytest.mark.parametrize("code", [errno.EBUSY, errno.EACCES], ids=["mount point", "read-only directory"])
+def test_a_file_that_cannot_be_renamed_over_is_written_in_place(
+    result: Path, monkeypatch: pytest.MonkeyPatch, code: int
+):
+    monkeypatch.setattr(os, "replace", raising(OSError(code, os.strerror(code))))
+    write_result(result, "new")
+    assert [(path, path.read_text()) for path in result.parent.iterdir()] == [(result, "new")]
+
+
+def test_a_descriptor_that_appends_to_a_file_keeps_its_content(result: Path):
+    """As with `--json /dev/stdout >> results.log`."""
+    link = result.with_name("stdout")
+    with result.open("a") as file:
+        link.symlink_to(f"/dev/fd/{file.fileno()}")
+        write_result(link, ", new")
+    assert result.read_text() == "earlier, new"
+
+
+def test_a_named_pipe_stays_a_pipe(tmp_path: Path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)) as reader:
+        write_result(pipe, "new")
+        assert reader.read() == "new"

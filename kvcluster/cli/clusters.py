@@ -22,6 +22,7 @@ from click.core import ParameterSource
 
 from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Command, Group, endless_with, option, positional
 from kvcluster.cli.connection import ConnectionFlags
+from kvcluster.cli.exports import find_earlier_exports, format_exports
 from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
 from kvcluster.cli.signals import Lifetime
@@ -35,7 +36,7 @@ from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.process.daemon import is_running
-from kvcluster.support.shell import format_command, format_export
+from kvcluster.support.shell import format_command
 from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.terminal import echo
 
@@ -309,7 +310,9 @@ def run(
             except ConfigError as error:
                 raise UsageError(str(error)) from error
             async with cluster:
-                environment = {**os.environ, **cluster.environment(), STATE_DIR_VARIABLE: state_dir}
+                earlier = find_earlier_exports(os.environ)
+                inherited = {name: value for name, value in os.environ.items() if name not in earlier}
+                environment = {**inherited, **cluster.environment(), STATE_DIR_VARIABLE: state_dir}
                 environment.pop("ETCDCTL_DISCOVERY_SRV", None)  # etcdctl would prefer that domain's cluster to ours
                 # etcdctl exits if it gets both --endpoints and ETCDCTL_ENDPOINTS.
                 endpoints = environment.pop("ETCDCTL_ENDPOINTS")
@@ -435,7 +438,7 @@ async def env(cluster: ProcessCluster, name: str) -> Done:
 
 
 def _to_shell(variables: Mapping[str, str]) -> str:
-    return "\n".join(format_export(name, value) for name, value in variables.items())
+    return format_exports(variables, os.environ)
 
 
 @clusters.command(lifetime=endless_with("follow"))

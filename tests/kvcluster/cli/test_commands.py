@@ -139,6 +139,16 @@ def test_status_says_what_fails_without_a_quorum(kvcluster: Command):
 
 
 @pytest.mark.integration
+def test_run_and_env_drop_the_tls_settings_of_an_earlier_cluster(kvcluster: Command, environment: dict[str, str]):
+    environment["ETCDCTL_INSECURE_SKIP_TLS_VERIFY"] = "true"
+    environment["KVCLUSTER_TLS_EXPORTS"] = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY=true"
+    script = 'env; ETCDCTL_KEY=k KVCLUSTER_TLS_EXPORTS=ETCDCTL_KEY=k "$0" -m kvcluster env'
+    output = kvcluster("run", "--members", "1", "--", "sh", "-c", script, sys.executable)
+    assert output.code == 0 and "SKIP_TLS_VERIFY" not in output.out
+    assert output.out.endswith("\nunset ETCDCTL_KEY KVCLUSTER_TLS_EXPORTS\n")
+
+
+@pytest.mark.integration
 def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Command):
     try:
         assert kvcluster("up", "--members", "1", "--base-port", "0").code == 0

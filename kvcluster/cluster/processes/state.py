@@ -9,7 +9,8 @@ There are two kinds of locks, and the system releases both when their process ex
 - A command holds the lock of the directory from its check of what runs until it has recorded what it has started or
   stopped (`claim`, `locked`). Commands that only read, or that only send a signal, do not wait for this lock.
 
-A free directory may contain the logs of the last cluster, until the next one starts.
+A free directory may contain the logs of the last cluster, until the next one starts. It may also name the data directory of
+the cluster that `down` stopped last, so that messages can say how to start that cluster again.
 
 cluster.json also names the data directory. After a crash or a reboot, that record stays until `down`, so that no command
 starts an empty cluster in the place of the one that has the user's data.
@@ -159,6 +160,8 @@ class StateDir:
         """The secret that members authenticate to each other with; only this user can read the file."""
         self.restored_dir = path / "restored"
         """The data of members that were started from a snapshot without a data directory."""
+        self._last_data_dir_file = path / "last-data-dir"
+        """The path of the data directory of the cluster that `down` stopped last. Only messages depend on it."""
         self.links_file = path / "links.json"
         self.wanted_links_file = path / "links.wanted.json"
         """The network faults that the proxy must apply next. `links_file` holds the faults in effect (links.py)."""
@@ -207,7 +210,7 @@ class StateDir:
             state = self._read_if_intact()
             if not state and not self._find_lock_files():
                 self._read()  # raises for a file that is not ours
-                raise self._build_no_cluster_error()
+                raise NoClusterError(self._describe_no_cluster())
             if state and self._cluster_id not in (None, state.get("id")):
                 raise NoClusterError(f"the cluster was stopped, and another one has the state directory {self.path}")
             yield
@@ -233,7 +236,7 @@ class StateDir:
             if creates:
                 make_own_dir(self.path, checks_parents=True, way_out=self._way_out)
             elif not self.path.exists():
-                raise self._build_no_cluster_error()
+                raise NoClusterError(self._describe_no_cluster())
             return try_lock_dir(self.path)
         except OSError as cause:
             raise self._build_error(cause) from cause
@@ -241,8 +244,22 @@ class StateDir:
     def _build_error(self, cause: OSError) -> ClusterError:
         return ClusterError(f"state directory {self.path}: {cause.strerror}")
 
+    def _describe_no_cluster(self) -> str:
+        return f"no cluster is running (state directory {self.path})"
+
     def _build_no_cluster_error(self) -> NoClusterError:
-        return NoClusterError(f"no cluster is running (state directory {self.path}); start one with: {self._up}")
+        return NoClusterError(f"{self._describe_no_cluster()}; {self.advise_start()}")
+
+    def advise_start(self) -> str:
+        """Says how to start a cluster in this free directory: the last one again, if it has left its data."""
+        with suppress(OSError):
+            data_dir = os.fsdecode(read_own_file(self._last_data_dir_file))
+            if os.path.isdir(data_dir):
+                return (
+                    f"start the last one again with `{self._up} --data-dir {format_command(data_dir)}` and its other "
+                    "flags. Without --data-dir, a new cluster starts empty"
+                )
+        return f"start one with: {self._up}"
 
     # -- a new cluster ------------------------------------------------------------------------------------------------
 
@@ -407,6 +424,14 @@ class StateDir:
         """Removes a member from cluster.json."""
         self.write([member for member in self.members() if member.name != name], self.proxy())
 
+    def remember_data_dir(self) -> None:
+        """Keeps the path of the cluster's data directory for `advise_start`. Call it before `clear`."""
+        recorded = self._read_if_intact().get("data_dir")
+        with suppress(OSError):  # a full disk must not make `down` fail
+            self._last_data_dir_file.unlink(missing_ok=True)
+            if recorded and Path(recorded).resolve() != self.restored_dir.resolve():  # `clear` deletes restored data
+                write_private_file(self._last_data_dir_file, os.fsencode(recorded))
+
     def write_secret(self) -> None:
         """Writes a new random secret."""
         write_private_file(self.secret_file, os.urandom(SECRET_BYTES))
@@ -544,5 +569,6 @@ async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, ke
     async with directory.locked():
         count = await directory.terminate_all(grace_s)
         await directory.remove_leftovers()
+        directory.remember_data_dir()
         directory.clear(keep_logs=keep_logs)
     return count

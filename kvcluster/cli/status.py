@@ -21,7 +21,7 @@ from rich.text import Text
 
 from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster
 from kvcluster.cluster.status.logs import LogReader
-from kvcluster.cluster.status.members import describe_alarms, describe_lost_quorum
+from kvcluster.cluster.status.members import describe_alarms, describe_down_members, describe_lost_quorum
 from kvcluster.cluster.status.timeline import Timeline, TimelineEvent
 from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
@@ -71,18 +71,23 @@ def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
         table.add_row(row.name, state, *(numbers if row.id else [""] * 4), row.url)
     problems = [f"{row.name}: {row.error}" for row in rows if row.error and row.error not in SHOWN_IN_STATE]
     problems += describe_alarms(rows)
-    return Group(table, *map(Text, problems + (_describe_faults(links) if links else []) + _describe_quorum(rows)))
+    return Group(table, *map(Text, problems + (_describe_faults(links) if links else []) + describe_quorum(rows)))
 
 
-def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
+def describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
     """Explains what fails without a quorum or a leader. Returns no lines if the cluster has both."""
     if any(row.state == "unknown" for row in rows):  # they respond, and may have a leader
         return []
     no_quorum = describe_lost_quorum(rows)
     if not no_quorum and any(row.leader for row in rows):
         return []
+    cause = no_quorum or "no leader: the members are electing one, or cannot reach each other"
+    if len(describe_down_members(rows)) == len(rows):
+        return [cause, "Meanwhile, all requests fail, because no member responds."]
+    if any("CORRUPT" in row.alarms for row in rows):  # the line of the alarm says that all reads are rejected
+        return [cause]
     return [
-        no_quorum or "no leader: the members are electing one, or cannot reach each other",
+        cause,
         "Meanwhile, writes, leases, locks and ordinary reads fail.",
         "Serializable reads still work, but may be stale: etcdctl get --consistency=s KEY",
         "A member that has had no leader since its start does not serve those reads either.",

@@ -15,7 +15,7 @@ import re
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Never
+from typing import Any, Never, TextIO
 
 import click
 from click.core import ParameterSource
@@ -26,7 +26,7 @@ from kvcluster.cli.exports import find_earlier_exports, format_exports
 from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
 from kvcluster.cli.signals import Lifetime
-from kvcluster.cluster import ProcessCluster
+from kvcluster.cluster import ClusterError, ProcessCluster
 from kvcluster.cluster.processes.faults import check_running
 from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
 from kvcluster.cluster.processes.member_specs import RESERVED_FLAGS, split_flags
@@ -116,6 +116,12 @@ Done = tuple[str, Mapping[str, Any]]
 """A command's result: a message, and a JSON document."""
 
 
+def _print_done(done: Done) -> None:
+    """Prints the message, or the document if the current command has --json."""
+    message, document = done
+    echo(jsonlib.dumps(document) if click.get_current_context().params["json"] else message, flush=True)
+
+
 def _cluster_command(command: Callable[..., Awaitable[Done]], *, has_user: bool = False) -> click.Command:
     """Turns a function whose first parameter is the running cluster into a command with --state-dir and --json."""
 
@@ -123,8 +129,7 @@ def _cluster_command(command: Callable[..., Awaitable[Done]], *, has_user: bool 
     def run(state_dir: Path | None, json: bool, user: str = "", password: str = "", **values: Any) -> None:
         async def act() -> int:
             cluster = ProcessCluster.attach(state_dir, credentials=_read_credentials(user, password))
-            message, document = await command(cluster, **values)
-            echo(jsonlib.dumps(document) if json else message)
+            _print_done(await command(cluster, **values))
             return 0
 
         _run(act)
@@ -223,7 +228,7 @@ def up(
                     subject = f"the cluster in {cluster.data_dir}, which exited,"
                 down_command = _open_dir(state_dir).suggest("kvcluster down")
                 return fail(f"{subject} {conflict}, or stop it first with: {down_command}", 1)
-            echo(_describe_started(await cluster.start_exited()), file=sys.stderr if json else sys.stdout)
+            await _start_exited(cluster, sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
             _print_usage(cluster, state_dir)
@@ -389,6 +394,18 @@ def _find_conflict(running: ProcessCluster, layout: Layout, flags: Mapping[str, 
     return layout.find_conflict({member.name: member.client_url for member in running.members})
 
 
+async def _start_exited(cluster: ProcessCluster, output: TextIO) -> None:
+    """Starts the exited members, and prints which ones were started, even if a later one fails."""
+    exited = [member.name for member in cluster.members if not is_running(member)]
+    try:
+        replaced = await cluster.start_exited()
+    except BaseException:
+        if started := [member.name for member in cluster.members if member.name in exited and is_running(member)]:
+            echo(f"started {', '.join(started)}", file=output, flush=True)
+        raise
+    echo(_describe_started(replaced), file=output)
+
+
 def _describe_started(replaced: Mapping[str, bool]) -> str:
     """Describes the started members. `replaced` maps each name to whether the member was replaced."""
     if not replaced:
@@ -494,12 +511,31 @@ async def _resolve_running(cluster: ProcessCluster, names: Sequence[str], down_s
     return [check_running(cluster.member(name)).name for name in resolved]
 
 
+async def _change_in_turn(
+    names: Sequence[str], method: Callable[[str], Awaitable[Any]], describe: Callable[[Mapping[str, Any]], Done]
+) -> Done:
+    """Calls the method once for each member, and describes its results, which `describe` gets by name.
+
+    If a call fails or is interrupted, the members before it stay changed. So their results are printed before the error.
+    """
+    results = {}
+    try:
+        for name in dict.fromkeys(names):
+            results[name] = await method(name)
+    except BaseException:
+        if results:
+            _print_done(describe(results))
+        raise
+    return describe(results)
+
+
 async def _for_each_member(names: Sequence[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
     """Calls the method once for each member. `done` is the past participle for the output, such as "killed"."""
-    names = list(dict.fromkeys(names))
-    for name in names:
-        await method(name)
-    return f"{done} {', '.join(names)}", {done: names}
+
+    def describe(results: Mapping[str, None]) -> Done:
+        return f"{done} {', '.join(results)}", {done: list(results)}
+
+    return await _change_in_turn(names, method, describe)
 
 
 @_cluster_command
@@ -517,9 +553,11 @@ async def stop(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 
 
 async def _start(names: Sequence[str], method: Callable[[str], Awaitable[bool]]) -> Done:
-    names = list(dict.fromkeys(names))
-    replaced = {name: await method(name) for name in names}
-    return _describe_started(replaced), {"started": names, "replaced": [name for name in names if replaced[name]]}
+    def describe(replaced: Mapping[str, bool]) -> Done:
+        document = {"started": list(replaced), "replaced": [name for name in replaced if replaced[name]]}
+        return _describe_started(replaced), document
+
+    return await _change_in_turn(names, method, describe)
 
 
 @_admin_command
@@ -578,7 +616,10 @@ async def promote(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 @names_argument
 async def remove(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Remove members from the cluster and stop them."""
-    return await _for_each_member(await cluster.resolve(*names), cluster.remove_member, "removed")
+    resolved = await cluster.resolve(*names)
+    if len(set(resolved)) == len(cluster.members) > 1:
+        raise ClusterError("a cluster needs at least one member, so none was removed; leave one of them out")
+    return await _for_each_member(resolved, cluster.remove_member, "removed")
 
 
 # -- links between members: only after `up --faults` --------------------------------------------------------------------

@@ -197,6 +197,10 @@ def test_flags_that_contradict_the_running_cluster_are_rejected(kvcluster: Comma
     assert "has 2 members, not 3" in kvcluster("up --members 3", code=1)
     assert kvcluster(up).startswith("started m1\n")
 
+    kvcluster("kill m0 m1")
+    Path("data/m1/member.json").write_text("corrupt")
+    assert kvcluster("up", code=1).startswith("started m0\n"), "the member before the failure is not reported"
+
 
 @pytest.mark.integration
 def test_the_logs_are_kept_from_down_until_the_next_up(kvcluster: Command):

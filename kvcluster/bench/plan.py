@@ -163,6 +163,8 @@ class Plan:
     yes: bool = False
     # Marks the values and objects of one run of a watch test. The coordinator sets it.
     run_id: str = field(default="0" * 16, repr=False, compare=False)
+    # Whether an earlier run has said on stderr where the test writes. A sweep sets it for all steps after the first.
+    is_announced: bool = field(default=False, repr=False, compare=False)
 
     # PIDs of local servers whose CPU time and memory are reported.
     server_pids: list[int] = field(default_factory=list)
@@ -371,7 +373,8 @@ class Plan:
 
         Of a manifest, only the kind and the size are kept. It may be a Secret, or a pod with a password in its environment.
         """
-        content = {name: value for name, value in asdict(self).items() if name not in ("user", "password", "run_id")}
+        left_out = ("user", "password", "run_id", "is_announced")
+        content = {name: value for name, value in asdict(self).items() if name not in left_out}
         content["manifest"] = _summarize_manifest(self.manifest)
         if self.model is not None:
             content["model"]["data"]["manifest"] = _summarize_manifest(self.model.data.manifest)

@@ -363,6 +363,11 @@ def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any])
     if "connection" in values:
         values.update(read_connection(values.pop("connection")))
     endpoints = list(split_list(values.pop("endpoints")))
+    if workload == "kube-watch" and not endpoints and not values["kubeconfig"]:
+        raise ConfigError(
+            "kube-watch needs the API server of a test cluster: name it with --kubeconfig FILE or --endpoints URLS. "
+            "It never reads $KUBECONFIG or ~/.kube/config by itself"
+        )
     values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
     values["server_metrics"] = not output.get("no_server_metrics", True)  # a sweep has no plots over time
     plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)

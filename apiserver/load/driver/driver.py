@@ -128,7 +128,8 @@ class KubernetesDriver:
         elif namespaces:
             place = f" in the namespaces {namespaces[0]} to {namespaces[-1]}"
         servers = ", ".join(self._servers.urls)
-        echo(f"Writing {self._plural}{place} of {servers}, with the label {self._run_selector}", file=sys.stderr)
+        if not self._context.plan.is_announced:
+            echo(f"Writing {self._plural}{place} of {servers}, with the label {self._run_selector}", file=sys.stderr)
         for namespace in namespaces:
             await self._ensure("namespaces", None, namespace)
             if any(objects.template["kind"] == "Pod" for objects in self._kinds):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from kvcluster.bench.channels.connections import LoadError
@@ -161,8 +161,11 @@ async def run_sweep(
         if len(steps) == sweep.max_steps:
             limit = format_count(sweep.max_steps, "step")
             return Curve(sweep=sweep, steps=steps, interrupted=f"reached the limit of {limit}")
+        step_plan = build_step_plan(plan, sweep, load)
+        if steps:  # the notice would appear between the rows of the table
+            step_plan = replace(step_plan, is_announced=True)
         try:
-            result = await run(build_step_plan(plan, sweep, load))
+            result = await run(step_plan)
         except LoadError as error:
             if not steps:
                 raise

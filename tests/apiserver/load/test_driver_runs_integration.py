@@ -19,7 +19,7 @@ from aiohttp.test_utils import TestServer
 
 from apiserver import LocalCluster
 from apiserver.testing.local_backend import LocalBackend
-from kvcluster.bench import DataSet, LoadError, Model, Plan, Readers, Watchers, Writers, run_plan
+from kvcluster.bench import DataSet, LoadError, Model, Plan, Readers, Sweep, Watchers, Writers, run_plan, run_sweep
 from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.bench.stub import run_workers
 
@@ -58,6 +58,13 @@ async def test_kubeconfig_names_the_server_and_the_client_certificate(tmp_path: 
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
         path.write_text(json.dumps(cluster.endpoint.kubeconfig()))
         await check(replace(SMALL, endpoints=[], kubeconfig=str(path)))
+
+
+async def test_a_sweep_says_only_once_where_it_writes(url: str, capsys: pytest.CaptureFixture[str]):
+    plan = replace(SMALL, endpoints=[url], workers=1, duration_s=0.1)
+    curve = await run_sweep(plan, Sweep(max_steps=2))
+    assert len(curve.steps) == 2
+    assert capsys.readouterr().err.count("Writing configmaps") == 1
 
 
 async def test_second_run_is_not_affected_by_the_objects_of_the_first(url: str):

@@ -146,6 +146,8 @@ async def test_kube_watch_takes_the_server_from_a_kubeconfig():
         (("sweep", "put", "--vary", "watchers"), "the workload put has no watchers"),
         (("sweep", "put", "--start", "50", "--rate", "500"), "--start and --rate both set"),
         (("put", "--endpoints", ","), "endpoints must name at least one server"),
+        (("kube-watch",), "name it with --kubeconfig FILE or --endpoints URLS"),
+        (("sweep", "kube-watch"), "name it with --kubeconfig FILE or --endpoints URLS"),
         (("compare", "no.json", "no.json"), "no.json: No such file or directory"),
     ],
 )

@@ -89,7 +89,12 @@ class DataDir:
         """Returns the stored identity of the member that `find_config` has returned. Raises ConfigError, CorruptLogError."""
         if "identity" not in self._member:
             # A new identity could not tell which members share a history, or which of them has lost its log meanwhile.
-            raise ConfigError(f"--data-dir: {self._config.data_dir} has no history ID, so this version cannot use it")
+            raise ConfigError(
+                f"--data-dir: {self._config.data_dir} has no history ID, so this version cannot use it. To migrate "
+                "the data, start the cluster with the version that wrote it, and run `kvcluster snapshot save FILE`. Then "
+                "stop that cluster, and run this version's `kvcluster up --from-snapshot FILE --data-dir NEW_DIR`, or "
+                "`kvcluster snapshot restore` for each member"
+            )
         try:
             return identity_from_json(member.cluster_id, member.id, self._member["identity"])
         except (ValueError, TypeError, LookupError) as error:

@@ -450,4 +450,5 @@ async def test_a_directory_from_before_history_ids_is_rejected_and_left_alone(ad
     path.write_text(json.dumps(member))
     reason = await admin.start_rejected("a", "a")
     assert str(path.parent) in reason and "has no history ID" in reason
+    assert "kvcluster snapshot save FILE" in reason and "--from-snapshot FILE --data-dir NEW_DIR" in reason
     assert json.loads(path.read_text()) == member

@@ -52,6 +52,8 @@ if TYPE_CHECKING:
 
 class _Bench(Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if ctx.resilient_parsing:  # the shell asks for completions, so an unfinished line is no error
+            return super().parse_args(ctx, args)
         try:
             return super().parse_args(ctx, translate(self, args))
         except ConfigError as error:

@@ -129,7 +129,7 @@ class Command(click.Command):
         _, _, given = self.make_parser(ctx).parse_args(list(args))
         for parameter in given:
             takes_one_value = isinstance(parameter, click.Option) and not parameter.is_flag and not parameter.multiple
-            if takes_one_value and given.count(parameter) > 1:
+            if takes_one_value and given.count(parameter) > 1 and not ctx.resilient_parsing:
                 ctx.fail(f"{parameter.opts[0]} takes one value, but is given {given.count(parameter)} times.")
         return super().parse_args(ctx, args)
 
@@ -192,6 +192,8 @@ class Group(Command, click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Rejects the options of a group that is also a command before a subcommand, which would ignore them."""
         name, command, rest = super().resolve_command(ctx, args)
+        if ctx.resilient_parsing:  # the shell asks for completions
+            return name, command, rest
         for parameter in self.params:
             if ctx.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE:
                 ctx.fail(f"{parameter.opts[0]} has no effect before {name}.")
@@ -318,7 +320,7 @@ def version_option(served: Callable[[], str]) -> Decorator:
     """Adds --version to a command line. `served` returns the name and version of the API that it implements."""
 
     def show(context: click.Context, _: click.Parameter, is_set: bool) -> None:
-        if is_set:
+        if is_set and not context.resilient_parsing:
             echo(f"{build_version()} ({served()}, Python {platform.python_version()})")
             context.exit()
 

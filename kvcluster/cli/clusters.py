@@ -78,6 +78,12 @@ members_option = option(
 faults_option = option(
     "--faults", is_flag=True, help="Route peer traffic through a proxy, to enable partition, delay and drop."
 )
+data_dir_option = option(
+    "--data-dir",
+    type=click.Path(readable=False),
+    metavar="DIR",
+    help="Keep the data in this directory, with a subdirectory for each member. Default: only in memory.",
+)
 snapshot_option = option(
     "--from-snapshot",
     type=PATH,
@@ -160,6 +166,7 @@ def _admin_command(command: Callable[..., Awaitable[Done]]) -> click.Command:
     help="Client port of the first member; 0 means any free ports.",
 )
 @option("--host", default=HOST, metavar="ADDRESS", help="Address that the members listen on.")
+@data_dir_option
 @faults_option
 @snapshot_option
 @state_dir_option
@@ -173,6 +180,7 @@ def up(
     members: int,
     base_port: int,
     host: str,
+    data_dir: str | None,
     faults: bool,
     from_snapshot: Path | None,
     state_dir: Path | None,
@@ -187,11 +195,13 @@ def up(
     directory, after a crash or a reboot. That cluster, like one in --data-dir, keeps its members and ports; a flag that
     contradicts them is rejected.
 
-    Extra `kvcluster serve` flags are passed on to all members, such as --data-dir, --election-timeout,
-    --quota-backend-bytes, --cert-file and --key-file. Without --data-dir the data is in memory.
+    Extra `kvcluster serve` flags are passed on to all members, such as --election-timeout, --quota-backend-bytes,
+    --cert-file and --key-file.
     """
 
     from kvcluster.cli.status import show_status  # noqa: PLC0415 - rich is slow to load
+
+    _pass_on_data_dir(context, data_dir)
 
     def if_given(name: str) -> Any:
         return None if context.get_parameter_source(name) is ParameterSource.DEFAULT else context.params[name]
@@ -244,7 +254,7 @@ class _RunCommand(Command):
         separator = args.index("--") if "--" in args else len(args)
         serve_flags = super().parse_args(ctx, args[:separator])
         ctx.params["command"] = args[separator + 1 :]
-        if not ctx.params["command"]:
+        if not ctx.params["command"] and not ctx.resilient_parsing:
             ctx.fail("Missing the command, as in: kvcluster run -- npm test")
         return serve_flags
 
@@ -268,6 +278,7 @@ class _RunCommand(Command):
     multiple=True,
     help="Put the endpoints into this variable, instead of ETCDCTL_ENDPOINTS. Can be repeated.",
 )
+@data_dir_option
 @faults_option
 @snapshot_option
 @timeout_option
@@ -278,6 +289,7 @@ def run(
     members: int,
     base_port: int | None,
     variables: Sequence[str],
+    data_dir: str | None,
     faults: bool,
     from_snapshot: Path | None,
     timeout: float,
@@ -289,6 +301,7 @@ def run(
     """
     from kvcluster.cli.wrapped_command import check_command, run_wrapped  # noqa: PLC0415 - only `run` needs it
 
+    _pass_on_data_dir(context, data_dir)
     for name in variables:
         if not name.isidentifier():
             context.fail(f"--env {name}: expected the name of a variable, such as ETCD_ENDPOINTS")
@@ -327,6 +340,12 @@ def run(
 
     errors = (KvClusterError, OSError, ValueError)
     sys.exit(run_command(run_with_cluster, *errors, stop_s=TERMINATE_S))
+
+
+def _pass_on_data_dir(context: click.Context, data_dir: str | None) -> None:
+    """Returns --data-dir to the flags of `serve`. It is an option of its own only for --help and for completion."""
+    if data_dir is not None:
+        context.args.append(f"--data-dir={data_dir}")
 
 
 def _has_data(data_dir: str | None) -> bool:

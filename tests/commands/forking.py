@@ -6,6 +6,7 @@ a time: when the command's event loop has taken over the signals, or, without a 
 
 from __future__ import annotations
 
+import builtins
 import json
 import os
 import resource
@@ -21,6 +22,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from kvcluster.cli.signals import Interruption
+from kvcluster.support.process import stdout
 
 PRELOADED = (
     "aiohttp",
@@ -93,23 +95,27 @@ def _send_at_first_step(number: int) -> None:
         call_on_signal(*arguments)
         send()
 
-    def send_at_print(_frame: object, event: str, function: object) -> None:
-        is_write = getattr(function, "__self__", None) is sys.stdout and getattr(function, "__name__", "") == "write"
-        if event == "c_call" and (function is print or is_write):
-            sys.setprofile(None)
-            send()
+    def send_and_print(*arguments: Any, print: Any = print, **options: Any) -> None:
+        send()
+        print(*arguments, **options)
+
+    def send_and_write(*arguments: Any, write: Any = stdout._RecordingFile.write) -> int:
+        send()
+        return write(*arguments)
 
     Interruption.call_on_signal = call_and_send
-    sys.setprofile(send_at_print)
+    builtins.print = send_and_print
+    stdout._RecordingFile.write = send_and_write
+    sys.stdout.reconfigure(write_through=True)
 
 
-def _run_command(words: list[str], send: int, ignored: int, stdout: str, max_bytes: int) -> None:
+def _run_command(words: list[str], send: int, ignored: int, output: str, max_bytes: int) -> None:
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # these tests may run under `nohup`
     if ignored:
         signal.signal(ignored, signal.SIG_IGN)
-    if stdout == "full":
+    if output == "full":
         os.dup2(os.open("/dev/full", os.O_WRONLY), 1)
-    if stdout == "closed":
+    if output == "closed":
         reader, writer = os.pipe()
         os.close(reader)
         os.dup2(writer, 1)

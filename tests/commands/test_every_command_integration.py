@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import socket
 from collections.abc import Iterator
@@ -80,7 +81,9 @@ def prepared(commands: Commands) -> Iterator[dict[str, str]]:
         (commands.home / name).write_text(content)
     try:
         commands.check("kvcluster up --members 1 --base-port 0 --faults")
-        commands.check("apiserver up --detach --nodes 1 --port 0 --kubeconfig kubeconfig --cert-dir certs")
+        commands.check(
+            "apiserver up --detach --nodes 1 --port 0 --kubeconfig kubeconfig --cert-dir certs --authorization-mode RBAC"
+        )
         commands.check("kvcluster snapshot save good.db")
         for name in ("a", "b"):
             commands.run(f"kvcluster bench put {SHORT_RUN} --json {name}.json")
@@ -125,6 +128,14 @@ def test_a_full_or_closed_stdout_is_reported_in_one_way(commands: Commands, prep
     assert violations == []
 
 
+def test_a_file_with_secrets_does_not_replace_a_pipe(commands: Commands, prepared: dict[str, str]):
+    os.mkfifo(pipe := commands.home / "pipe")
+    for line in ("kvcluster snapshot save pipe", prepared["apiserver kubeconfig"] + " --out pipe"):
+        ending = commands.run(line)
+        assert ending.code == 1 and "Not a regular file" in ending.err, ending
+    assert pipe.is_fifo()
+
+
 def test_a_full_disk_leaves_the_earlier_files(commands: Commands, prepared: dict[str, str]):
     results = "--json out.json --csv out.csv --html out.html --png out.png"
     commands.run(f"kvcluster bench put {SHORT_RUN} --png first.png")  # matplotlib writes its list of fonts
@@ -142,5 +153,5 @@ def test_a_full_disk_leaves_the_earlier_files(commands: Commands, prepared: dict
         assert ending.code > 0 and "Traceback" not in ending.err, line
         for file in files:
             assert file.read_text() == "an earlier result", line
-            assert f"{file.name}: File too large" in ending.err, line
+            assert any(file.name in row and "File too large" in row for row in ending.err.splitlines()), line
         assert set(commands.home.iterdir()) == names, line

@@ -11,6 +11,7 @@ Processes in pods have the permissions of this user, so nodes hide the listed pa
 
 from __future__ import annotations
 
+import errno
 import glob
 import hashlib
 import logging
@@ -30,6 +31,7 @@ from typing import BinaryIO
 
 from kvcluster.support.files.file_locks import HAS_FLOCK, flock, is_flocked, unlock
 from kvcluster.support.files.own_dir import UnsafePathError, check_private_dir, read_own_file
+from kvcluster.support.files.result_files import is_stream
 from kvcluster.support.sockets.host_sockets import fits_socket
 from kvcluster.support.timing import unpatched
 
@@ -149,13 +151,21 @@ def find_temp_files(path: Path) -> list[Path]:
     return list(path.parent.glob(f".{glob.escape(path.name)}.*{TEMP_SUFFIX}"))
 
 
+_DISK_IS_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+
 @contextmanager
 def open_private_file(path: Path) -> Iterator[BinaryIO]:
     """Atomically creates or replaces a file, with mode 0600 from its first byte. Yields it for writing and reading.
 
     Readers see the old file until the new one is complete. If the block raises, the old one stays. If several processes
     write the same file, the last writer wins.
+
+    Raises:
+        OSError: The file cannot be written, or the path names a device or a pipe, such as /dev/stdout.
     """
+    if is_stream(path):  # root would replace /dev/null itself
+        raise OSError(errno.EINVAL, "Not a regular file", str(path))
     hide_from_pods(path)
     for abandoned in find_temp_files(path):
         _remove_abandoned(abandoned)
@@ -169,8 +179,10 @@ def open_private_file(path: Path) -> Iterator[BinaryIO]:
             yield file
             os.utime(name)  # from here on, MIN_AGE_S protects it
         os.replace(name, path)
-    except BaseException:
+    except BaseException as error:
         Path(name).unlink(missing_ok=True)
+        if isinstance(error, OSError) and error.errno in _DISK_IS_FULL and not error.filename:
+            error.filename = str(path)
         raise
 
 

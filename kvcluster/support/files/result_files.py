@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import secrets
 import stat
 import sys
 from contextlib import suppress
@@ -39,6 +38,11 @@ def write_result(path: Path, content: str | bytes) -> None:
         raise OSError(error.errno, error.strerror, os.fspath(path)) from error
 
 
+def is_stream(path: Path) -> bool:
+    """Returns whether a path names a device, a pipe, or a descriptor of this process. A rename must not replace those."""
+    return path.is_char_device() or path.is_block_device() or path.is_fifo() or _is_own_descriptor(_follow_links(path))
+
+
 def _follow_links(path: Path) -> Path:
     """Like `Path.resolve`, but stops at the name of a descriptor: /dev/stdout does not become the file that it writes to."""
     for _ in range(MAX_LINKS):
@@ -70,7 +74,7 @@ def _try_to_replace(target: Path, data: bytes) -> bool:
     if earlier is not None and not (stat.S_ISREG(earlier.st_mode) and os.access(target, os.W_OK)):
         return False
 
-    draft = target.with_name(f".kvcluster-{secrets.token_hex(8)}.part")
+    draft = target.with_name(f".kvcluster-{os.urandom(8).hex()}.part")
     try:
         with draft.open("xb") as file:
             if earlier is not None:

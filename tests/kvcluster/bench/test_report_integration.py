@@ -105,7 +105,7 @@ def test_text_report_of_an_interrupted_run_begins_with_the_reason():
 def test_reports_of_a_run_without_operations():
     result = build_result(Plan(workload="put"), [], interrupted="no response for 3 s")
     assert "INTERRUPTED" in build_text(result)
-    assert build_csv(result) == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms,doubts\n"
+    assert build_csv(result).splitlines()[1:] == ["put,,,,,,,,interrupted: no response for 3 s"]
     assert "<svg" not in build_html(result)
 
 
@@ -113,11 +113,6 @@ def test_csv_has_a_line_for_each_second():
     lines = build_csv(make_result()).splitlines()
     assert lines[0] == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms,doubts" and len(lines) == 4
     assert lines[1] == "put,0,1,1000,0,0.501,0.991,1.0,"  # the highest latencies in the buckets of 500 and 990 µs
-
-
-def test_csv_marks_a_run_that_was_interrupted_before_its_first_second():
-    _, row = build_csv(replace(make_result(interrupted="stopped by the user"), timeline=[])).splitlines()
-    assert row == "put,,,,,,,,interrupted: stopped by the user"
 
 
 def test_html_report_loads_nothing_and_escapes_text():

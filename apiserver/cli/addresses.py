@@ -16,6 +16,7 @@ class Addresses(NamedTuple):
         pid: The process that runs the cluster, or that supervises its processes.
         dashboard_url: The URL of the dashboard; "" if this installation has none.
         test_url: The URL of the test API; "" if it is disabled.
+        data_dir: The data directory; None if the data is in memory.
     """
 
     url: str
@@ -25,6 +26,7 @@ class Addresses(NamedTuple):
     pid: int
     dashboard_url: str
     test_url: str
+    data_dir: str | None = None
 
     def to_json(self) -> str:
         """Returns a single line of JSON."""

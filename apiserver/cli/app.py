@@ -12,7 +12,7 @@ import click
 from click.core import ParameterSource
 
 from apiserver.cli import help_sections, images
-from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
+from apiserver.cli.options import ClusterFlags, RuntimeOptions, SchedulerOptions, UpOptions
 from apiserver.cli.serve.command import main_serve
 from apiserver.cli.serve.flags import ComponentOptions
 from apiserver.config import KUBERNETES_VERSION, PATIENCE_S, VERSION_METAVAR
@@ -73,18 +73,9 @@ delays_option = option(
 leader_elect_option = option(
     "--leader-elect", is_flag=True, help="Elect a leader, so that only one of several instances works at a time."
 )
-running_cluster_option = option(
-    "--kubeconfig",
-    type=PATH,
-    help="Kubeconfig file of the cluster. Default: the cluster of `up --detach`, else that of `up` in this directory.",
-)
+running_cluster_options = with_flags("flags", ClusterFlags)
 namespace_of_object_option = option(
     "--namespace", "-n", help='Only this namespace. Default: all; for a named object, "default".'
-)
-state_dir_option = option(
-    "--state-dir",
-    type=PATH,
-    help="Directory of a cluster in the background. Default: $XDG_STATE_HOME/kvcluster/apiserver.",
 )
 devices_option = option(
     "--devices",
@@ -127,10 +118,22 @@ def _import_aiohttp_for(options: UpOptions) -> None:
 )
 @with_flags("options", UpOptions, without=("assume-success",))
 @option("--detach", is_flag=True, help="Run in the background: return when the nodes are Ready.")
-@state_dir_option
+@option(
+    "--state-dir",
+    type=PATH,
+    help="Directory of a cluster in the background. Default: $XDG_STATE_HOME/kvcluster/apiserver.",
+)
+@option("--detached-in", type=PATH, hidden=True)  # `up --detach` passes it to the process of its cluster
 @log_level_option
 @click.pass_context
-def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path | None, log_level: str) -> None:
+def up(
+    context: click.Context,
+    options: UpOptions,
+    detach: bool,
+    state_dir: Path | None,
+    detached_in: Path | None,
+    log_level: str,
+) -> None:
     """Start a whole cluster. It runs until Ctrl-C, or in the background until `apiserver down`."""
     if detach:
         for flag, needs_stdin in (
@@ -142,12 +145,13 @@ def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path
         from apiserver.cli.detached import run_detached
 
         arguments = [argument for argument in sys.argv[2:] if argument != "--detach"]
-        code = run_detached(state_dir, arguments, as_json=options.json, data_dir=options.data_dir)
+        code = run_detached(state_dir, arguments, options)
     else:
         _import_aiohttp_for(options)
         from apiserver.cli.up import run_up
 
         source = context.get_parameter_source("kubernetes_version")
+        options = options._replace(detached_in=detached_in)
         code = run_up(options, log_level, is_version_given=source is not ParameterSource.DEFAULT)
     sys.exit(code)
 
@@ -187,13 +191,13 @@ def run(context: click.Context, command: tuple[str, ...], options: UpOptions, lo
 
 
 @app.command()
-@state_dir_option
+@running_cluster_options
 @option("--json", is_flag=True, help="Print the addresses, and whether the cluster is ready, as JSON.")
-def status(state_dir: Path | None, json: bool) -> None:
-    """Show the cluster that `up --detach` started. Exit code 1 if a node or the control plane is not ready."""
+def status(flags: ClusterFlags, json: bool) -> None:
+    """Show a running cluster, and where its data is. Exit code 1 if a node or the control plane is not ready."""
     from apiserver.cli.detached import run_status
 
-    sys.exit(run_status(state_dir, as_json=json))
+    sys.exit(run_status(flags, as_json=json))
 
 
 @app.command(lifetime=Lifetime.ENDLESS)
@@ -205,50 +209,50 @@ def status(state_dir: Path | None, json: bool) -> None:
 )
 @namespace_of_object_option
 @option("--actor", default="", help="Only changes by this client or user, such as scheduler.")
-@running_cluster_option
-def watch(object: str, namespace: str | None, actor: str, kubeconfig: Path | None) -> None:
+@running_cluster_options
+def watch(object: str, namespace: str | None, actor: str, flags: ClusterFlags) -> None:
     """Stream the cluster's activity. Each change is one line, with its author."""
     from apiserver.cli.watching import Filter, run_watch
 
-    sys.exit(run_watch(kubeconfig, Filter(object, namespace, actor)))
+    sys.exit(run_watch(flags, Filter(object, namespace, actor)))
 
 
 @app.command(lifetime=Lifetime.ENDLESS)
 @option("--namespace", "-n", help="Only the objects in this namespace. Default: all.")
-@running_cluster_option
-def dashboard(namespace: str | None, kubeconfig: Path | None) -> None:
+@running_cluster_options
+def dashboard(namespace: str | None, flags: ClusterFlags) -> None:
     """Serve the dashboard for a cluster and print its URL. The dashboard has the permissions of the kubeconfig."""
     from apiserver.cli.running_clusters import run_dashboard
 
-    sys.exit(run_dashboard(kubeconfig, namespace))
+    sys.exit(run_dashboard(flags, namespace))
 
 
 @app.command()
 @positional("object", default="", metavar="[OBJECT]", help="Such as deployment/web. Default: all that are not ready.")
 @namespace_of_object_option
-@running_cluster_option
-def why(object: str, namespace: str | None, kubeconfig: Path | None) -> None:
+@running_cluster_options
+def why(object: str, namespace: str | None, flags: ClusterFlags) -> None:
     """Explain why objects are not ready, one line each. Exit code 1 if any is not ready, 3 if that is unknown."""
     from apiserver.cli.running_clusters import run_why
 
-    sys.exit(run_why(kubeconfig, object, namespace))
+    sys.exit(run_why(flags, object, namespace))
 
 
 @app.command(lifetime=lambda _: Lifetime.ENDLESS if new_console().is_terminal else Lifetime.FINITE)
 @option("--namespace", "-n", help="Only the pods in this namespace. Default: all.")
-@running_cluster_option
-def top(namespace: str | None, kubeconfig: Path | None) -> None:
+@running_cluster_options
+def top(namespace: str | None, flags: ClusterFlags) -> None:
     """Show unready objects, members, nodes and pods. Problems are listed first, with their reasons."""
     from apiserver.cli.top import run_top
 
-    sys.exit(run_top(kubeconfig, namespace))
+    sys.exit(run_top(flags, namespace))
 
 
 @app.command()
 @positional("object", metavar="OBJECT", help="Such as deployment/web.")
 @option("--namespace", "-n", default="default", help="Namespace of the object.")
-@running_cluster_option
-def history(object: str, namespace: str, kubeconfig: Path | None) -> None:
+@running_cluster_options
+def history(object: str, namespace: str, flags: ClusterFlags) -> None:
     """Show who changed which field of an object, and when.
 
     A cluster started by `up` reports every change in the last few minutes. Other clusters report the last manager of each
@@ -256,16 +260,16 @@ def history(object: str, namespace: str, kubeconfig: Path | None) -> None:
     """
     from apiserver.cli.running_clusters import run_history
 
-    sys.exit(run_history(kubeconfig, object, namespace))
+    sys.exit(run_history(flags, object, namespace))
 
 
 @app.command()
-@state_dir_option
-def down(state_dir: Path | None) -> None:
+@running_cluster_options
+def down(flags: ClusterFlags) -> None:
     """Stop the cluster that `up --detach` started. Data in memory is lost."""
-    from apiserver.cli.background import run_down
+    from apiserver.cli.down import run_down
 
-    sys.exit(run_down(state_dir))
+    sys.exit(run_down(flags))
 
 
 @app.command(name="try", epilog=EXPERIMENTAL)
@@ -561,32 +565,32 @@ component_names_argument = positional(
 
 @app.command()
 @component_names_argument
-@running_cluster_option
-def kill(names: tuple[str, ...], kubeconfig: Path | None) -> None:
+@running_cluster_options
+def kill(names: tuple[str, ...], flags: ClusterFlags) -> None:
     """Kill components of a running cluster. They stay down until `apiserver start`."""
     from apiserver.cli.running_clusters import run_component_action
 
-    sys.exit(run_component_action("kill", list(names), kubeconfig))
+    sys.exit(run_component_action("kill", list(names), flags))
 
 
 @app.command()
 @component_names_argument
-@running_cluster_option
-def pause(names: tuple[str, ...], kubeconfig: Path | None) -> None:
+@running_cluster_options
+def pause(names: tuple[str, ...], flags: ClusterFlags) -> None:
     """Pause components of a running cluster. They do not respond until `apiserver start`."""
     from apiserver.cli.running_clusters import run_component_action
 
-    sys.exit(run_component_action("pause", list(names), kubeconfig))
+    sys.exit(run_component_action("pause", list(names), flags))
 
 
 @app.command()
 @component_names_argument
-@running_cluster_option
-def start(names: tuple[str, ...], kubeconfig: Path | None) -> None:
+@running_cluster_options
+def start(names: tuple[str, ...], flags: ClusterFlags) -> None:
     """Restart killed components, and resume paused ones."""
     from apiserver.cli.running_clusters import run_component_action
 
-    sys.exit(run_component_action("start", list(names), kubeconfig))
+    sys.exit(run_component_action("start", list(names), flags))
 
 
 @app.command(add_help_option=False, context_settings=PASS_ON_UNKNOWN, lifetime=Lifetime.ENDLESS)

@@ -1,6 +1,6 @@
-"""The state directory of a background cluster, and `apiserver down`, which stops that cluster.
+"""The state directory of a background cluster, and the start of its process.
 
-`apiserver up --detach` (detached.py) runs an ordinary `apiserver up --json` in the background. The state directory has
+`apiserver up --detach` (detached.py) runs an ordinary `apiserver up` in the background. The state directory has
 the same format as that of `kvcluster up` (kvcluster/cluster/processes/state.py).
 """
 
@@ -11,23 +11,22 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from kvcluster.cli.running import run_command
 from kvcluster.cluster import MemberProcess
 from kvcluster.cluster.processes.state import (
     NoClusterError,
     StateDir,
     default_state_dir,
     state_dir_flags,
-    terminate_cluster,
 )
 from kvcluster.support.concurrency.lifecycle import EXIT_S
-from kvcluster.support.errors import KvClusterError
 from kvcluster.support.files.private_dir import write_private_file
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.daemon import start_daemon
-from kvcluster.support.terminal import echo
+from kvcluster.support.shell import format_command
 
+PROCESS_NAME = "apiserver"
 LOG_NAME = "apiserver.log"
+DOWN = "apiserver down"
 RUN_DIR_VARIABLE = "KVCLUSTER_RUN_DIR"
 """`apiserver run` sets it to a temporary directory that has the file `kubeconfig` of its cluster.
 
@@ -43,10 +42,18 @@ def find_run_dir() -> Path | None:
     return Path(path) if path else None
 
 
+class _BackgroundDir(StateDir):
+    def suggest(self, command: str, *arguments: str) -> str:
+        """Always gives `down` its --state-dir. Without it, a KUBECONFIG in the user's shell could select another cluster."""
+        if command == DOWN:
+            return format_command(*command.split(), *arguments, *state_dir_flags(self.path))
+        return super().suggest(command, *arguments)
+
+
 def open_dir(state_dir: Path | None) -> StateDir:
     """Returns a state directory, by default that of the user's background cluster. `apiserver run` has one of its own."""
     path = state_dir or (find_run_dir() or default_state_dir()) / "apiserver"
-    return StateDir(path, "apiserver up --detach", "apiserver down", flags=state_dir_flags(state_dir))
+    return _BackgroundDir(path, "apiserver up --detach", DOWN, flags=state_dir_flags(state_dir))
 
 
 async def start_process(directory: StateDir, spawn: Callable[[int], Child], data_dir: Path | None = None) -> Child:
@@ -64,8 +71,8 @@ async def start_process(directory: StateDir, spawn: Callable[[int], Child], data
     async with directory.claim(data_dir):
         log.unlink(missing_ok=True)  # that of a cluster that has crashed
         directory.private_dirs_file.touch(mode=0o600)
-        child, holder = start_daemon("apiserver", str(log), spawn)
-        directory.write([MemberProcess("apiserver", holder.pid, holder.started, "", "", str(log))])
+        child, holder = start_daemon(PROCESS_NAME, str(log), spawn)
+        directory.write([MemberProcess(PROCESS_NAME, holder.pid, holder.started, "", "", str(log))])
     return child
 
 
@@ -86,14 +93,3 @@ async def abandon_process(directory: StateDir, child: Child) -> None:
     with suppress(NoClusterError):
         async with directory.locked():
             await directory.give_up()
-
-
-def run_down(state_dir: Path | None) -> int:
-    """Stops the cluster and returns the exit code."""
-
-    async def command() -> int:
-        await terminate_cluster(open_dir(state_dir), STOP_S)
-        echo("stopped the cluster")
-        return 0
-
-    return run_command(command, KvClusterError, OSError, prog="apiserver")

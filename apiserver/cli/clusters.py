@@ -1,9 +1,4 @@
-"""Finds the running cluster that a command targets.
-
-Without --kubeconfig, this is the cluster of an enclosing `apiserver run`, or else the background cluster of
-`apiserver up --detach`, or else the cluster of `apiserver up` in the current directory. The user's own kubeconfig is never
-read, because it may point to a production cluster.
-"""
+"""Connects a command to the cluster that it means (lookup.py), and checks that the control plane responds."""
 
 from __future__ import annotations
 
@@ -12,21 +7,17 @@ import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from apiserver.cli.addresses import Addresses, parse_addresses
-from apiserver.cli.background import find_run_dir, open_dir
 from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT, connect
+from apiserver.cli.lookup import find_running_target
+from apiserver.cli.options import ClusterFlags
 from apiserver.cli.paused_server import find_paused_server
+from apiserver.cli.targets import Origin, Target, name_cluster
 from apiserver.client import Client, load_kubeconfig
 from apiserver.diagnosis.health import GRACE_S, Health, check_health, confirm_health
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import ClusterError
-from kvcluster.support.files.own_dir import check_own_dir, read_own_file
-from kvcluster.support.files.reserved_files import is_reserved
-from kvcluster.support.process.daemon import is_running
 from kvcluster.support.terminal import echo
 
-KUBECONFIG = Path(".kvcluster/kubeconfig")
-"""The default kubeconfig path of `apiserver up`. If it is in use, the next cluster gets kubeconfig-2, and so on."""
 SLOW_COMMAND_S = 0.5
 """After this time, a command prints the members that are down, because it may be waiting for a failover.
 
@@ -34,27 +25,23 @@ A healthy cluster responds much sooner, and an election takes about a second.
 """
 
 
-def find_kubeconfig(explicit: Path | None = None) -> Path:
-    """Returns `explicit`, or else the kubeconfig of the local running cluster. Raises ClusterError if there is none."""
-    if explicit is not None:
-        return explicit
-    if run_dir := find_run_dir():
-        return run_dir / "kubeconfig"
-    background = open_dir(None)
-    if background.list_running():
-        return Path(find_addresses(None).kubeconfig)
-    # A kubeconfig can name a command to run.
-    check_own_dir(KUBECONFIG.parent, way_out="name a kubeconfig with --kubeconfig")
-    running = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_reserved(path)]
-    if len(running) > 1:
-        raise ClusterError(
-            f"{len(running)} clusters run in this directory; name one with --kubeconfig: {', '.join(map(str, running))}"
-        )
-    if not running and background.members():
-        return Path(find_addresses(None).kubeconfig)  # reports that it has exited
-    if not running:
-        raise ClusterError("no cluster is running here; start one with `apiserver up`, or name one with --kubeconfig")
-    return running[0].absolute()
+def find_connection(flags: ClusterFlags) -> tuple[Target, Path]:
+    """Returns the running cluster that a command means, with its URL, and the kubeconfig that leads to it.
+
+    Raises:
+        ClusterError: There is no such cluster, or its kubeconfig now leads to another one. That happens if a tool such as
+            a cloud's command line adds a context to the file in KUBECONFIG, and selects it.
+    """
+    target, kubeconfig = find_running_target(flags)
+    url = load_kubeconfig(kubeconfig).server
+    if url == target.url:
+        return target, kubeconfig
+    if flags.kubeconfig is not None or not target.url:  # a file that the user has named may lead anywhere
+        return Target(Origin.OTHER, kubeconfig, url=url), kubeconfig
+    raise ClusterError(
+        f"{kubeconfig} belongs to {name_cluster(target)}, but its current context leads to {url}; "
+        "switch the context back, or name the file with --kubeconfig to use that server"
+    )
 
 
 async def wait_for_health(client: Client, url: str, *, needs_store: bool = True) -> Health:
@@ -69,7 +56,7 @@ async def wait_for_health(client: Client, url: str, *, needs_store: bool = True)
 
 
 def run_on_cluster(
-    kubeconfig: Path | None, command: Callable[[Client], Awaitable[int]], *, needs_store: bool = True
+    flags: ClusterFlags, command: Callable[[Client], Awaitable[int]], *, needs_store: bool = True
 ) -> int:
     """Runs a command with a client of the target cluster. Returns the exit code.
 
@@ -77,9 +64,9 @@ def run_on_cluster(
     """
 
     async def run() -> int:
-        path = find_kubeconfig(kubeconfig)
+        target, path = find_connection(flags)
         async with connect(path, OWN_AGENT) as client:
-            health = await wait_for_health(client, load_kubeconfig(path).server, needs_store=needs_store)
+            health = await wait_for_health(client, target.url, needs_store=needs_store)
             if health.outage and (needs_store or not health.has_responded):
                 raise ClusterError(health.outage)
             notice = asyncio.get_running_loop().call_later(
@@ -96,14 +83,3 @@ def run_on_cluster(
 def _print_notices(lines: list[str]) -> None:
     for line in lines:
         echo(f"apiserver: {line}", file=sys.stderr, flush=True)
-
-
-def find_addresses(state_dir: Path | None) -> Addresses:
-    """Returns the addresses of the background cluster. Raises ClusterError if there is none, or if it is not ready."""
-    directory = open_dir(state_dir)
-    (process,) = directory.require_members()
-    if not is_running(process):
-        raise ClusterError(f"the cluster exited unexpectedly; its log: {process.log}")
-    if not directory.ready_file.exists():
-        raise ClusterError("the cluster is starting or stopping")
-    return parse_addresses(read_own_file(directory.ready_file).decode())

@@ -1,4 +1,4 @@
-"""The flags of `apiserver up`, some of which `nodes` and `scheduler` share.
+"""The flags of `apiserver up`, some of which `nodes` and `scheduler` share, and those that select a cluster.
 
 The flags of the API server are in apiserver/config.py.
 """
@@ -64,6 +64,19 @@ class SchedulerOptions(NamedTuple):
     file: Annotated[Path | None, Flag("KubeSchedulerConfiguration file.", name="scheduler-config")] = None
 
 
+class ClusterFlags(NamedTuple):
+    """The flags with which each command for a running cluster selects that cluster (lookup.py)."""
+
+    state_dir: Annotated[Path | None, Flag("State directory of the cluster, as given to `up --detach`.")] = None
+    kubeconfig: Annotated[
+        Path | None,
+        Flag(
+            "Kubeconfig file of the cluster. Default: the cluster of an enclosing `run`; else that of KUBECONFIG, if it "
+            "is a running cluster of `apiserver`; else the only one in the default state directory or in ./.kvcluster."
+        ),
+    ] = None
+
+
 class UpOptions(NamedTuple):
     """The options of `apiserver up`."""
 
@@ -104,7 +117,7 @@ class UpOptions(NamedTuple):
         Path | None,
         Flag(
             "File to write the kubeconfig to. Default: .kvcluster/kubeconfig, or .kvcluster/kubeconfig-2 if another "
-            "cluster uses it; with --json or `run`, a temporary file."
+            "cluster uses it; with --json or `run`, a temporary file, which --detach puts into the state directory."
         ),
     ] = None
     manifests: Annotated[
@@ -170,6 +183,13 @@ class UpOptions(NamedTuple):
     """The names of the nodes of a single-process cluster, if they are not node-0, node-1, and so on."""
     node_mounts: tuple[ExtraMount, ...] = ()
     """The extra mounts of single nodes of a single-process cluster, besides those that all nodes have."""
+    detached_in: Path | None = None
+    """The state directory, if this is the process that `up --detach` has started."""
+
+    @property
+    def prints_json(self) -> bool:
+        """Whether stdout has only the line with the addresses. Unlike --json, this changes no default."""
+        return self.json or self.detached_in is not None
 
     @property
     def has_processes(self) -> bool:

@@ -93,11 +93,15 @@ def _print_usage(addresses: Addresses) -> None:
         echo(f"  {command}", flush=True)
 
 
-async def show_overview(client: Client, addresses: Addresses) -> None:
-    """Prints the members and problems of the store, the nodes and pods, and how to use the cluster."""
+async def show_overview(client: Client, addresses: Addresses | None) -> None:
+    """Prints the members and problems of the store, the nodes and pods, and how to use the cluster.
+
+    `addresses` is None for a cluster of which only the kubeconfig is known.
+    """
     health = await fetch_health(client)
     console = new_console()
-    console.print(_members_table(health.store.get("members", []), addresses.store_urls))
+    if members := health.store.get("members"):
+        console.print(_members_table(members, addresses.store_urls if addresses else [""] * len(members)))
     for problem in health.problems:
         echo(problem, flush=True)
     nodes, _ = await client.list_all("nodes")
@@ -105,6 +109,8 @@ async def show_overview(client: Client, addresses: Addresses) -> None:
     console.print(_nodes_table(nodes, pods))
     if pods:
         console.print(_pods_table(pods))
+    if addresses is None:
+        return
     if addresses.url.startswith("https:") and any(map(_is_real, nodes)):
         echo(
             "Pods run processes with your permissions, so clients need the kubeconfig's certificate (HTTPS and RBAC).\n"

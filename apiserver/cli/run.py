@@ -19,6 +19,7 @@ from apiserver.cli.background import RUN_DIR_VARIABLE
 from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT
 from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail
+from apiserver.cli.targets import Origin
 from apiserver.cli.up import RunningCluster, run_cluster
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
@@ -49,6 +50,7 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
         return fail(str(error), 1)
 
     async def use(running: RunningCluster) -> int:
+        running.publish_addresses(options.data_dir)
         async with Nursery() as nursery:
             failure = nursery.start(running.wait_failed(), "failures of the cluster", is_daemon=True)
             with PrivateDir() as run_dir:
@@ -73,7 +75,7 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
 
     # As with --json, the cluster takes a free port and a temporary kubeconfig, and prints nothing about its start.
     options = options._replace(json=True)
-    return run_cluster(options, log_level, use, is_version_given=is_version_given)
+    return run_cluster(options, log_level, use, origin=Origin.RUN, is_version_given=is_version_given)
 
 
 def _prepare_environment(running: RunningCluster, run_dir: Path) -> dict[str, str]:

@@ -6,9 +6,9 @@ Each function returns the exit code.
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 
 from apiserver.cli.clusters import run_on_cluster
+from apiserver.cli.options import ClusterFlags
 from apiserver.client import Client
 from apiserver.diagnosis.health import fetch_health
 from apiserver.diagnosis.history import fetch_history
@@ -24,7 +24,7 @@ PAST_TENSE = {"kill": "killed", "pause": "paused", "start": "started"}
 WHY_EXIT_CODES = {Verdict.READY: 0, Verdict.NOT_READY: 1, Verdict.UNKNOWN: 3}
 
 
-def run_dashboard(kubeconfig: Path | None, namespace: str | None) -> int:
+def run_dashboard(flags: ClusterFlags, namespace: str | None) -> int:
     """Serves the dashboard until Ctrl-C."""
     from apiserver.dashboard import DashboardServer  # noqa: PLC0415 - the other commands work without this application
 
@@ -36,10 +36,10 @@ def run_dashboard(kubeconfig: Path | None, namespace: str | None) -> int:
             await asyncio.Event().wait()
         return 0
 
-    return run_on_cluster(kubeconfig, command, needs_store=False)
+    return run_on_cluster(flags, command, needs_store=False)
 
 
-def run_why(kubeconfig: Path | None, reference: str, namespace: str | None) -> int:
+def run_why(flags: ClusterFlags, reference: str, namespace: str | None) -> int:
     """Explains why objects are not ready. `reference` is like "deployment/web", or "" for all objects."""
 
     async def command(client: Client) -> int:
@@ -58,10 +58,10 @@ def run_why(kubeconfig: Path | None, reference: str, namespace: str | None) -> i
             echo(line)
         return WHY_EXIT_CODES[report.verdict]
 
-    return run_on_cluster(kubeconfig, command)
+    return run_on_cluster(flags, command)
 
 
-def run_history(kubeconfig: Path | None, reference: str, namespace: str) -> int:
+def run_history(flags: ClusterFlags, reference: str, namespace: str) -> int:
     """Prints the change history of an object such as "deployment/web"."""
 
     async def command(client: Client) -> int:
@@ -69,10 +69,10 @@ def run_history(kubeconfig: Path | None, reference: str, namespace: str) -> int:
         echo(await fetch_history(client, resource.name, name, object_namespace))
         return 0
 
-    return run_on_cluster(kubeconfig, command)
+    return run_on_cluster(flags, command)
 
 
-def run_component_action(verb: str, names: list[str], kubeconfig: Path | None) -> int:
+def run_component_action(verb: str, names: list[str], flags: ClusterFlags) -> int:
     """Kills, pauses or starts each component in turn (see cluster/control.py). `verb` is a key of PAST_TENSE."""
 
     async def command(client: Client) -> int:
@@ -86,4 +86,4 @@ def run_component_action(verb: str, names: list[str], kubeconfig: Path | None) -
             echo(f"{PAST_TENSE[verb]} {response.get('name', name)}")
         return 0
 
-    return run_on_cluster(kubeconfig, command, needs_store=False)
+    return run_on_cluster(flags, command, needs_store=False)

@@ -6,7 +6,6 @@ import asyncio
 import sys
 import time
 from collections import Counter, defaultdict
-from pathlib import Path
 from typing import Any
 
 from rich.console import Group
@@ -15,6 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from apiserver.cli.clusters import GRACE_S, run_on_cluster
+from apiserver.cli.options import ClusterFlags
 from apiserver.cli.overview import draw_bar, new_table
 from apiserver.client import Client, InformerFactory, Object, Objects, is_finished, is_ready, key_of
 from apiserver.diagnosis.changes import find_unreadable_kinds
@@ -155,7 +155,7 @@ def _draw(health: Health, problems: list[Problem], objects_by_kind: dict[str, Ob
     return Group(*tables, _draw_pods(pods, max(free, MIN_ROWS)))
 
 
-def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
+def run_top(flags: ClusterFlags, namespace: str | None) -> int:
     """Refreshes the tables until Ctrl-C; without a terminal, prints all rows once. Returns the exit code."""
 
     async def command(client: Client) -> int:
@@ -184,4 +184,4 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
                     live.update(await draw(await check_health(client), console.height), refresh=True)
                     await asyncio.sleep(REFRESH_S)
 
-    return run_on_cluster(kubeconfig, command)
+    return run_on_cluster(flags, command)

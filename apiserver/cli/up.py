@@ -19,11 +19,12 @@ import kvcluster
 from apiserver.applications import MissingApplicationError, load_hook
 from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT
-from apiserver.cli.clusters import KUBECONFIG
+from apiserver.cli.lookup import KUBECONFIG, build_note
 from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail, lock_names, run_command, usage_errors
 from apiserver.cli.scheduling import load_scheduler_config
 from apiserver.cli.serve.flags import with_tls
+from apiserver.cli.targets import Origin
 from apiserver.client import STDIN, Client, ManifestError, load_manifests
 from apiserver.cluster.data_version import choose_version
 from apiserver.cluster.hooks import CreateDashboard
@@ -45,8 +46,8 @@ from kvcluster.cli.running import UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.support.concurrency.lifecycle import EXIT_S
 from kvcluster.support.configuration.settings import arguments_of
-from kvcluster.support.errors import ConfigError
-from kvcluster.support.files.own_dir import check_not_link, make_own_dir
+from kvcluster.support.errors import ClusterError, ConfigError
+from kvcluster.support.files.own_dir import UnsafePathError, check_not_link, make_own_dir
 from kvcluster.support.files.private_dir import PrivateDir, hide_from_pods, write_private_file
 from kvcluster.support.files.reserved_files import is_reserved, reserving_file
 from kvcluster.support.files.user_files import read_text_file
@@ -70,12 +71,29 @@ class RunningCluster(NamedTuple):
     Attributes:
         client: A client with the permissions of an administrator.
         test_url: The URL of the test API; "" if it is disabled.
+        addresses_file: The private file in which `apiserver status` looks for the addresses.
     """
 
     cluster: LocalBackend | SupervisedCluster
     client: Client
     kubeconfig: Path
     test_url: str
+    addresses_file: Path
+
+    def publish_addresses(self, data_dir: Path | None, dashboard_url: str = "") -> Addresses:
+        """Writes the addresses to `addresses_file`, and returns them."""
+        addresses = Addresses(
+            self.cluster.url,
+            self.cluster.store_urls,
+            self.cluster.store_tls,
+            str(self.kubeconfig),
+            os.getpid(),
+            dashboard_url,
+            self.test_url,
+            str(data_dir.absolute()) if data_dir else None,
+        )
+        write_private_file(self.addresses_file, addresses.to_json())
+        return addresses
 
     async def wait_failed(self) -> BaseException:
         """Waits until a component has failed permanently, and returns its error."""
@@ -89,7 +107,7 @@ async def _wait_failed(cluster: LocalBackend | SupervisedCluster) -> BaseExcepti
 
 
 def _choose_port(options: UpOptions) -> int:
-    """Returns the requested port; else API_PORT if the output is not JSON; else 0 (any free port)."""
+    """Returns the requested port; else API_PORT without --json; else 0 (any free port)."""
     if options.port is not None:
         return options.port
     return 0 if options.json else API_PORT
@@ -217,7 +235,9 @@ async def _start_dashboard(client: Client, stack: AsyncExitStack) -> str:
 async def _bring_up(
     cluster: LocalBackend | SupervisedCluster,
     options: UpOptions,
+    origin: Origin,
     kubeconfig: Path,
+    addresses_file: Path,
     objects: list[dict[str, Any]],
     name_lock: ExitStack,
     prepare: Prepare | None,
@@ -228,7 +248,8 @@ async def _bring_up(
             await stack.enter_async_context(cluster)
         # The components start meanwhile: with TLS, the administrator's RSA key takes a tenth of a second.
         credentials = await asyncio.to_thread(lambda: cluster.credentials)
-        write_kubeconfig(kubeconfig, cluster.url, credentials, reserve_until=stack)
+        note = build_note(origin, options.detached_in, options.data_dir, addresses_file)
+        write_kubeconfig(kubeconfig, cluster.url, credentials, reserve_until=stack, note=note)
         stack.callback(kubeconfig.unlink, missing_ok=True)
         name_lock.close()
         client, names = cluster.client(), options.node_names
@@ -247,7 +268,7 @@ async def _bring_up(
             await stack.enter_async_context(keep_system_pods(client.with_user_agent(KUBELET_AGENT)))
         applied = await ObjectCommands(client).apply(objects)
         for obj in applied:
-            if not options.json:
+            if not options.prints_json:
                 echo(f"{name_of(obj)} applied")
         if options.node_count and applied:
             from apiserver.testing.waiting import wait_workloads  # noqa: PLC0415 - the diagnosis is slow to load
@@ -256,29 +277,20 @@ async def _bring_up(
             for problem in unready:
                 echo(f"{name_of(problem.object, problem.kind)} is not ready: {problem.obstacle}", file=sys.stderr)
         async with _maybe_serve_test_api(cluster, options) as test_url:
-            yield RunningCluster(cluster, client, kubeconfig, test_url)
+            yield RunningCluster(cluster, client, kubeconfig, test_url, addresses_file)
 
 
 async def _serve(running: RunningCluster, options: UpOptions) -> int:
     """Publishes the addresses of the cluster, and waits until it is cancelled. Raises the error of a failed component."""
-    cluster = running.cluster
     async with AsyncExitStack() as stack:
         dashboard_url = await _start_dashboard(running.client, stack)
-        addresses = Addresses(
-            cluster.url,
-            cluster.store_urls,
-            cluster.store_tls,
-            str(running.kubeconfig),
-            os.getpid(),
-            dashboard_url,
-            running.test_url,
-        )
+        addresses = running.publish_addresses(options.data_dir, dashboard_url)
         if options.ready_file is not None:
             _remove_stale_ready_file(options.ready_file)  # another cluster may have taken it during the start
             stack.enter_context(reserving_file(options.ready_file))
             stack.callback(options.ready_file.unlink, missing_ok=True)
             write_private_file(options.ready_file, addresses.to_json() + "\n")
-        if options.json:
+        if options.prints_json:
             echo(addresses.to_json(), flush=True)
         else:
             from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
@@ -302,10 +314,24 @@ def _remove_stale_ready_file(path: Path) -> None:
     path.unlink()
 
 
+def _make_kubeconfig_dir(path: Path) -> None:
+    """Creates ./.kvcluster. Raises an error that names --kubeconfig if it cannot, as in a read-only directory."""
+    way_out = "name another file with --kubeconfig"
+    try:
+        make_own_dir(path, way_out=way_out)
+    except UnsafePathError:
+        raise
+    except OSError as error:
+        raise ClusterError(f"cannot create {path} for the kubeconfig: {error.strerror}; {way_out}") from error
+
+
 def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int:
     """Runs `apiserver up`. Returns the exit code."""
     options = options._replace(assume_success=True)  # operators create Jobs that nobody wants to run here
-    return run_cluster(options, log_level, lambda running: _serve(running, options), is_version_given=is_version_given)
+    origin = Origin.FOREGROUND if options.detached_in is None else Origin.BACKGROUND
+    return run_cluster(
+        options, log_level, lambda running: _serve(running, options), origin=origin, is_version_given=is_version_given
+    )
 
 
 def run_cluster(
@@ -313,12 +339,14 @@ def run_cluster(
     log_level: str,
     use: Callable[[RunningCluster], Awaitable[int]],
     *,
+    origin: Origin = Origin.OTHER,
     is_version_given: bool,
     prepare: Prepare | None = None,
 ) -> int:
     """Starts a cluster, calls `use`, and stops the cluster. Returns the exit code: that of `use`, unless the start fails.
 
     Args:
+        origin: What the other commands are told about this cluster. Unless it is OTHER, `use` must publish the addresses.
         is_version_given: Whether the user has chosen the Kubernetes version. If not, a data directory keeps its version.
         prepare: Called when the nodes are Ready, before any pod is created.
     """
@@ -362,7 +390,7 @@ def run_cluster(
             requested = options.kubeconfig or (Path(private) / "kubeconfig" if options.json else KUBECONFIG)
             kubeconfig = requested.absolute()
             if requested == KUBECONFIG:
-                make_own_dir(kubeconfig.parent, way_out="name another file with --kubeconfig")
+                _make_kubeconfig_dir(kubeconfig.parent)
                 await lock_names(kubeconfig.parent, name_lock)
                 kubeconfig = find_free_kubeconfig(kubeconfig)
                 check_not_link(kubeconfig)
@@ -370,7 +398,10 @@ def run_cluster(
             hide_from_pods(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
             with usage_errors():
                 cluster = _build_cluster(options, runtime, kubeconfig.parent, clock)
-            async with _bring_up(cluster, options, kubeconfig, objects, name_lock, prepare) as running:
+            addresses_file = Path(private) / "addresses.json"
+            async with _bring_up(
+                cluster, options, origin, kubeconfig, addresses_file, objects, name_lock, prepare
+            ) as running:
                 return await use(running)
 
     if options.exits_with_stdin:

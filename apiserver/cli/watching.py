@@ -9,12 +9,12 @@ import asyncio
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 from rich.text import Text
 
 from apiserver.cli.clusters import run_on_cluster
+from apiserver.cli.options import ClusterFlags
 from apiserver.client import Client, discover
 from apiserver.diagnosis.activity import Activity, describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
@@ -162,7 +162,7 @@ async def _report_health(client: Client) -> None:
         known = problems
 
 
-def run_watch(kubeconfig: Path | None, change_filter: Filter) -> int:
+def run_watch(flags: ClusterFlags, change_filter: Filter) -> int:
     """Prints changes until Ctrl-C. Returns the exit code."""
 
     async def command(client: Client) -> int:
@@ -173,4 +173,4 @@ def run_watch(kubeconfig: Path | None, change_filter: Filter) -> int:
                 console.print(line, soft_wrap=True)
         return 0
 
-    return run_on_cluster(kubeconfig, command)
+    return run_on_cluster(flags, command)

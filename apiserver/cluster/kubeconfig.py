@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import base64
 import itertools
+import json
 import os
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
@@ -81,9 +83,17 @@ def _encode(data: bytes) -> str:
 
 
 def write_kubeconfig(
-    path: Path, url: str, credentials: Credentials = Credentials(), *, reserve_until: AsyncExitStack | None = None
+    path: Path,
+    url: str,
+    credentials: Credentials = Credentials(),
+    *,
+    reserve_until: AsyncExitStack | None = None,
+    note: Mapping[str, str] | None = None,
 ) -> None:
     """Writes the file with mode 0600. No other cluster can replace it until the stack `reserve_until` closes.
+
+    The reservation tells the commands which cluster has the file (cli/lookup.py). Its note is a JSON object with `url`,
+    the `pid` of this process, and the fields of the argument `note`.
 
     Raises ValueError for ~/.kube/config, for an existing file that is neither empty nor the kubeconfig of a local
     cluster, and for a file that another cluster has reserved.
@@ -99,8 +109,9 @@ def write_kubeconfig(
     in_use = f"{path} is the kubeconfig of a cluster that is running; choose a different file"
     path.parent.mkdir(parents=True, exist_ok=True)
     if reserve_until is not None:
+        fields = {"url": url, "pid": os.getpid(), **(note or {})}
         try:
-            reserve_until.enter_context(reserving_file(path))
+            reserve_until.enter_context(reserving_file(path, json.dumps(fields)))
         except BlockingIOError:
             raise ValueError(in_use) from None
     elif is_reserved(path):

@@ -305,7 +305,7 @@ def test_up_starts_all_members_after_an_up_that_was_killed_halfway(user: User):
 
 def test_up_detach_names_the_data_directory_of_a_cluster_that_has_crashed(user: User):
     up = "apiserver up --detach --port 0 --nodes 0"
-    kubectl = "kubectl --kubeconfig ~/.local/state/kvcluster/apiserver/kubeconfig"
+    kubectl = "kubectl --kubeconfig .kvcluster/kubeconfig"
     user.succeed(f"{up} --data-dir ~/data && {kubectl} create configmap mine")
     crash(user)
     assert user.run(f"{up} --data-dir ~/data --members 2").returncode == 2  # a failed start keeps the record

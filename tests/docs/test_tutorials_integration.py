@@ -81,13 +81,14 @@ async def test_the_tutorial_about_nodes(tmp_path: Path):
 
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_commands_about_devices_print_what_the_page_shows(tmp_path: Path):
-    """Except for times."""
+    """Except for times, the port and XDG_STATE_HOME."""
     shown = snippets("devices.md", "console")
     (manifest,) = re.findall(r'^TRAINING = """\n(.*?)^"""', snippets("devices.md", "python"), re.M | re.S)
     (tmp_path / "training.yaml").write_text(manifest)
     commands = "".join(f"echo {shlex.quote(f'$ {line}')}\n{line}\n" for line in re.findall(r"^\$ (.*)", shown, re.M))
     begin = "export KUBECONFIG=$PWD/kubeconfig; trap 'apiserver down' EXIT"
     printed = run(tmp_path, "sh", "-ec", f"{begin}\n{commands}trap - EXIT")
+    printed = re.sub(r"127\.0\.0\.1:\d+", "127.0.0.1:6443", printed).replace(str(tmp_path), "/home/ada/.local/state")
     lines, expected = (re.sub(r"\b[0-9]+s\b|[─ ]+", " ", text).splitlines() for text in (printed, shown))
     assert [line.strip() for line in lines] == [line.strip() for line in expected]
 

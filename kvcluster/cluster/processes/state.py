@@ -153,7 +153,7 @@ class StateDir:
         self.ready_file = path / "ready.json"
         """The saved output of `apiserver up --json`. A store without an API server has no such file."""
         self.kubeconfig_file = path / "kubeconfig"
-        """The kubeconfig of `apiserver up --detach`, unless the user names another one."""
+        """The kubeconfig of `apiserver up --detach --json`, unless the user names another one."""
         self.private_dirs_file = path / "private-dirs"
         """The record of the temporary directories of `apiserver up`, such as those with the volumes of pods."""
         self.secret_file = path / "peer-secret"

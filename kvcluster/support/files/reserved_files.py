@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from kvcluster.support.files.file_locks import HAS_FLOCK, flock
+from kvcluster.support.files.file_locks import HAS_FLOCK, flock, is_flocked
 from kvcluster.support.files.own_dir import open_without_link
 from kvcluster.support.files.private_dir import is_locked
 
@@ -22,8 +22,11 @@ def _find_marker(path: Path) -> Path:
 
 
 @contextmanager
-def reserving_file(path: Path) -> Iterator[None]:
+def reserving_file(path: Path, note: str = "") -> Iterator[None]:
     """Reserves a path inside the block, or until this process is killed. It does nothing on Windows.
+
+    Args:
+        note: What `read_note` returns meanwhile. It must contain no secret.
 
     Raises:
         BlockingIOError: The path is reserved already.
@@ -39,6 +42,9 @@ def reserving_file(path: Path) -> Iterator[None]:
             if os.fstat(file.fileno()).st_nlink == 0:
                 continue  # its previous holder has just removed it
             try:
+                file.truncate(0)  # the note of a holder that was killed
+                file.write(note.encode())
+                file.flush()
                 yield
             finally:
                 # If the user has removed the marker, its name may have a new holder.
@@ -53,3 +59,13 @@ def is_reserved(path: Path) -> bool:
         return is_locked(_find_marker(path))
     except FileNotFoundError:  # its holder has just removed it
         return False
+
+
+def read_note(path: Path) -> str:
+    """Returns the note of this user's running process that has reserved a path; "" if there is none. Raises OSError."""
+    if not is_reserved(path):
+        return ""
+    with open(_find_marker(path), "rb", opener=open_without_link) as file:
+        # In a shared directory such as /tmp, another user could write a note.
+        is_own = os.fstat(file.fileno()).st_uid == os.geteuid()
+        return file.read().decode() if is_own and is_flocked(file.fileno()) else ""

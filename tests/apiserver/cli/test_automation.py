@@ -225,6 +225,7 @@ async def run_crashing_pod(kubeconfig: str) -> None:
 
 
 def test_a_cluster_can_run_in_the_background(tmp_path: Path):
+    state_dir = tmp_path / ".local/state/kvcluster/apiserver"
     code, out, err = run(tmp_path, "up", "--detach", "--json", "--nodes", "1", "--test-api")
     assert code == 0, err
     try:
@@ -240,9 +241,16 @@ def test_a_cluster_can_run_in_the_background(tmp_path: Path):
             "kubectl shows this, although the phase is Running"
         )
         second = invoke(tmp_path, "up", "--detach")
-        assert second.exit_code == 1 and "stop it with: apiserver down" in second.stderr
+        name = f"the cluster at {found['url']} (state directory {state_dir})"
+        assert status.stdout.startswith(f"This is {name}, with its data in memory only.\n")
+        assert second.exit_code == 1
+        assert second.stderr == (
+            f"apiserver: a cluster is already running: {name}, with its data in memory only. To start a second one, "
+            f"add --state-dir DIR; or stop it with: apiserver down --state-dir {state_dir}\n"
+        )
     finally:
-        assert invoke(tmp_path, "down").exit_code == 0
+        down = invoke(tmp_path, "down")
+    assert (down.exit_code, down.stdout) == (0, f"stopped {name}; its data was in memory, and is gone\n")
     status = invoke(tmp_path, "status")
     assert status.exit_code == 1
     assert "no cluster is running" in status.stderr and "apiserver up --detach" in status.stderr

@@ -40,7 +40,7 @@ started m0
 
 
 def test_components_of_the_local_cluster_are_stopped_and_recovered(tmp_path: Path):
-    assert "no cluster is running here; start one with `apiserver up`" in invoke(tmp_path, "kill", "scheduler").stderr
+    assert "names one; start one with: apiserver up --detach" in invoke(tmp_path, "kill", "scheduler").stderr
     run(tmp_path, "up", "--detach", "--nodes", "1", "--devices", "h100")
     try:
         outputs = [(line, invoke(tmp_path, *line.split()).output) for line in commands(DIALOGUE)]

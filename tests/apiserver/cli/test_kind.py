@@ -10,10 +10,12 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import click
 import pytest
 import yaml
 
 from apiserver.cli.kind import kubeconfig as kubeconfigs
+from apiserver.cli.kind.commands import kind as kind_command
 from apiserver.cli.kind.commands import main
 from apiserver.cli.kind.config import KindError, check_supported, find_version, read_config
 from apiserver.cli.kind.launcher import Launcher
@@ -154,10 +156,24 @@ def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
     assert "is not an image archive" in kind.invoke("load image-archive manifest.json --name shop").stderr
 
     watch = OpenWatch(kind.find_store_url())
-    assert kind("delete cluster --name shop").returncode == 0
+    deleted = kind("delete cluster --name shop")
+    assert deleted.returncode == 0
+    assert 'The data of cluster "shop" was in memory, and is gone.\n' in deleted.stderr
     assert watch.read_end() is End.AT_ONCE
     assert list_contexts(kind.kubeconfig) == []
     assert not kind.list_state()
+
+
+def test_each_command_for_one_cluster_takes_its_name_from_the_flag_or_else_the_variable(monkeypatch) -> None:
+    monkeypatch.setenv("KIND_CLUSTER_NAME", "exported")
+    verbs = {name: verb for name, verb in kind_command.commands.items() if isinstance(verb, click.Group)}
+    for verb_name, verb in verbs.items():
+        for noun, command in verb.commands.items():
+            if noun == "clusters":  # `get clusters` and `delete clusters` are not for one cluster
+                continue
+            for flags, name in ([], "exported"), (["--name=flagged"], "flagged"):
+                context = command.make_context(noun, flags, resilient_parsing=True)
+                assert context.params["name"] == name, f"kind {verb_name} {noun}"
 
 
 @pytest.mark.integration

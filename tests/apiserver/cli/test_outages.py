@@ -158,7 +158,7 @@ def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path
         pause_and_wait(pid)
         printed = output_of("status")
         os.kill(pid, signal.SIGKILL)
-        assert printed == f"the API server is paused; `kill -CONT {pid}` resumes it\n"
+        assert printed.splitlines()[1:] == [f"the API server is paused; `kill -CONT {pid}` resumes it"]
         while is_alive(cluster_pid, identity):  # a supervisor first stops its other processes
             assert processes.invoke(tmp_path, "why").exit_code == 1
         assert "the cluster exited unexpectedly" in output_of("why")
@@ -171,4 +171,5 @@ def test_a_cluster_without_a_ready_file_may_also_be_stopping(tmp_path: Path):
     (lock := tmp_path / "apiserver.kvcluster-lock").touch()
     with holding_lock(lock):
         done = processes.invoke(tmp_path, "status", "--state-dir", str(tmp_path))
-    assert (done.exit_code, done.stderr) == (1, "apiserver: the cluster is starting or stopping\n")
+    assert done.exit_code == 1
+    assert done.stderr == f"apiserver: the cluster (state directory {tmp_path}) is starting or stopping\n"

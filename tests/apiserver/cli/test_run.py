@@ -172,12 +172,16 @@ def test_our_commands_target_the_cluster_of_the_run_and_not_a_background_cluster
         kubectl run web --image=nginx --overrides='{"spec": {"nodeSelector": {"disk": "ssd"}}}'
         kubectl wait pod/web --for=condition=PodScheduled=false
         apiserver why
-        apiserver down
+        apiserver status
+        apiserver down 2>&1
     """
     try:
         assert run(home, "up", "--detach", "--json", "--nodes", "1")[0] == 0
         with wrap(home, *KUBERNETES, "--", "sh", "-c", script) as wrapper:
-            assert "node affinity/selector" in wrapper.communicate(timeout=WAIT_S)[0]
+            printed = wrapper.communicate(timeout=WAIT_S)[0]
+        assert "node affinity/selector" in printed
+        assert f"(`apiserver run`, pid {wrapper.pid}), with its data in memory only.\n" in printed
+        assert "stops when the command of that `run` exits" in printed
         assert invoke(home, "status").exit_code == 0
     finally:
         invoke(home, "down")

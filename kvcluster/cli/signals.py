@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic
 
-from kvcluster.support.process.fast_exit import DIED_BY_SIGINT
+from kvcluster.support.process.fast_exit import DIED_BY_SIGINT, exit_now
 from kvcluster.support.process.guard import STOP_SIGNALS
 from kvcluster.support.terminal import echo
 
@@ -82,9 +82,15 @@ class Interruption:
             signal.signal(number, self._handle)
 
     def call_on_signal(self, loop: asyncio.AbstractEventLoop, callback: OnSignal) -> None:
-        """From now on, a signal schedules `callback`. Call `raise_on_signal` when the loop is closed."""
+        """From now on, a signal schedules `callback`, except that a second Ctrl-C ends the process.
+
+        Call `raise_on_signal` when the loop is closed.
+        """
 
         def schedule(number: int, is_duplicate: bool) -> None:
+            # The loop may never run the callback, for example if the command writes to a pipe that nobody reads.
+            if self.received.count(signal.SIGINT) > 1:
+                exit_now(DIED_BY_SIGINT)
             if not loop.is_closed():
                 loop.call_soon_threadsafe(callback, number, is_duplicate)
 

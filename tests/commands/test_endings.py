@@ -111,6 +111,27 @@ def test_only_a_second_ctrl_c_cuts_a_cleanup_short(
     assert signal.getsignal(signal.SIGTERM) == handler
 
 
+BLOCKED_COMMAND = """
+import signal
+from kvcluster.cli import running, signals
+
+async def command():  # it never returns to the event loop, like a write to a pipe that nobody reads
+    signal.raise_signal(signal.SIGINT)
+    print("survived the first", flush=True)
+    signal.raise_signal(signal.SIGINT)
+    print("survived the second", flush=True)
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+signals.monotonic = iter([100, 101]).__next__
+running.run_command(command)
+"""
+
+
+def test_a_second_ctrl_c_ends_a_command_whose_event_loop_is_blocked():
+    ending = subprocess.run([sys.executable, "-c", BLOCKED_COMMAND], capture_output=True, text=True, timeout=WAIT_S)
+    assert (ending.returncode, ending.stdout) == (-signal.SIGINT, "survived the first\n")
+
+
 @pytest.mark.integration
 def test_ctrl_c_ends_the_bash_script_around_a_command():
     script = f"{sys.executable} -m kvcluster run --members 1 -- sh -c 'echo runs; exec sleep 1000'\necho next line"

@@ -48,6 +48,21 @@ def test_a_symlink_and_the_permissions_stay(result: Path):
     assert stat.S_IMODE(result.stat().st_mode) == 0o640
 
 
+def test_the_group_stays_even_if_the_owner_cannot(result: Path, monkeypatch: pytest.MonkeyPatch):
+    """A user replaces a colleague's file, which the colleague can still write only through the group."""
+    groups = []
+
+    def chown_without_root(_: Path, user: int, group: int) -> None:
+        if user != -1:
+            raise PermissionError(errno.EPERM, "Operation not permitted")
+        groups.append(group)
+
+    monkeypatch.setattr(os, "chown", chown_without_root)
+    earlier_group = result.stat().st_gid
+    write_result(result, "new")
+    assert groups == [earlier_group]
+
+
 def test_a_new_file_has_the_usual_permissions(result: Path):
     write_result(new := result.with_name("n" * 255), b"new")
     assert new.stat().st_mode == result.stat().st_mode

@@ -95,7 +95,9 @@ def _try_to_replace(target: Path, data: bytes) -> bool:
 
 def _copy_permissions(earlier: os.stat_result, draft: Path) -> None:
     if hasattr(os, "chown"):  # not on Windows
+        with suppress(OSError):  # any member of a group can give a file to that group
+            os.chown(draft, -1, earlier.st_gid)
         with suppress(OSError):  # only root can give a file to another user
-            os.chown(draft, earlier.st_uid, earlier.st_gid)
+            os.chown(draft, earlier.st_uid, -1)
     with suppress(OSError):  # some file systems have no permissions
         draft.chmod(stat.S_IMODE(earlier.st_mode))

@@ -28,7 +28,7 @@ from apiserver.cli.targets import Origin
 from apiserver.client import STDIN, Client, ManifestError, load_manifests
 from apiserver.cluster.data_version import choose_version
 from apiserver.cluster.hooks import CreateDashboard
-from apiserver.cluster.kubeconfig import find_free_kubeconfig, write_kubeconfig
+from apiserver.cluster.kubeconfig import find_free_kubeconfig, remove_kubeconfig, write_kubeconfig
 from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
 from apiserver.cluster.readiness import STALL_S, wait_devices, wait_nodes, wait_unless_failed
 from apiserver.cluster.runtimes import access_control_for
@@ -250,7 +250,7 @@ async def _bring_up(
         credentials = await asyncio.to_thread(lambda: cluster.credentials)
         note = build_note(origin, options.detached_in, options.data_dir, addresses_file)
         write_kubeconfig(kubeconfig, cluster.url, credentials, reserve_until=stack, note=note)
-        stack.callback(kubeconfig.unlink, missing_ok=True)
+        stack.callback(remove_kubeconfig, kubeconfig, cluster.url)
         name_lock.close()
         client, names = cluster.client(), options.node_names
         # Wait for the nodes first, so that pods are spread over all of them.

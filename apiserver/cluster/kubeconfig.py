@@ -13,7 +13,7 @@ from typing import Any
 
 from apiserver.server import Credentials
 from kvcluster.support.files.private_dir import write_private_file
-from kvcluster.support.files.reserved_files import is_reserved, reserving_file
+from kvcluster.support.files.reserved_files import is_reserved, read_note, reserving_file
 from kvcluster.support.files.user_dirs import find_home
 from kvcluster.support.files.user_files import read_file
 
@@ -117,6 +117,16 @@ def write_kubeconfig(
     elif is_reserved(path):
         raise ValueError(in_use)
     write_private_file(path, yaml.safe_dump(build_kubeconfig(url, credentials), sort_keys=False))
+
+
+def remove_kubeconfig(path: Path, url: str) -> None:
+    """Removes the kubeconfig that the cluster at `url` has reserved, unless another cluster has reserved it since.
+
+    That happens if the user deletes its directory, as `git clean` does, and then starts another cluster there.
+    """
+    note = read_note(path)
+    if not note or json.loads(note)["url"] == url:
+        path.unlink(missing_ok=True)
 
 
 def _may_replace(content: bytes) -> bool:

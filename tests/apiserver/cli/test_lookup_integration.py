@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import shlex
+import shutil
 from collections.abc import Iterator
-from contextlib import chdir
+from contextlib import ExitStack, chdir
 from pathlib import Path
 from typing import NamedTuple
 
@@ -143,3 +144,17 @@ def test_down_stops_the_cluster_of_a_kubeconfig_and_names_its_data_directory(tmp
         )
     finally:
         invoke(tmp_path, "down", "--state-dir=state")
+
+
+def test_a_cluster_that_stops_leaves_the_kubeconfig_that_another_one_has_taken(tmp_path: Path):
+    kubeconfig = tmp_path / ".kvcluster/kubeconfig"
+    code, _, errors = run(tmp_path, "up", "--detach", "--nodes=0", "--port=0", "--state-dir=state")
+    assert code == 0, errors
+    with ExitStack() as other_cluster:
+        try:
+            shutil.rmtree(kubeconfig.parent)  # as `git clean` does
+            write_kubeconfig(kubeconfig, "http://127.0.0.1:1", reserve_until=other_cluster)
+        finally:
+            down = invoke(tmp_path, "down", "--state-dir=state")
+        assert down.stdout.startswith("stopped the cluster")
+        assert load_kubeconfig(kubeconfig).server == "http://127.0.0.1:1"

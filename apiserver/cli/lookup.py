@@ -60,7 +60,7 @@ def find_running_target(flags: ClusterFlags) -> tuple[Target, Path]:
         if flags.state_dir is not None:
             raise
         raise NoClusterError(
-            f"no cluster is running in {KUBECONFIG.parent.absolute()} or in the state directory {target.state_dir}, and "
+            f"no cluster is running in ./{KUBECONFIG.parent} or in the state directory {target.state_dir}, and "
             f"neither --state-dir nor --kubeconfig names one; {open_dir(None).advise_start()}"
         ) from None
     if not target.is_running:
@@ -153,6 +153,8 @@ def _find_exported() -> Target | None:
 
 def _list_local(*, has_default: bool) -> list[Target]:
     """Returns the running clusters that have their kubeconfig in ./.kvcluster. Raises UnsafePathError."""
+    if not os.path.lexists(KUBECONFIG.parent):  # also if the working directory was deleted, or is not accessible
+        return []
     paths = [path for path in sorted(KUBECONFIG.parent.glob("*")) if is_reserved(path)]
     try:
         # A kubeconfig can name a command to run.

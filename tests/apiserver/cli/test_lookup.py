@@ -116,6 +116,16 @@ def test_a_cluster_that_lost_its_state_directory_does_not_lead_there(directory: 
     assert find_target(ClusterFlags()).state_dir is None
 
 
+def test_a_deleted_working_directory_has_no_cluster(tmp_path: Path, monkeypatch):
+    """The user has removed a project, and then remembers its background cluster."""
+    (project := tmp_path / "project").mkdir()
+    monkeypatch.chdir(project)
+    project.rmdir()
+    assert find_target(ClusterFlags()).state_dir == open_dir(None).path
+    with pytest.raises(ClusterError, match="no cluster is running"):
+        find_kubeconfig()
+
+
 @pytest.mark.parametrize(
     ("flags", "port", "kubeconfig"),
     [([], 6443, ".kvcluster/kubeconfig"), (["--json"], 0, "state/kubeconfig"), (["--kubeconfig=mine"], 6443, "mine")],

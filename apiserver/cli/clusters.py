@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT, connect
-from apiserver.cli.lookup import find_running_target
+from apiserver.cli.lookup import find_running_target, has_lost_kubeconfig
 from apiserver.cli.options import ClusterFlags
 from apiserver.cli.paused_server import find_paused_server
-from apiserver.cli.targets import Origin, Target, name_cluster
+from apiserver.cli.targets import Origin, Target, explain_lost_kubeconfig, name_cluster
 from apiserver.client import Client, load_kubeconfig
 from apiserver.diagnosis.health import GRACE_S, Health, check_health, confirm_health
 from kvcluster.cli.running import run_command
@@ -29,10 +29,12 @@ def find_connection(flags: ClusterFlags) -> tuple[Target, Path]:
     """Returns the running cluster that a command means, with its URL, and the kubeconfig that leads to it.
 
     Raises:
-        ClusterError: There is no such cluster, or its kubeconfig now leads to another one. That happens if a tool such as
-            a cloud's command line adds a context to the file in KUBECONFIG, and selects it.
+        ClusterError: There is no such cluster, or its kubeconfig is gone, or leads to another cluster. The last happens if
+            a tool such as a cloud's command line adds a context to the file in KUBECONFIG, and selects it.
     """
     target, kubeconfig = find_running_target(flags)
+    if has_lost_kubeconfig(target, kubeconfig):
+        raise ClusterError(explain_lost_kubeconfig(target))
     url = load_kubeconfig(kubeconfig).server
     if url == target.url:
         return target, kubeconfig

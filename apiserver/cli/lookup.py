@@ -69,6 +69,14 @@ def find_running_target(flags: ClusterFlags) -> tuple[Target, Path]:
     raise _build_not_ready_error(target)
 
 
+def has_lost_kubeconfig(target: Target, kubeconfig: Path) -> bool:
+    """Returns whether the kubeconfig of a running background cluster was deleted, or now belongs to another cluster."""
+    if target.state_dir is None:
+        return False
+    holder = _inspect_kubeconfig(kubeconfig)
+    return not kubeconfig.exists() or (holder is not None and holder.url != target.url)
+
+
 def read_addresses(target: Target) -> Addresses | None:
     """Returns the addresses of a running cluster; None if it publishes none. Raises ClusterError if it is not ready."""
     if target.addresses_file is None:

@@ -139,6 +139,14 @@ def describe_stop(target: Target, *, was_running: bool) -> str:
     return f"{event}; its record was damaged, and its data is gone unless it had a --data-dir"
 
 
+def explain_lost_kubeconfig(target: Target) -> str:
+    """Returns the error for a background cluster that no command can connect to, such as after `git clean`."""
+    return (
+        f"{describe_cluster(target)}, still runs, but its kubeconfig {target.kubeconfig} was deleted or moved; "
+        f"to stop the cluster: {format_command('apiserver', 'down', *select_flags(target))}"
+    )
+
+
 def explain_how_to_stop(target: Target) -> str:
     """Returns the error of `down` for a cluster that no state directory records. `down` signals no such process."""
     cluster = describe_cluster(target)

@@ -146,14 +146,17 @@ def test_down_stops_the_cluster_of_a_kubeconfig_and_names_its_data_directory(tmp
         invoke(tmp_path, "down", "--state-dir=state")
 
 
-def test_a_cluster_that_stops_leaves_the_kubeconfig_that_another_one_has_taken(tmp_path: Path):
+def test_a_cluster_that_lost_its_kubeconfig_says_so_and_leaves_the_file_to_the_next_cluster(tmp_path: Path):
     kubeconfig = tmp_path / ".kvcluster/kubeconfig"
     code, _, errors = run(tmp_path, "up", "--detach", "--nodes=0", "--port=0", "--state-dir=state")
     assert code == 0, errors
     with ExitStack() as other_cluster:
         try:
             shutil.rmtree(kubeconfig.parent)  # as `git clean` does
+            after_deletion = invoke(tmp_path, "status", "--state-dir=state").stderr
             write_kubeconfig(kubeconfig, "http://127.0.0.1:1", reserve_until=other_cluster)
+            assert f"in memory only, still runs, but its kubeconfig {kubeconfig} was deleted" in after_deletion
+            assert invoke(tmp_path, "status", "--state-dir=state").stderr == after_deletion
         finally:
             down = invoke(tmp_path, "down", "--state-dir=state")
         assert down.stdout.startswith("stopped the cluster")

@@ -38,11 +38,13 @@ from kvcluster.cli.click_flags import (
     with_options,
 )
 from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
+from kvcluster.cli.lookup import find_target, state_dir_option
 from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.claims import Outcome, derive_outcome
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.settings import split_list
+from kvcluster.support.errors import ClusterError
 from kvcluster.support.files.result_files import write_result
 from kvcluster.support.terminal import echo
 
@@ -281,7 +283,7 @@ def build_arguments(workload: str) -> list[Decorator]:
 def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None:
     options = [build_option(name, *flag) for name, flag in (fields | OUTPUT).items()]
     if "endpoints" not in fields:  # kube-watch has the connection flags of an API server
-        options.insert(0, with_flags("connection", ConnectionFlags))
+        options = [with_flags("connection", ConnectionFlags), state_dir_option, *options]
 
     @bench.command(workload, help=help_text, cls=CommandWithSections, sections=help_sections.BENCH)
     @with_options(*build_arguments(workload), *options)
@@ -303,12 +305,17 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
     output = {name: values.pop(name) for name in OUTPUT}
     try:
         conditions = [parse_condition(expression) for expression in output["fail_if"]]
+        if "connection" in values:
+            target = find_target(values["connection"], values.pop("state_dir"), needs_voters=True)
+            values["connection"] = target.connection
         plan = build_plan(workload, values, output)
         if output["runs"] < 1:
             raise ConfigError(f"--runs must be at least 1, not {output['runs']}")
         check_files(output)
     except ConfigError as error:
         return fail(str(error), 2)
+    except (ClusterError, OSError) as error:
+        return fail(str(error), NOT_RUN)
 
     async def run() -> int:
         stop = asyncio.Event()

@@ -41,10 +41,12 @@ from kvcluster.cli.click_flags import (
     with_flags,
     with_options,
 )
-from kvcluster.cli.connection import ConnectionFlags
+from kvcluster.cli.connection import DEFAULT_HELP, ConnectionFlags
+from kvcluster.cli.lookup import find_target, state_dir_option
 from kvcluster.cli.running import UsageError, fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.configuration.settings import settings_of, split_list
+from kvcluster.support.errors import ClusterError
 from kvcluster.support.files.result_files import write_result
 from kvcluster.support.terminal import echo
 
@@ -86,8 +88,8 @@ def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None
         groups = build_option("groups", list[str], [""], GROUPS_HELP)
     else:
         single = settings_of(ConnectionFlags)["endpoints"]
-        groups = build_option("groups", list[str], [single.default], GROUPS_HELP, envvar=single.flag.envvar)
-        options.append(with_flags("connection", ConnectionFlags, without=["endpoints"]))
+        groups = build_option("groups", list[str], [""], f"{GROUPS_HELP} {DEFAULT_HELP}", envvar=single.flag.envvar)
+        options += [with_flags("connection", ConnectionFlags, without=["endpoints"]), state_dir_option]
 
     @sweep.command(workload, help=help_text, cls=CommandWithSections, sections=help_sections.BENCH)
     @with_options(*build_arguments(workload), groups, *options)
@@ -116,6 +118,8 @@ def run_sweeps(workload: str, values: dict[str, Any]) -> int:
         check_files(output)
     except ConfigError as error:
         return fail(str(error), 2)
+    except (ClusterError, OSError) as error:
+        return fail(str(error), NOT_RUN)
     report = SweepReport(workload=workload, vary=settings.vary, slo=settings.slo)
     return run_command(
         partial(_run, plans, settings, report, output), KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN
@@ -127,7 +131,14 @@ def _build_plans(workload: str, values: dict[str, Any], output: Mapping[str, Any
     groups = [_parse_group(group) for group in values.pop("groups")]
     if output["server_pid"] and len(groups) > 1:
         raise ConfigError("--server-pid cannot be used with several --endpoints")
-    if "connection" not in values:
+    if "connection" in values:
+        # click splits the variable at spaces. All of its groups count, so that no other store gets load unasked.
+        named = values["connection"]._replace(endpoints=",".join(urls for _, urls in groups))
+        target = find_target(named, values.pop("state_dir"), parameter="groups", needs_voters=True)
+        if target.connection.endpoints != named.endpoints:
+            groups = [("", target.connection.endpoints)]
+        values["connection"] = target.connection._replace(endpoints=groups[0][1])
+    else:
         values["endpoints"] = groups[0][1]
     plan = build_plan(workload, values, output)  # once, because it may prompt for a password
     return [(name, replace(plan, endpoints=list(split_list(urls)))) for name, urls in groups]

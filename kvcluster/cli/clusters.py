@@ -24,13 +24,15 @@ from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Command, Group, end
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.exports import find_earlier_exports, format_exports
 from kvcluster.cli.flags import env_var_name, parse_flags
+from kvcluster.cli.lookup import STATE_DIR_VARIABLE, build_state_dir_exports, open_dir, state_dir_option
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
 from kvcluster.cli.signals import Lifetime
 from kvcluster.cluster import ClusterError, ProcessCluster
 from kvcluster.cluster.processes.faults import check_running
 from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
+from kvcluster.cluster.processes.loss_reports import check_restart_keeps_data, reporting_loss
 from kvcluster.cluster.processes.member_specs import RESERVED_FLAGS, split_flags
-from kvcluster.cluster.processes.state import StateDir, default_state_dir, state_dir_flags, terminate_cluster
+from kvcluster.cluster.processes.state import StateDir, state_dir_flags, terminate_cluster
 from kvcluster.cluster.status.logs import LogReader
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
@@ -44,18 +46,9 @@ FOLLOW_POLL_S = 0.1
 """New log lines appear up to this much later, which still looks immediate."""
 TERMINATE_S = 10.0
 """The timeout for an interrupted `up` to stop the members. A member that ignores SIGINT is killed after 3 s."""
-STATE_DIR_VARIABLE = "KVCLUSTER_STATE_DIR"
-"""`run` sets it, so that its command can call `kvcluster kill leader`, for example."""
 
 clusters = Group()
 
-state_dir_option = option(
-    "--state-dir",
-    type=PATH,
-    metavar="DIR",
-    envvar=STATE_DIR_VARIABLE,
-    help="Directory for process ids and logs. Default: $XDG_STATE_HOME/kvcluster.",
-)
 json_option = option("--json", is_flag=True, help="Print JSON.")
 user_option = option(
     "--user",
@@ -114,8 +107,14 @@ def _read_credentials(user: str, password: str) -> tuple[str, str]:
         raise UsageError(str(error)) from error
 
 
-def _open_dir(state_dir: Path | None) -> StateDir:
-    return StateDir(state_dir or default_state_dir(), flags=state_dir_flags(state_dir))
+def _get_state_dir() -> Path | None:
+    """Returns the value of `state_dir_option` in a function that `_cluster_command` has turned into a command."""
+    state_dir: Path | None = click.get_current_context().params["state_dir"]
+    return state_dir
+
+
+def _warn(line: str) -> None:
+    echo(f"kvcluster: {line}", file=sys.stderr)
 
 
 Done = tuple[str, Mapping[str, Any]]
@@ -225,7 +224,7 @@ def up(
             )
         except ConfigError as error:
             raise UsageError(str(error)) from error
-        if from_snapshot or not _should_resume(_open_dir(state_dir), names_data_dir=bool(flags.get("data-dir"))):
+        if from_snapshot or not _should_resume(open_dir(state_dir), names_data_dir=bool(flags.get("data-dir"))):
             try:
                 await cluster.start()
             except asyncio.CancelledError:
@@ -236,8 +235,10 @@ def up(
                 subject = "the running cluster"
                 if not any(map(is_running, cluster.members)):
                     subject = f"the cluster in {cluster.data_dir}, which exited,"
-                down_command = _open_dir(state_dir).suggest("kvcluster down")
-                return fail(f"{subject} {conflict}, or stop it first with: {down_command}", 1)
+                directory = open_dir(state_dir)
+                return fail(
+                    f"{subject} {conflict}. It is {directory.describe()}. {directory.advise_second_cluster()}", 1
+                )
             await _start_exited(cluster, sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
@@ -375,9 +376,9 @@ def _print_usage(cluster: ProcessCluster, state_dir: Path | None) -> None:
     lost = ""
     if cluster.data_dir is None:
         lost = " (the data is in memory only)"
-    elif cluster.data_dir == _open_dir(state_dir).restored_dir.absolute():
+    elif cluster.data_dir == open_dir(state_dir).restored_dir.absolute():
         lost = " (changes are lost, and the snapshot is not modified)"
-    echo(_to_shell(cluster.environment()))
+    echo(_to_shell(cluster.environment() | build_state_dir_exports(state_dir)))
     if cluster.faults.links is None and len(cluster.members) > 1:
         outcome = "loses all writes unless you use --data-dir" if lost else "keeps the data"
         echo(f"The commands partition, delay and drop need `up --faults`; that restart {outcome}.")
@@ -450,10 +451,12 @@ def status(watch: bool, timeline: bool, state_dir: Path | None, json: bool) -> N
     from kvcluster.cli.status import show_past_timeline, show_status, watch_status  # noqa: PLC0415 - rich is slow to load
 
     async def command() -> int:
-        directory = _open_dir(state_dir)
+        directory = open_dir(state_dir)
         if timeline and not directory.members() and (log_files := directory.member_logs()):
             show_past_timeline(log_files, as_json=json)  # and `attach` reports that it is not running
         cluster = ProcessCluster.attach(state_dir)
+        if not json:
+            echo(f"This is {directory.describe()}.", flush=True)
         if watch:
             await watch_status(cluster, as_json=json, with_timeline=timeline)
             return 0
@@ -469,7 +472,7 @@ async def env(cluster: ProcessCluster, name: str) -> Done:
     """Print the environment variables for etcdctl. Use it as in: eval "$(kvcluster env)"."""
     if name:
         (name,) = await cluster.resolve(name)
-    variables = cluster.environment(name)
+    variables = cluster.environment(name) | build_state_dir_exports(_get_state_dir())
     return _to_shell(variables), variables
 
 
@@ -486,7 +489,7 @@ def logs(names: tuple[str, ...], follow: bool, state_dir: Path | None, json: boo
     """Print the logs of the members, merged by time. After `down`, they are kept until the next `up`."""
 
     async def command() -> int:
-        directory = _open_dir(state_dir)
+        directory = open_dir(state_dir)
         known = directory.member_logs()  # also of removed members, and of a cluster that was stopped
         selected = [name for name in names if name in known]
         others = [name for name in names if name not in known]
@@ -514,8 +517,29 @@ def down(state_dir: Path | None, json: bool) -> None:
     """Stop the cluster and all its members. Data in memory is lost; the logs are kept until the next `up`."""
 
     async def command() -> int:
-        count = await terminate_cluster(_open_dir(state_dir), keep_logs=True)
-        echo(jsonlib.dumps({"stopped": count}) if json else f"stopped {count} member{'' if count == 1 else 's'}")
+        directory = open_dir(state_dir)
+        data = directory.locate_data()
+        try:
+            count = await terminate_cluster(directory, keep_logs=True)
+        except asyncio.CancelledError:  # the members may have got their signal already
+            if data.is_running and not data.survives_down:
+                _warn(f"interrupted; if the members of the state directory {directory.path} exit, their data is lost")
+            raise
+        line = f"that was the cluster of the state directory {directory.path}; {data.describe_after_down()}"
+        try:
+            if json:
+                kept_dir = str(data.data_dir) if data.survives_down else None
+                echo(
+                    jsonlib.dumps({"stopped": count, "state_dir": str(directory.path), "data_dir": kept_dir}),
+                    flush=True,
+                )
+            else:
+                echo(f"stopped {count} member{'' if count == 1 else 's'}", flush=True)
+                if data.survives_down:
+                    echo(line)
+        finally:  # a closed stdout must not hide the loss
+            if not data.survives_down:
+                _warn(line)
         return 0
 
     _run(command)
@@ -561,14 +585,20 @@ async def _for_each_member(names: Sequence[str], method: Callable[[str], Awaitab
 @names_argument
 async def kill(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Kill members with SIGKILL, to simulate a crash."""
-    return await _for_each_member(await _resolve_running(cluster, names), cluster.faults.kill, "killed")
+    return await _stop_members(await _resolve_running(cluster, names), cluster.faults.kill, "killed")
 
 
 @_cluster_command
 @names_argument
 async def stop(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Stop members with SIGTERM. Each waits up to 7 s for its open calls."""
-    return await _for_each_member(await _resolve_running(cluster, names), cluster.stop_member, "stopped")
+    return await _stop_members(await _resolve_running(cluster, names), cluster.stop_member, "stopped")
+
+
+async def _stop_members(names: Sequence[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
+    """Like `_for_each_member`, and says on stderr if the data or the quorum is gone for good."""
+    async with reporting_loss(open_dir(_get_state_dir()), _warn):
+        return await _for_each_member(names, method, done)
 
 
 async def _start(names: Sequence[str], method: Callable[[str], Awaitable[bool]]) -> Done:
@@ -589,8 +619,10 @@ async def start(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 @_admin_command
 @names_argument
 async def restart(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
-    """Restart members one at a time (a rolling restart)."""
-    return await _start(await cluster.resolve(*names), cluster.restart_member)
+    """Restart members one at a time (a rolling restart). It fails rather than erase the only copy of the data."""
+    resolved = await cluster.resolve(*names)
+    check_restart_keeps_data(open_dir(_get_state_dir()))
+    return await _start(resolved, cluster.restart_member)
 
 
 @_cluster_command

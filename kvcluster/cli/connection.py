@@ -15,13 +15,18 @@ from kvcluster.client import TlsConfig
 from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.settings import Flag
 
+DEFAULT_ENDPOINT = "127.0.0.1:2379"
+DEFAULT_HELP = f"Default: the cluster of `kvcluster up`, or {DEFAULT_ENDPOINT} if there is none."
+"""lookup.py applies this default."""
+
 
 class ConnectionFlags(NamedTuple):
     """The address of a cluster and the client's credentials. Add them to a command with `with_flags`."""
 
-    endpoints: Annotated[str, Flag("Client URLs, separated by commas.", metavar="URLS", envvar="ETCDCTL_ENDPOINTS")] = (
-        "127.0.0.1:2379"
-    )
+    endpoints: Annotated[
+        str,
+        Flag(f"Client URLs, separated by commas. {DEFAULT_HELP}", metavar="URLS", envvar="ETCDCTL_ENDPOINTS"),
+    ] = ""
     cacert: Annotated[str, Flag("CA file for verifying the server.", metavar="FILE", envvar="ETCDCTL_CACERT")] = ""
     cert: Annotated[str, Flag("Client certificate file, for mTLS.", metavar="FILE", envvar="ETCDCTL_CERT")] = ""
     key: Annotated[str, Flag("Private key file for --cert.", metavar="FILE", envvar="ETCDCTL_KEY")] = ""

@@ -54,6 +54,6 @@ BENCH = {
     "Test data": "prefix key-size key-space-size sequential-keys seed delete yes",
     "Results": "csv png runs fail-if server-pid no-server-metrics no-progress",
     "Load generator": "workers dask max-conns watches-per-conn http1 target-leader timeout",
-    "TLS and authentication": "cacert cert key insecure-skip-tls-verify user password ca-file token-file",
+    "Connection, TLS and authentication": "state-dir cacert cert key insecure-skip-tls-verify user password ca-file token-file",
 }
 """All workloads of `bench` and of `bench sweep` share this table. Each has only some of the flags."""

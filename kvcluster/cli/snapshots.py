@@ -26,6 +26,7 @@ from kvcluster.cli.click_flags import (
     with_flags,
 )
 from kvcluster.cli.connection import ConnectionFlags
+from kvcluster.cli.lookup import find_newest_endpoint, find_target, state_dir_option
 from kvcluster.cli.running import fail, run_command
 from kvcluster.client import RemoteClient, connect
 from kvcluster.config import ServerConfig
@@ -51,6 +52,10 @@ def _run(command: Callable[[], Awaitable[None]]) -> Never:
     sys.exit(run_command(run, KvClusterError, OSError))
 
 
+def _format_backup(revision: int, key_count: int, size_bytes: int) -> str:
+    return f"revision {revision}, {key_count} keys, {size_bytes / 1024:,.0f} kB"
+
+
 async def connect_to_serving(connecting: Awaitable[RemoteClient]) -> RemoteClient:
     """Returns the connected client. Raises ClusterError with advice if the members accept connections, but stay silent."""
     try:
@@ -67,17 +72,25 @@ async def connect_to_serving(connecting: Awaitable[RemoteClient]) -> RemoteClien
 @snapshots.command()
 @file_argument
 @with_flags("connection", ConnectionFlags)
-def save(file: Path, connection: ConnectionFlags) -> None:
-    """Save a snapshot of any running etcd cluster. With authentication, the user needs the root role."""
+@state_dir_option
+def save(file: Path, connection: ConnectionFlags, state_dir: Path | None) -> None:
+    """Save a snapshot of any running etcd cluster. With authentication, the user needs the root role.
+
+    It prints the revision and the number of keys of the snapshot, and which cluster it has saved.
+    """
     try:
-        tls, (user, password) = connection.tls(), connection.read_credentials()
+        target = find_target(connection, state_dir)
+        tls, (user, password) = target.connection.tls(), target.connection.read_credentials()
     except ConfigError as error:
         sys.exit(fail(str(error), 2))
+    except (ClusterError, OSError) as error:
+        sys.exit(fail(str(error), 1))
 
-    async def download() -> None:
+    async def download(endpoints: str) -> bytes:
+        """Writes the file, and returns the database in it."""
         from kvcluster.server import extract_database
 
-        connecting = connect(connection.endpoints, user=user, password=password, tls=tls)
+        connecting = connect(endpoints, user=user, password=password, tls=tls)
         async with await connect_to_serving(connecting) as client:
             with open_private_file(file) as output:
                 async for chunk in client.snapshot():
@@ -85,16 +98,22 @@ def save(file: Path, connection: ConnectionFlags) -> None:
                 output.flush()
                 os.fsync(output.fileno())
                 output.seek(0)
-                extract_database(output.read())
+                return extract_database(output.read())
 
     async def command() -> None:
+        from kvcluster.server import describe_backup
+
+        endpoints = await find_newest_endpoint(target)
         try:
-            await download()
+            database = await download(endpoints)
         except EtcdError as error:  # for snapshots, etcd's prefix of these messages is "auth:", not "etcdserver:"
             if not str(error).endswith(("permission denied", "user name is empty")):
                 raise
             raise PermissionDeniedError("permission denied: a snapshot requires a --user with the root role") from error
-        echo(f"saved {file}")
+        source = endpoints if target.directory is None else f"{endpoints}, {target.directory.describe()}"
+        echo(f"saved {file} from {source}", flush=True)
+        info = describe_backup(database)
+        echo(_format_backup(info.revision, info.key_count, info.size_bytes))
 
     _run(command)
 
@@ -166,6 +185,6 @@ def status(file: Path, json: bool, skip_hash_check: bool) -> None:
         if json:
             echo(jsonlib.dumps(info._asdict()))
         else:
-            echo(f"revision {info.revision}, {info.key_count} keys, {info.size_bytes / 1024:,.0f} kB")
+            echo(_format_backup(info.revision, info.key_count, info.size_bytes))
 
     _run(command)

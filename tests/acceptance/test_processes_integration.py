@@ -299,7 +299,8 @@ def test_up_starts_all_members_after_an_up_that_was_killed_halfway(user: User):
     assert "was killed; run `kvcluster up` again" in user.run("kvcluster start m0").stderr
     assert f"kvcluster up --data-dir {user.home / 'data'}" in user.run("kvcluster up").stderr
     user.succeed(up)
-    assert user.succeed("kvcluster down") == "stopped 2 members\n"
+    stopped, location = user.succeed("kvcluster down").splitlines()
+    assert stopped == "stopped 2 members" and location.endswith(f"its data stays in {user.home / 'data'}")
     assert not user.list_processes()
 
 

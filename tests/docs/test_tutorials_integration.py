@@ -102,12 +102,13 @@ async def test_the_tutorial_about_device_drivers(tmp_path: Path):
 
 
 def test_the_tutorial_about_the_store(tmp_path: Path):
-    commands = snippets("store.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
+    commands = re.sub(r"kvcluster up(?!.*--base-port)", "kvcluster up --base-port 0", snippets("store.md", "sh"))
     output = run(tmp_path, "sh", "-ec", f"trap 'kvcluster down' EXIT\n{commands}trap - EXIT")
     during_election, cut_off, healed, rebooted = re.findall(r"^greeting\n(.*)\n", output, re.M)
     assert during_election == "hello"
     assert cut_off == "hello after the failover"
     assert healed == rebooted == "hello from the quorum"
+    assert re.search(r"^saved shop.db from .*/shop-state; .*\nrevision 2, 1 keys", output, re.M)
     shown, printed = (re.sub(r"[0-9.]+", "0", text).splitlines() for text in (snippets("store.md", "text"), output))
     assert shown and {*shown} <= {*printed}, "the timeline differs in more than its numbers"
     times = re.findall(r"^m\d (\d{4}-\S+ \S+) ", output, re.M)

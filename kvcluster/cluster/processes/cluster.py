@@ -33,7 +33,9 @@ from kvcluster.cluster.processes.data_dir import MemberSpec, lock_data_dir
 from kvcluster.cluster.processes.faults import ProcessFaults, check_running
 from kvcluster.cluster.processes.layout import Layout
 from kvcluster.cluster.processes.links import edit_links, wait_applied
+from kvcluster.cluster.processes.loss_reports import advise_new_cluster
 from kvcluster.cluster.processes.member_specs import MemberPlanner, split_flags
+from kvcluster.cluster.processes.orphans import PROXY, PROXY_MODULE
 from kvcluster.cluster.processes.readiness import (
     PortInUseError,
     build_process_error,
@@ -43,7 +45,6 @@ from kvcluster.cluster.processes.readiness import (
     wait_while_learner,
 )
 from kvcluster.cluster.processes.state import (
-    PROXY,
     ClusterError,
     MemberProcess,
     NoClusterError,
@@ -397,7 +398,7 @@ class ProcessCluster(ClusterMethods[str]):
         """Starts the peer proxy, and records it beside these members."""
         write_private_file(self._directory.wanted_links_file, links.to_json())
         proxy = MemberProcess(PROXY, 0, "", "", "", str(self._directory.path / f"{PROXY}.log"))
-        proxy = self._children.run(proxy, "kvcluster.peer.proxy", str(self._directory.path))
+        proxy = self._children.run(proxy, PROXY_MODULE, str(self._directory.path))
         self._directory.write(members, proxy)
         self._detach()
         return proxy
@@ -478,7 +479,7 @@ class ProcessCluster(ClusterMethods[str]):
         if self.data_dir is not None and len(self.members) == 1 and not self._planner.has_data(name):
             raise ClusterError(
                 f"{name} is the only member, and its data in {process.flags['data-dir']} is gone. Put the directory back. "
-                f"{self._advise_new_cluster()}"
+                f"{advise_new_cluster(self._directory)}"
             )
 
     @checked
@@ -528,12 +529,7 @@ class ProcessCluster(ClusterMethods[str]):
         has_quorum = sum(1 for voter in voters if is_running(voter) or self._planner.has_data(voter.name)) >= needed
         if exited and has_quorum and len(others) >= needed:
             return f"First run: {suggest('kvcluster start', *exited)}"
-        return self._advise_new_cluster()
-
-    def _advise_new_cluster(self) -> str:
-        down = self._directory.suggest("kvcluster down")
-        up = self._directory.suggest("kvcluster up")
-        return f"For a new cluster: {down} && {up}"
+        return advise_new_cluster(self._directory)
 
     def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
@@ -596,6 +592,8 @@ class ProcessCluster(ClusterMethods[str]):
     async def restart_member(self, member: MemberRef) -> bool:
         """Stops a member if it is running, and starts it again. A member that could not rejoin is not stopped.
 
+        As in `Cluster`, the only member of a cluster in memory starts with an empty store. `kvcluster restart` rejects that.
+
         Args:
             member: The member's name or number.
 
@@ -604,6 +602,7 @@ class ProcessCluster(ClusterMethods[str]):
         """
         (name,) = await self.resolve(member)
         process = self.member(name)
+        self._check_sole_member_has_data(process)
         if self._must_replace(name):
             self._check_replaceable(process, await find_learners(self.members))
             await (await self._connect(exclude=name)).close()  # fails without the permission to replace it

@@ -8,7 +8,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from kvcluster.client import connect
-from kvcluster.cluster.processes.state import PROXY, ClusterError, MemberProcess
+from kvcluster.cluster.processes.orphans import PROXY
+from kvcluster.cluster.processes.state import ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
 from kvcluster.config import find_socket_path
 from kvcluster.errors import NoLeaderError

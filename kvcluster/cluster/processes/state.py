@@ -5,7 +5,8 @@
 There are two kinds of locks, and the system releases both when their process exits:
 
 - Each process of the cluster holds its own lock file (support/process/daemon.py). These locks say what runs, even if
-  cluster.json is stale, missing or corrupt. While one is held, `claim` fails and `clear` removes nothing.
+  cluster.json is stale, missing or corrupt. While one is held, `claim` fails and `clear` removes nothing. If the whole
+  directory was deleted, the processes are found without it (orphans.py).
 - A command holds the lock of the directory from its check of what runs until it has recorded what it has started or
   stopped (`claim`, `locked`). Commands that only read, or that only send a signal, do not wait for this lock.
 
@@ -18,16 +19,19 @@ starts an empty cluster in the place of the one that has the user's data.
 
 from __future__ import annotations
 
+import itertools
 import json
 import logging
 import os
 import shutil
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
+from kvcluster.cluster.processes.losses import DataLocation, Storage
+from kvcluster.cluster.processes.orphans import PROXY, SECRET_NAME, find_orphans, parse_launch
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.files.file_locks import HAS_FLOCK, flock, unlock
 from kvcluster.support.files.own_dir import (
@@ -56,6 +60,7 @@ from kvcluster.support.process.daemon import (
     terminate_processes,
     wait_exited,
 )
+from kvcluster.support.process.inspection import is_paused, read_command_line
 from kvcluster.support.shell import format_command
 from kvcluster.support.timing import unpatched
 
@@ -70,8 +75,6 @@ LOGS = (*MEMBER_LOGS, "proxy.log", "apiserver.log")
 """Patterns of the logs that clusters write. The directory may contain logs of other applications."""
 WAY_OUT = "choose another directory with --state-dir or XDG_STATE_HOME"
 """The advice for a state directory that fails the owner check."""
-PROXY = "proxy"
-"""The name of the peer proxy's process."""
 LOCK_TIMEOUT_S = 120.0
 """How long a command waits for another one, before it fails.
 
@@ -156,7 +159,7 @@ class StateDir:
         """The kubeconfig of `apiserver up --detach --json`, unless the user names another one."""
         self.private_dirs_file = path / "private-dirs"
         """The record of the temporary directories of `apiserver up`, such as those with the volumes of pods."""
-        self.secret_file = path / "peer-secret"
+        self.secret_file = path / SECRET_NAME
         """The secret that members authenticate to each other with; only this user can read the file."""
         self.restored_dir = path / "restored"
         """The data of members that were started from a snapshot without a data directory."""
@@ -169,6 +172,39 @@ class StateDir:
     def suggest(self, command: str, *arguments: str) -> str:
         """Returns a command line that acts on this cluster, for example for "kvcluster resume" and "m1"."""
         return format_command(*command.split(), *arguments, *self._flags)
+
+    def describe(self) -> str:
+        """Names the cluster, and says where its data is, for example that it is in memory."""
+        return f"the cluster of the state directory {self.path}; {self.locate_data().describe()}"
+
+    def describe_not_running(self) -> str:
+        """Says that no member runs, and how to start the cluster."""
+        if not self.has_record():
+            return str(self._build_no_cluster_error())
+        return (
+            f"all members exited in the cluster of the state directory {self.path}; {self.locate_data().describe()}. "
+            f"Start it with `{self._up}`"
+        )
+
+    def suggest_snapshot(self) -> tuple[str, str]:
+        """Returns the command line that saves the data of the running members, and the file that it would write."""
+        file = _choose_backup_file()
+        command = self.suggest("kvcluster snapshot save", file)
+        running = self.list_running_members()
+        if running and all(is_paused(member.pid) for member in running):
+            command = f"{self.suggest('kvcluster resume', *(member.name for member in running))} && {command}"
+        return command, file
+
+    def advise_down(self) -> str:
+        """Says how to stop the cluster. If that would lose the data of a store, the advice begins with a snapshot."""
+        has_store = any(member.client_url for member in self.list_running_members())
+        if has_store and not self.locate_data().survives_down:
+            return f"to keep its data, first run `{self.suggest_snapshot()[0]}`, and then stop it with: {self._down}"
+        return f"stop it with: {self._down}"
+
+    def advise_second_cluster(self) -> str:
+        """Says how to start a cluster although this one has the directory."""
+        return f"To run a second cluster beside it, choose another --state-dir and other ports. Otherwise, {self.advise_down()}"
 
     # -- the lock of the directory ------------------------------------------------------------------------------------
 
@@ -291,9 +327,9 @@ class StateDir:
         if self.is_starting():  # its command no longer has the lock of the directory, so it was killed
             await self.terminate_all()
         await wait_exited([process for process in self.list_running() if is_exiting(process)], EXIT_TIMEOUT_S)
-        if running := [process for process in self.list_running() if process.name != PROXY]:
+        if running := self.list_running_members():
             raise AlreadyRunningError(
-                f"a cluster is already running ({_describe(running)}); stop it with: {self._down}"
+                f"a cluster is already running ({_describe(running)}): {self.describe()}. {self.advise_second_cluster()}"
             )
 
     def _check_same_data(self, data_dir: Path | None) -> None:
@@ -349,13 +385,43 @@ class StateDir:
 
     def _build_corrupt_error(self, problem: str) -> CorruptRecordError:
         if self._find_lock_files():
-            return CorruptRecordError(f"{self._file} {problem}; `{self._down}` stops the cluster and removes the file")
+            advice = f"`{self._down}` stops the cluster and removes the file"
+            if self.secret_file.exists():  # it is a store. The record cannot tell whether its data is in memory
+                save = self.suggest("kvcluster snapshot save", _choose_backup_file())
+                advice += f". If the data is in memory, first run `{save}`"
+            return CorruptRecordError(f"{self._file} {problem}; {advice}")
         return CorruptRecordError(f"{self._file} {problem}; remove it if no cluster is running")
 
     def find_data_dir(self) -> Path | None:
         """Returns the data directory of the recorded cluster; None if its data is in memory, or there is no cluster."""
         recorded = self._read().get("data_dir")
         return Path(recorded) if recorded else None
+
+    def has_record(self) -> bool:
+        """Returns whether cluster.json exists, even if it is corrupt, or if all members have exited."""
+        return os.path.exists(self._file)
+
+    def locate_data(self) -> DataLocation:
+        """Returns where the data of the cluster is. Without a record, the flags of the running members tell."""
+        running = self.list_running_members()
+        state = self._read_if_intact() if self.has_record() else {}
+        members = [MemberProcess(**row) for row in state.get("members", [])] or running
+        member_dirs = [Path(member.flags["data-dir"]) for member in members if "data-dir" in member.flags]
+        if state.get("data_dir"):
+            data_dir = Path(state["data_dir"])
+        elif member_dirs:
+            data_dir = member_dirs[0].parent if member_dirs[0].name == members[0].name else member_dirs[0]
+        elif state or any(member.flags for member in running):
+            return DataLocation(Storage.MEMORY, None, bool(running))
+        else:
+            return DataLocation(Storage.UNKNOWN, None, bool(running))
+
+        storage = Storage.DATA_DIR
+        if not state.get("is_starting") and not any(map(has_files, member_dirs or [data_dir])):
+            storage = Storage.MISSING_DIR
+        elif data_dir.resolve() == self.restored_dir.resolve():
+            storage = Storage.RESTORED
+        return DataLocation(storage, data_dir, bool(running))
 
     def is_starting(self) -> bool:
         """Returns whether the start of the cluster is under way or was interrupted. The record may then lack members."""
@@ -366,17 +432,50 @@ class StateDir:
         return [_load_process(row) for row in self._read().get("members", [])]
 
     def list_running(self) -> list[MemberProcess]:
-        """Returns all processes that run, including the proxy. Those that cluster.json lacks have no URLs and no flags."""
+        """Returns all processes that run, including the proxy.
+
+        Those that cluster.json lacks have the URLs and the flags of their command lines, if the system reports them.
+        """
         state = self._read_if_intact()
         rows = [*state.get("members", []), state.get("proxy")]
         processes = {row["name"]: _load_process(row) for row in rows if row}
+        processes |= {orphan.name: orphan for orphan in self.list_orphans()}
         for path in self._find_lock_files():
             name, log = path.stem, str(path.with_suffix(".log"))
             # The holder takes precedence, because the paths in the record are stale if the directory was moved.
             if holder := find_holder(log):
-                process = processes.get(name, MemberProcess(name, 0, "", "", "", log))
-                processes[name] = process._replace(pid=holder.pid, started=holder.started, log=log)
+                if name not in processes:
+                    launch = parse_launch(read_command_line(holder.pid))
+                    processes[name] = self._build_process(name, launch.flags if launch else {})
+                processes[name] = processes[name]._replace(pid=holder.pid, started=holder.started, log=log)
         return [process for process in processes.values() if is_running(process)]
+
+    def list_running_members(self) -> list[MemberProcess]:
+        """Like `list_running`, without the proxy. A directory that does not exist is not checked for its owner."""
+        running = self.list_running() if os.path.exists(self.path) else self.list_orphans()
+        return [process for process in running if process.name != PROXY]
+
+    def list_orphans(self) -> list[MemberProcess]:
+        """Returns the processes that have kept running after their record and their lock files were deleted."""
+        if self.has_record():
+            return []
+        return [
+            self._build_process(launch.name, launch.flags)._replace(pid=pid, started=started)
+            for pid, started, launch in find_orphans(self.path)
+        ]
+
+    def list_client_urls(self) -> list[str]:
+        """Returns all client URLs of the members that are recorded or run."""
+        recorded = self._read_if_intact().get("members", []) if self.has_record() else []
+        members = [*(MemberProcess(**row) for row in recorded), *self.list_running_members()]
+        url_lists = [member.flags.get("advertise-client-urls", member.client_url) for member in members]
+        return [url for urls in url_lists for url in urls.split(",") if url]
+
+    def _build_process(self, name: str, flags: Mapping[str, str]) -> MemberProcess:
+        """Returns a process that cluster.json lacks, without its PID."""
+        client_url = flags.get("advertise-client-urls", "").split(",")[0]
+        peer_url = flags.get("initial-advertise-peer-urls", "")
+        return MemberProcess(name, 0, "", client_url, peer_url, str(self.path / f"{name}.log"), flags)
 
     def require_members(self) -> list[MemberProcess]:
         """Returns the members. Raises ClusterError if there is no cluster, or if its record is missing."""
@@ -385,7 +484,8 @@ class StateDir:
         if self._file.exists() or not (running := self.list_running()):
             raise self._build_no_cluster_error()
         raise ClusterError(
-            f"a cluster is running ({_describe(running)}), but {self._file} is missing; stop it with: {self._down}"
+            f"a cluster is running ({_describe(running)}), but {self._file} is missing; "
+            f"{self.locate_data().describe()}; {self.advise_down()}"
         )
 
     def attach(self) -> list[MemberProcess]:
@@ -454,12 +554,7 @@ class StateDir:
 
     async def terminate_all(self, grace_s: float = GRACE_S) -> int:
         """Terminates all processes, and returns how many members were running. Raises as `terminate_processes` does."""
-        running = self.list_running()
-        members = [process for process in running if process.name != PROXY]
-        await terminate_processes(members, grace_s)
-        # The proxy is the last one, because leadership transfer goes through it.
-        await kill_processes([process for process in running if process.name == PROXY])
-        return len(members)
+        return await _terminate(self.list_running(), grace_s)
 
     async def remove_leftovers(self) -> None:
         """Removes the temporary directories that killed processes have left. Call it after `terminate_all`.
@@ -492,7 +587,7 @@ class StateDir:
     def clear(self, *, keep_logs: bool = False) -> None:
         """Removes the files of the cluster, and the directory if it is then empty. Raises ClusterError if a process runs."""
         if running := self.list_running():
-            raise ClusterError(f"the cluster is still running ({_describe(running)}); stop it with: {self._down}")
+            raise ClusterError(f"the cluster is still running ({_describe(running)}); {self.advise_down()}")
         logs = [] if keep_logs else [path for path in self._find_logs() if path not in self._old_logs]
         files = self._list_files()
         temp_files = [temp_file for file in files for temp_file in find_temp_files(file)]
@@ -525,6 +620,20 @@ def _load_process(row: Mapping[str, Any]) -> MemberProcess:
     return process._replace(pid=holder.pid, started=holder.started)
 
 
+def has_files(directory: Path) -> bool:
+    """Returns false if a directory is known to be missing or empty."""
+    try:
+        return bool(os.listdir(directory))
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError | NotADirectoryError)
+
+
+def _choose_backup_file() -> str:
+    """Returns a name for a suggested snapshot. No file has it, because that file may be the only other backup."""
+    names = itertools.chain(["backup.db"], (f"backup-{number}.db" for number in itertools.count(2)))
+    return next(name for name in names if not os.path.lexists(name))
+
+
 def _describe(processes: Sequence[MemberProcess]) -> str:
     return ", ".join(f"{process.name} pid {process.pid}" for process in processes)
 
@@ -550,6 +659,15 @@ def unlock_dir(descriptor: int) -> None:
     os.close(descriptor)
 
 
+async def _terminate(processes: Sequence[MemberProcess], grace_s: float) -> int:
+    """Terminates the processes of a cluster, and returns how many of them are members."""
+    members = [process for process in processes if process.name != PROXY]
+    await terminate_processes(members, grace_s)
+    # The proxy is the last one, because leadership transfer goes through it.
+    await kill_processes([process for process in processes if process.name == PROXY])
+    return len(members)
+
+
 async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, keep_logs: bool = False) -> int:
     """Terminates a cluster that another process started, and frees its state directory.
 
@@ -566,9 +684,13 @@ async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, ke
         ClusterError: There is no cluster, or a process cannot be terminated, or its identity is unknown. Or a temporary
             directory of the cluster cannot be removed.
     """
-    async with directory.locked():
-        count = await directory.terminate_all(grace_s)
-        await directory.remove_leftovers()
-        directory.remember_data_dir()
-        directory.clear(keep_logs=keep_logs)
+    # A deleted directory has no lock to take. None is needed, because no cluster starts there while these processes run.
+    orphans = directory.list_orphans()
+    count = await _terminate(orphans, grace_s)
+    with suppress(NoClusterError) if orphans else nullcontext():
+        async with directory.locked():
+            count += await directory.terminate_all(grace_s)
+            await directory.remove_leftovers()
+            directory.remember_data_dir()
+            directory.clear(keep_logs=keep_logs)
     return count

@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple
 
 import psutil
@@ -108,6 +109,28 @@ def read_command_line(pid: int) -> list[str]:
         return psutil.Process(pid).cmdline()
     except _UNAVAILABLE:
         return []
+
+
+def is_own_process(pid: int) -> bool:
+    """Returns whether a process is known to have the user and the mount namespace of this process. Linux only."""
+    try:
+        user_ids = psutil.Process(pid).uids()
+        has_same_mounts = os.readlink(f"/proc/{pid}/ns/mnt") == os.readlink("/proc/self/ns/mnt")
+    except _UNAVAILABLE:
+        return False
+    return has_same_mounts and user_ids.real == user_ids.effective == os.geteuid()
+
+
+def list_deleted_files(pid: int) -> list[Path]:
+    """Returns the last paths of the deleted files that a process has open. Linux only. Source: proc_pid_fd(5)."""
+    paths = []
+    with suppress(OSError):
+        for descriptor in os.listdir(f"/proc/{pid}/fd"):
+            with suppress(OSError):  # it was closed meanwhile
+                target = os.readlink(f"/proc/{pid}/fd/{descriptor}")
+                if target.endswith(" (deleted)"):
+                    paths.append(Path(target.removesuffix(" (deleted)")))
+    return paths
 
 
 # -- CPU time and memory ------------------------------------------------------------------------------------------------

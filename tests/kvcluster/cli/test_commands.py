@@ -102,7 +102,7 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
 
         second = kvcluster("up", "--base-port", "0")
         assert second.code == 1
-        assert re.fullmatch(r"kvcluster: a cluster is already running \(m0 pid .*\); stop it with: .*\n", second.err)
+        assert re.fullmatch(r"kvcluster: a cluster is already running \(m0 pid .* stop it with: .*\n", second.err)
 
         kill_and_wait(members[0]["pid"])
         status = kvcluster("status", "--json")
@@ -152,7 +152,8 @@ def test_run_and_env_drop_the_tls_settings_of_an_earlier_cluster(kvcluster: Comm
 def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Command):
     try:
         assert kvcluster("up", "--members", "1", "--base-port", "0").code == 0
-        assert kvcluster("kill", "m0", "m0", "leader") == Output(0, "killed m0\n", "")
+        loss = "kvcluster: all data is lost, because all members exited, and their data was only in memory\n"
+        assert kvcluster("kill", "m0", "m0", "leader") == Output(0, "killed m0\n", loss)
         assert kvcluster("start", "m0", "m0", "--user", "root:unused") == Output(0, "started m0\n", "")
     finally:
         kvcluster("down")

@@ -30,7 +30,7 @@ from kvcluster.cli.signals import Lifetime
 from kvcluster.cluster import ClusterError, ProcessCluster
 from kvcluster.cluster.processes.faults import check_running
 from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
-from kvcluster.cluster.processes.loss_reports import check_restart_keeps_data, reporting_loss
+from kvcluster.cluster.processes.loss_reports import check_restart_keeps_data, describe_empty_start, reporting_loss
 from kvcluster.cluster.processes.member_specs import RESERVED_FLAGS, split_flags
 from kvcluster.cluster.processes.state import StateDir, state_dir_flags, terminate_cluster
 from kvcluster.cluster.status.logs import LogReader
@@ -602,11 +602,17 @@ async def _stop_members(names: Sequence[str], method: Callable[[str], Awaitable[
 
 
 async def _start(names: Sequence[str], method: Callable[[str], Awaitable[bool]]) -> Done:
+    """Calls the method once for each member, and says on stderr if the store has started empty."""
+
     def describe(replaced: Mapping[str, bool]) -> Done:
         document = {"started": list(replaced), "replaced": [name for name in replaced if replaced[name]]}
         return _describe_started(replaced), document
 
-    return await _change_in_turn(names, method, describe)
+    warning = describe_empty_start(open_dir(_get_state_dir()))
+    done = await _change_in_turn(names, method, describe)
+    if warning:
+        _warn(warning)
+    return done
 
 
 @_admin_command

@@ -40,6 +40,17 @@ def check_restart_keeps_data(directory: StateDir) -> None:
     )
 
 
+def describe_empty_start(directory: StateDir) -> str:
+    """Returns the line to print after the only member has started again with an empty store; "" if it will have its data.
+
+    Call it before the start. With more members, a member without data gets it from the others, or does not start.
+    """
+    member, *others = directory.require_members()
+    if others or is_running(member) or _is_on_disk(member):
+        return ""
+    return f"the store is empty, because {member.name} is the only member, and its data was in memory when it exited"
+
+
 @asynccontextmanager
 async def reporting_loss(directory: StateDir, report: Callable[[str], object]) -> AsyncIterator[None]:
     """Calls `report` with one line if the data or the quorum is gone for good after the block, which stops members.

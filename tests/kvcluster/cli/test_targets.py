@@ -101,6 +101,8 @@ async def test_the_only_copy_of_the_data_is_kept_saved_and_reported(shell: Shell
     assert restart.code == 1 and "snapshot save backup.db && kvcluster down" in restart.err
     saved = shell.succeed("kvcluster snapshot save backup.db").out
     assert f"{shell.default_dir}; its data is in memory\nrevision 2, 1 keys" in saved
+    assert "all data is lost" in shell.succeed("kvcluster kill m0").err
+    assert shell.succeed("kvcluster start m0").err.startswith("kvcluster: the store is empty")
     assert f"{shell.default_dir}; its data was in memory, and is lost\n" in shell.succeed("kvcluster down").err
 
 

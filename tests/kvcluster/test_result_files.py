@@ -5,11 +5,14 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from kvcluster.support.files.result_files import write_result
+from tests.helpers.waiting import WAIT_S
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs symlinks and /dev/fd")
 
@@ -84,6 +87,34 @@ def test_a_descriptor_that_appends_to_a_file_keeps_its_content(result: Path):
         link.symlink_to(f"/dev/fd/{file.fileno()}")
         write_result(link, ", new")
     assert result.read_text() == "earlier, new"
+
+
+COMMAND = """
+import sys
+from pathlib import Path
+from kvcluster.cli.running import fail
+from kvcluster.support.files.result_files import write_result
+from kvcluster.support.process.fast_exit import fast_exit
+
+with fast_exit():
+    for name in sys.argv[1:]:
+        try:
+            write_result(Path(name), "new")
+        except OSError as error:
+            fail(f"{error.filename}: {error.strerror}", 2)
+"""
+"""Writes the files in its arguments, and reports errors as `kvcluster bench` does."""
+
+
+def test_a_command_is_silent_about_a_result_on_stdout_whose_reader_has_gone(tmp_path: Path):
+    """As with `--json /dev/stdout | true`. The other files are still written, or their errors are reported."""
+    reader, writer = os.pipe()
+    os.close(reader)
+    missing = tmp_path / "missing/result.json"
+    with open(writer, "wb") as pipe:
+        command = [sys.executable, "-c", COMMAND, "/dev/stdout", "/dev/stderr", missing]
+        done = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, text=True, timeout=WAIT_S)
+    assert (done.returncode, done.stderr) == (141, f"newkvcluster: {missing}: No such file or directory\n")
 
 
 def test_a_named_pipe_stays_a_pipe(tmp_path: Path):

@@ -59,9 +59,25 @@ def _is_own_descriptor(path: Path) -> bool:
 
 def _write_to_descriptor(descriptor: int, data: bytes) -> None:
     # Opening the name again would truncate the file behind `>> results.log`.
+    if not _is_stdout(descriptor):
+        with suppress(OSError):  # a broken stdout must not cost this file too
+            sys.stdout.flush()
+        with open(descriptor, "wb", closefd=False) as file:
+            file.write(data)
+        return
+
+    # The data goes through `sys.stdout`, so that a command reports a failure like that of any other output.
     sys.stdout.flush()
-    with open(descriptor, "wb", closefd=False) as file:
-        file.write(data)
+    while data:  # with PYTHONUNBUFFERED, a write may take only a part
+        data = data[sys.stdout.buffer.write(data) :]
+    sys.stdout.flush()
+
+
+def _is_stdout(descriptor: int) -> bool:
+    try:
+        return descriptor == sys.stdout.fileno()
+    except OSError:  # it was replaced by a stream in memory
+        return False
 
 
 def _try_to_replace(target: Path, data: bytes) -> bool:

@@ -48,4 +48,8 @@ def find_error() -> OSError | None:
 def is_own_error(error: BaseException | None) -> bool:
     """Returns whether an exception comes from a write to stdout. The cleanup after that write may have failed again."""
     own = find_error()
-    return own is not None and isinstance(error, OSError) and error.errno == own.errno and not error.filename
+    if own is None or not isinstance(error, OSError):
+        return False
+    if error.filename:  # `write_result` adds the name, such as /dev/stdout
+        return error.__cause__ is own
+    return error.errno == own.errno

@@ -19,8 +19,10 @@ def run_down(flags: ClusterFlags) -> int:
         target = find_target(flags)
         if target.state_dir is None:
             raise ClusterError(explain_how_to_stop(target))
-        stopped_count = await terminate_cluster(open_dir(target.state_dir), STOP_S)
-        echo(describe_stop(target, was_running=stopped_count > 0))
+        directory = open_dir(target.state_dir)
+        data = directory.locate_data()
+        stopped_count = await terminate_cluster(directory, STOP_S)
+        echo(describe_stop(target, data, was_running=stopped_count > 0))
         return 0
 
     return run_command(command, KvClusterError, OSError, prog="apiserver")

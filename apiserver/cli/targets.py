@@ -10,6 +10,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
 
+from kvcluster.cluster.processes.losses import DataLocation
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.shell import format_command
 
@@ -129,14 +130,10 @@ def describe_cluster(target: Target) -> str:
     return name_cluster(target)
 
 
-def describe_stop(target: Target, *, was_running: bool) -> str:
+def describe_stop(target: Target, data: DataLocation, *, was_running: bool) -> str:
     """Returns the line with which `down` says what it has stopped, and what became of the data."""
     event = f"stopped {name_cluster(target)}" if was_running else f"{name_cluster(target)} had already exited"
-    if target.data_dir is not None:
-        return f"{event}; its data stays in {target.data_dir}"
-    if target.is_in_memory:
-        return f"{event}; its data was in memory, and is gone"
-    return f"{event}; its record was damaged, and its data is gone unless it had a --data-dir"
+    return f"{event}; {data.describe_after_down()}"
 
 
 def explain_lost_kubeconfig(target: Target) -> str:

@@ -231,7 +231,7 @@ def _delete(clusters: Clusters, name: str, kubeconfig: str) -> None:
             clusters.stop(name)  # before the kubeconfig is changed, so that a broken one leaves no process behind
         if cluster is not None:
             _say(f"Deleted nodes: {_quote(cluster.nodes)}")
-            _say(f'The data of cluster "{name}" was in memory, and is gone.')
+            _say(f'The data of cluster "{name}" was in memory, and is lost.')
         for path in kubeconfigs.remove_cluster(kubeconfigs.list_files(kubeconfig), name):
             _say(
                 f'{path} keeps its entries "{kubeconfigs.context_name(name)}": the stand-in for kind did not write them'

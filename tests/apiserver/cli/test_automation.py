@@ -250,7 +250,7 @@ def test_a_cluster_can_run_in_the_background(tmp_path: Path):
         )
     finally:
         down = invoke(tmp_path, "down")
-    assert (down.exit_code, down.stdout) == (0, f"stopped {name}; its data was in memory, and is gone\n")
+    assert (down.exit_code, down.stdout) == (0, f"stopped {name}; its data was in memory, and is lost\n")
     status = invoke(tmp_path, "status")
     assert status.exit_code == 1
     assert "no cluster is running" in status.stderr and "apiserver up --detach" in status.stderr

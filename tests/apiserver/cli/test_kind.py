@@ -158,7 +158,7 @@ def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
     watch = OpenWatch(kind.find_store_url())
     deleted = kind("delete cluster --name shop")
     assert deleted.returncode == 0
-    assert 'The data of cluster "shop" was in memory, and is gone.\n' in deleted.stderr
+    assert 'The data of cluster "shop" was in memory, and is lost.\n' in deleted.stderr
     assert watch.read_end() is End.AT_ONCE
     assert list_contexts(kind.kubeconfig) == []
     assert not kind.list_state()

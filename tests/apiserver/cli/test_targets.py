@@ -8,6 +8,7 @@ import pytest
 
 from apiserver.cli.targets import Candidates, Origin, Target, choose_target, describe_stop, explain_how_to_stop
 from kvcluster.cluster import ClusterError
+from kvcluster.cluster.processes.losses import DataLocation, Storage
 
 DEFAULT = Target(Origin.BACKGROUND, Path("/shop/kubeconfig"), Path("/state"), "http://a", 1, is_in_memory=True)
 DEFAULT_BY_FILE = DEFAULT._replace(addresses_file=Path("/tmp/addresses.json"))
@@ -50,20 +51,23 @@ def test_a_command_never_guesses(candidates: Candidates, message: str):
 
 
 @pytest.mark.parametrize(
-    ("target", "was_running", "ending"),
+    ("target", "storage", "was_running", "ending"),
     [
         (
             DEFAULT,
+            Storage.MEMORY,
             True,
-            "stopped the cluster at http://a (state directory /state); its data was in memory, and is gone",
+            "stopped the cluster at http://a (state directory /state); its data was in memory, and is lost",
         ),
-        (DEFAULT, False, "had already exited; its data was in memory, and is gone"),
-        (SECOND, True, "(state directory /second); its data stays in /data"),
-        (EMPTY, True, "its record was damaged, and its data is gone unless it had a --data-dir"),
+        (DEFAULT, Storage.MEMORY, False, "had already exited; its data was in memory, and is lost"),
+        (SECOND, Storage.DATA_DIR, True, "(state directory /second); its data stays in /data"),
+        (SECOND, Storage.MISSING_DIR, True, "its data is lost, because its data directory /data is missing"),
+        (EMPTY, Storage.UNKNOWN, True, "its data is lost, unless it had a data directory"),
     ],
 )
-def test_down_says_what_became_of_the_data(target: Target, was_running: bool, ending: str):
-    assert describe_stop(target, was_running=was_running).endswith(ending)
+def test_down_says_what_became_of_the_data(target: Target, storage: Storage, was_running: bool, ending: str):
+    data = DataLocation(storage, target.data_dir, was_running)
+    assert describe_stop(target, data, was_running=was_running).endswith(ending)
 
 
 @pytest.mark.parametrize(

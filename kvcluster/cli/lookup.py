@@ -84,8 +84,17 @@ class Choice(Enum):
     NOT_RUNNING = auto()
 
 
-def choose(variable: Variable, cluster: Presence, *, has_state_dir_flag: bool) -> Choice:
-    """Decides for a command without --endpoints."""
+def choose(
+    variable: Variable, cluster: Presence, *, has_state_dir_flag: bool, has_state_dir_variable: bool = False
+) -> Choice:
+    """Decides for a command without --endpoints.
+
+    Args:
+        variable: What ETCDCTL_ENDPOINTS names.
+        cluster: The state of the cluster of the state directory.
+        has_state_dir_flag: --state-dir names the state directory.
+        has_state_dir_variable: KVCLUSTER_STATE_DIR names the state directory.
+    """
     if cluster is Presence.RUNNING:
         if variable is Variable.UNSET or has_state_dir_flag:
             return Choice.CLUSTER
@@ -94,7 +103,7 @@ def choose(variable: Variable, cluster: Presence, *, has_state_dir_flag: bool) -
         return Choice.NOT_RUNNING
     if variable is not Variable.UNSET:
         return Choice.VARIABLE
-    if cluster is Presence.EXITED:  # whatever listens on port 2379 now is another store
+    if cluster is Presence.EXITED or has_state_dir_variable:  # whatever listens on port 2379 now is another store
         return Choice.NOT_RUNNING
     return Choice.DEFAULT_PORT
 
@@ -128,7 +137,8 @@ def find_target(
     """
     context = click.get_current_context()
     source = context.get_parameter_source(parameter)
-    has_state_dir_flag = context.get_parameter_source("state_dir") is ParameterSource.COMMANDLINE
+    state_dir_source = context.get_parameter_source("state_dir")
+    has_state_dir_flag = state_dir_source is ParameterSource.COMMANDLINE
     if source is ParameterSource.COMMANDLINE:
         if has_state_dir_flag:
             raise ConfigError("--endpoints and --state-dir both select the cluster; use one of them")
@@ -147,7 +157,12 @@ def find_target(
         if running and names_only_members(connection.endpoints, directory.list_client_urls()):
             variable = Variable.MEMBERS
 
-    choice = choose(variable, presence, has_state_dir_flag=has_state_dir_flag)
+    choice = choose(
+        variable,
+        presence,
+        has_state_dir_flag=has_state_dir_flag,
+        has_state_dir_variable=state_dir_source is ParameterSource.ENVIRONMENT,
+    )
     if choice is Choice.NOT_RUNNING:
         raise ClusterError(f"{directory.describe_not_running()}. For another etcd, use --endpoints")
     if choice is Choice.AMBIGUOUS:

@@ -28,6 +28,14 @@ def test_a_flag_wins_and_two_stores_are_never_chosen_between(
 
 
 @pytest.mark.parametrize(
+    ("variable", "choice"), [(Variable.UNSET, Choice.NOT_RUNNING), (Variable.OTHERS, Choice.VARIABLE)]
+)
+def test_a_state_directory_in_the_environment_never_leads_to_the_default_port(variable: Variable, choice: Choice):
+    """After `down`, a project's backup script must not replace its backup with the data of another project."""
+    assert choose(variable, Presence.NONE, has_state_dir_flag=False, has_state_dir_variable=True) is choice
+
+
+@pytest.mark.parametrize(
     ("endpoints", "expected"),
     [
         ("http://127.0.0.1:2379", True),

@@ -176,6 +176,8 @@ async def test_two_clusters_side_by_side(shell: Shell):
     exited = shell.run("KVCLUSTER_STATE_DIR=second kvcluster snapshot save c.db")
     assert exited.code == 1 and "all members exited" in exited.err
     shell.succeed(f"KVCLUSTER_STATE_DIR=second ETCDCTL_ENDPOINTS={first['url']} kvcluster snapshot save c.db")
+    missing = shell.run("KVCLUSTER_STATE_DIR=third kvcluster snapshot save c.db")
+    assert missing.code == 1 and f"no cluster is running (state directory {shell.home}/third)" in missing.err
 
 
 @pytest.mark.integration

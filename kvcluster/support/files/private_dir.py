@@ -166,10 +166,16 @@ def open_private_file(path: Path) -> Iterator[BinaryIO]:
     """
     if is_stream(path):  # root would replace /dev/null itself
         raise OSError(errno.EINVAL, "Not a regular file", str(path))
+    if path.is_dir():  # the rename would notice this only after the whole content was written
+        raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
     hide_from_pods(path)
     for abandoned in find_temp_files(path):
         _remove_abandoned(abandoned)
-    descriptor, name = tempfile.mkstemp(TEMP_SUFFIX, f".{path.name}.", path.parent)
+    try:
+        descriptor, name = tempfile.mkstemp(TEMP_SUFFIX, f".{path.name}.", path.parent)
+    except OSError as error:
+        error.filename = str(path)  # the user has never heard of the temporary file
+        raise
     try:
         # The lock ends before the file gets its name, because .NET cannot read a locked file.
         with ExitStack() as locked, open(descriptor, "w+b") as file:

@@ -182,6 +182,16 @@ def test_a_failed_write_keeps_the_old_file(tmp_path: Path):
     assert (path.read_text(), os.listdir(tmp_path)) == ("old", ["token"])
 
 
+@pytest.mark.parametrize(
+    ("name", "error_type"), [("missing/backup.db", FileNotFoundError), ("backups", IsADirectoryError)]
+)
+def test_an_error_names_the_file_that_the_user_gave(tmp_path: Path, name: str, error_type: type[OSError]):
+    (tmp_path / "backups").mkdir()
+    with pytest.raises(error_type) as raised:
+        write_private_file(tmp_path / name, "data")
+    assert raised.value.filename == str(tmp_path / name)
+
+
 def test_concurrent_writers_of_a_file_do_not_mix_their_data(tmp_path: Path):
     """An example is a backup that is still running when the next one starts."""
     path = tmp_path / "backup.db"

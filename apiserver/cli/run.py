@@ -33,6 +33,7 @@ from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.process.fast_exit import DIED_BY_SIGINT
 from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.terminal import echo
+from kvcluster.support.wording import first_lines
 
 DIAGNOSIS_S = 10.0
 """The timeout of the report after a failure. It takes milliseconds, unless the command has left the store without a quorum."""
@@ -102,9 +103,7 @@ async def _print_diagnosis(client: Client, outcome: str) -> None:
         reason = str(error) or f"no response within {DIAGNOSIS_S:g} s"
         echo(f"apiserver: {outcome}. The cluster cannot be examined: {reason}", file=sys.stderr)
         return
-    lines = list(report.lines[:MAX_LINES])
-    if len(report.lines) > MAX_LINES:
-        lines.append(f"and {len(report.lines) - MAX_LINES} more")
+    lines = first_lines(report.lines, MAX_LINES)
     if summary := report.summarize():
         lines.append(summary)
     echo(f"apiserver: {outcome}. The state of the cluster:", file=sys.stderr)

@@ -27,6 +27,7 @@ from apiserver.diagnosis.verdicts import Problem
 from apiserver.objects.kinds.core.pod_row import TABLE, pod_status
 from apiserver.objects.placement.resources import parse_resource_list, pod_requests
 from kvcluster.support.terminal import new_console, sanitize
+from kvcluster.support.wording import and_more
 
 REFRESH_S = 1.0
 FRAME_LINES = 6
@@ -107,7 +108,7 @@ def _draw_devices(pod: Object) -> Text:
 
 def _with_omitted_count(table: Table, count: int) -> Group:
     omitted = count - table.row_count
-    return Group(table, Text(f" … and {omitted} more", "dim")) if omitted else Group(table)
+    return Group(table, Text(f" … {and_more(omitted)}", "dim")) if omitted else Group(table)
 
 
 async def _find_unready(objects_by_kind: dict[str, Objects], logs: CrashLogs) -> list[Problem]:
@@ -125,7 +126,7 @@ def _draw_unready(unready: list[Problem]) -> list[Text]:
         Text(sanitize(str(problem)), "red", no_wrap=True, overflow="ellipsis") for problem in unready[:MAX_UNREADY]
     ]
     return (
-        [*lines, Text(f" … and {len(unready) - MAX_UNREADY} more: `apiserver why`", "dim")]
+        [*lines, Text(f" … {and_more(len(unready) - MAX_UNREADY)}: `apiserver why`", "dim")]
         if unready[MAX_UNREADY:]
         else lines
     )

@@ -55,6 +55,7 @@ from kvcluster.support.process.guard import exit_with_stdin
 from kvcluster.support.sockets.listening import is_loopback
 from kvcluster.support.terminal import echo
 from kvcluster.support.timing.virtual_clock import VirtualClock
+from kvcluster.support.wording import join_first
 
 API_PORT = 6443
 KUBELET_AGENT = "kubelet/kvcluster"
@@ -191,8 +192,7 @@ async def _show_snapshot(
         for key, reason in (await find_unreadable(store, catalog)).items():
             by_reason[reason].append(key)
     for reason, keys in by_reason.items():
-        more = f", and {len(keys) - MAX_NAMES} more" if len(keys) > MAX_NAMES else ""
-        echo(f"Left out ({reason}): {', '.join(keys[:MAX_NAMES])}{more}", file=sys.stderr)
+        echo(f"Left out ({reason}): {join_first(keys, MAX_NAMES)}", file=sys.stderr)
     if is_api_server_only:
         echo(
             "No scheduler, controllers or nodes run, so only you change the objects. --nodes 3 starts them.",

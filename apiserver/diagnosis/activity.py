@@ -28,6 +28,7 @@ from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import find_field
 from apiserver.objects.placement.resource_claims import claim_devices
 from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
+from kvcluster.support.wording import and_more, pluralize
 
 NODE_CONTROLLER = "Node controller"
 SERVER_FIELDS = ("apiVersion", "kind", "metadata", "status")
@@ -113,7 +114,7 @@ def _describe_endpoints(old: api.EndpointSlice, new: api.EndpointSlice) -> Activ
     if counts[0] == counts[1] or not service:
         return None
     name = name_of({"metadata": {**new["metadata"], "name": service}}, "Service")
-    return Activity("EndpointSlice controller", "routes", name, f"to {_count(counts[1], 'pod')}")
+    return Activity("EndpointSlice controller", "routes", name, f"to {pluralize(counts[1], 'pod')}")
 
 
 def _describe_load_balancer(old: api.Service, new: api.Service) -> Activity | None:
@@ -163,15 +164,11 @@ def _describe_fields(kind: str, old: Object, new: Object) -> Activity | None:
         first, *others = changes
         actor = "" if first.new is None else _author_of(kind, new, first.path)
         line = first.format(is_secret=kind == "Secret")
-        return Activity(actor, "changes", "", f"{line}, and {len(others)} more" if others else line)
+        return Activity(actor, "changes", "", f"{line}, {and_more(len(others))}" if others else line)
     counts = [(version.get("status") or {}).get("readyReplicas") or 0 for version in (old, new)]
     if counts[0] != counts[1] and controller_of(new) is None:  # the owner of a ReplicaSet counts the same pods
-        return Activity(_author_of(kind, new, "status.readyReplicas"), "counts", "", _count(counts[1], "ready pod"))
+        return Activity(_author_of(kind, new, "status.readyReplicas"), "counts", "", pluralize(counts[1], "ready pod"))
     return None
-
-
-def _count(number: int, noun: str) -> str:
-    return f"1 {noun}" if number == 1 else f"{number} {noun}s"
 
 
 def _devices(claim: api.ResourceClaim) -> list[str]:

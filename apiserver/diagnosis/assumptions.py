@@ -7,6 +7,7 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.nodes.reports.assumptions import Assumption, Assumptions, Outcome, name_program
 from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.timing.timeouts import response_timeout
+from kvcluster.support.wording import and_more
 
 MAX_LINES = 20
 """The assumptions that a report lists by default. Further ones are counted, so that the report stays short."""
@@ -55,7 +56,7 @@ def describe_assumptions(assumptions: Assumptions, *, max_lines: int | None = MA
         else:
             lines.append(f"{subject}: {name_program(assumption)} {_PREDICATES[assumption.outcome]}")
     if unlisted := len(assumptions.pods) - len(listed):
-        lines.append(f"and {unlisted} more")
+        lines.append(and_more(unlisted))
     if dropped := sum(assumptions.dropped.values()):
         lines.append(f"and {dropped} that the record dropped, because it was full")
     if assumptions.gap:

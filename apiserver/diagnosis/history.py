@@ -37,6 +37,7 @@ from apiserver.objects.meta import format_local_time, parse_time
 from apiserver.server.registry import Writers, convert_stored
 from kvcluster.client import Client, Event
 from kvcluster.errors import CompactedError, IncompleteRecordError
+from kvcluster.support.wording import join_first
 
 HIGH_CHURN_RESOURCES = ("events", "leases")
 """Resources that a history of all objects omits, because they change constantly."""
@@ -149,8 +150,7 @@ class History(list[HistoryEntry]):
             (name for name in reversed(blocks) if name not in shown), key=lambda name: name not in of_clients
         )
         if others:
-            rest = f" and {len(others) - MAX_COLLAPSED_NAMES} more" if len(others) > MAX_COLLAPSED_NAMES else ""
-            lines.append(f"… {', '.join(others[:MAX_COLLAPSED_NAMES])}{rest}; `pytest -vv` shows all changes")
+            lines.append(f"… {join_first(others, MAX_COLLAPSED_NAMES)}; `pytest -vv` shows all changes")
         return self._join(lines)
 
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from apiserver.client import Client, Object
 from apiserver.diagnosis.loading import diagnose, diagnose_object
 from apiserver.diagnosis.verdicts import Diagnosis, Problem, Severity, Verdict
+from kvcluster.support.wording import join_first
 
 MAX_UNKNOWN_PER_KIND = 3
 """Some custom kinds never have a status, and a cluster may have hundreds of their objects. Further ones are counted."""
@@ -30,7 +31,7 @@ class Report(NamedTuple):
         summary = "no problem was found" if self.in_progress else "everything is ready"
         if self.verdict is Verdict.UNKNOWN:
             summary = "no problem was found, but not everything could be examined"
-        return summary + (f"; still in progress: {_join(self.in_progress)}" if self.in_progress else "")
+        return summary + (f"; still in progress: {join_first(self.in_progress, MAX_NAMES)}" if self.in_progress else "")
 
 
 async def report_object(client: Client, kind: str, obj: Object) -> Report:
@@ -72,8 +73,4 @@ def _format_lines(diagnosis: Diagnosis) -> list[str]:
 
 def describe_unlisted(resources: Sequence[str]) -> str:
     """Returns the line for resources that could not be listed."""
-    return f"unknown: could not list {_join(resources)}"
-
-
-def _join(names: Sequence[str]) -> str:
-    return ", ".join(names[:MAX_NAMES]) + (f" and {len(names) - MAX_NAMES} more" if names[MAX_NAMES:] else "")
+    return f"unknown: could not list {join_first(resources, MAX_NAMES)}"

@@ -31,6 +31,7 @@ from apiserver.testing.access import (
     with_caller,
 )
 from kvcluster.support.concurrency.failed_checks import FailedChecks
+from kvcluster.support.wording import join_first
 
 Result = TypeVar("Result")
 RESTART = "restart"
@@ -89,7 +90,7 @@ class Call(NamedTuple):
             words = (self.method, target, self.options.get("label_selector"))
             return " ".join(word for word in words if isinstance(word, str) and "\n" not in word)
         names = [name_of(obj, obj["kind"]) for obj in result] or ["nothing"]
-        return f"{self.method} {names[0]}" + (f" and {len(names) - 1} more" if names[1:] else "")
+        return f"{self.method} {join_first(names, 1)}"
 
 
 Intercept = Callable[[Call], Awaitable[object]]

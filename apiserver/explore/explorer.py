@@ -16,7 +16,6 @@ from apiserver.explore.properties.life_cycle import LifeCycle, Part
 from apiserver.explore.properties.samples import MissingCrdError, Sample, identify, read_samples
 from apiserver.explore.properties.scripts import Script, block, name_convergence
 from apiserver.explore.reporting.claims import list_claimed
-from apiserver.explore.reporting.layout import pluralize
 from apiserver.explore.results import (
     PROPERTIES,
     Alarm,
@@ -47,6 +46,7 @@ from apiserver.explore.running.verdicts import VERDICTS, describe_recording, sum
 from apiserver.explore.steps import build_scenario
 from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED, UNCONFIRMED, Tolerance
 from kvcluster.support.concurrency.tasks import Nursery, run_all
+from kvcluster.support.wording import pluralize
 
 ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
 

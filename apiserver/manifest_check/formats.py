@@ -12,6 +12,7 @@ from apiserver.diagnosis.assumptions import Assumptions, describe_assumptions
 from apiserver.diagnosis.verdicts import Verdict
 from apiserver.manifest_check.files import Finding, Inputs
 from kvcluster.support.junit import Case, Failure, format_suite
+from kvcluster.support.wording import pluralize
 
 VERDICT_ICONS = {Verdict.READY: "✅", Verdict.NOT_READY: "❌", Verdict.UNKNOWN: "❔"}
 
@@ -98,7 +99,7 @@ def summarize(inputs: Inputs, findings: Sequence[Finding]) -> str:
 
 
 def _list_unexamined(inputs: Inputs) -> list[str]:
-    helm_tests = [_count(len(inputs.helm_tests), "Helm test hook")] if inputs.helm_tests else []
+    helm_tests = [pluralize(len(inputs.helm_tests), "Helm test hook")] if inputs.helm_tests else []
     return [*helm_tests, "what containers do (they do not run)"]
 
 
@@ -107,20 +108,16 @@ def _describe_result(inputs: Inputs, findings: Sequence[Finding]) -> str:
     errors = sum(1 for finding in findings if finding.is_mistake)
     unknown = _count_unknown(findings)
     warnings = len(findings) - errors - unknown
-    objects = _count(len(inputs.manifests), "object")
+    objects = pluralize(len(inputs.manifests), "object")
     if errors:
-        summary = f"{objects}, {_count(errors, 'problem')}"
+        summary = f"{objects}, {pluralize(errors, 'problem')}"
     else:
         summary = f"{objects}: all are accepted" + ("" if unknown else " and ready")
     if warnings:
-        summary += f", {_count(warnings, 'warning')}"
+        summary += f", {pluralize(warnings, 'warning')}"
     if not errors and unknown and all(finding.problem == "warning" for finding in findings if finding.is_unknown):
         return f"{summary}, and some wait for other controllers"
     return summary + (f"; the readiness of {unknown} is unknown" if unknown else "")
-
-
-def _count(number: int, noun: str) -> str:
-    return f"1 {noun}" if number == 1 else f"{number} {noun}s"
 
 
 def to_markdown(

@@ -206,11 +206,6 @@ def format_number(value: float) -> str:
     return f"{value:,.1f}" if abs(value) >= 100 else f"{value:,.2f}" if abs(value) >= 1 else f"{value:.3f}"
 
 
-def format_count(count: float, noun: str) -> str:
-    """Formats a number with its noun, such as "1 stream" or "1,000 streams". The plural of the noun must end in "s"."""
-    return f"1 {noun}" if count == 1 else f"{format_number(count)} {noun}s"
-
-
 class FailConditionError(ConfigError):
     """An invalid --fail-if condition."""
 

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TextIO
 
-from kvcluster.bench.metrics import format_count
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.workers import BenchProgress
+from kvcluster.support.wording import pluralize
 
 
 @contextmanager
@@ -30,7 +30,7 @@ def progress_display(
 def _describe(progress: BenchProgress) -> str:
     if progress.is_warming_up:
         return "warming up"
-    return f"{progress.operations:>12,} done  {progress.rate:>10,.0f}/s  {format_count(progress.errors, 'error')}"
+    return f"{progress.operations:>12,} done  {progress.rate:>10,.0f}/s  {pluralize(progress.errors, 'error')}"
 
 
 @contextmanager

@@ -47,6 +47,7 @@ from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.files.result_files import write_result
 from kvcluster.support.terminal import echo
+from kvcluster.support.wording import pluralize
 
 if TYPE_CHECKING:
     from kvcluster.bench import Result
@@ -463,13 +464,12 @@ async def clean_up(plan: Any, *, should_delete: bool, is_interrupted: bool) -> i
     """
     from kvcluster.bench import LoadError, delete_keys
     from kvcluster.bench.cleanup import describe_removal
-    from kvcluster.bench.metrics import format_count
 
     code = 0
     if should_delete:
         try:
             deleted = await stop_on_signal(delete_keys(plan), asyncio.Event())
-            echo(f"Deleted {format_count(deleted, 'key')}.")
+            echo(f"Deleted {pluralize(deleted, 'key')}.")
             return 0
         except LoadError as error:
             code = fail(str(error), NOT_RUN)
@@ -507,7 +507,6 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
     Returns the results so far, and the reason why the next run could not start, or "".
     """
     from kvcluster.bench import progress_display, run_on_dask, run_plan
-    from kvcluster.bench.metrics import format_count
 
     runs: list[Result] = []
     for number in range(1, output["runs"] + 1):
@@ -521,7 +520,7 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
         if result.outcome is not Outcome.PASSED:
             break
         if output["runs"] > 1:
-            summary = f"{result.throughput:,.0f} {result.unit}/s, {format_count(result.errors, 'error')}"
+            summary = f"{result.throughput:,.0f} {result.unit}/s, {pluralize(result.errors, 'error')}"
             print_progress(f"Run {number} of {output['runs']}: {summary}")
     return runs, ""
 

@@ -49,6 +49,7 @@ from kvcluster.support.configuration.settings import settings_of, split_list
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.files.result_files import write_result
 from kvcluster.support.terminal import echo
+from kvcluster.support.wording import join_first
 
 if TYPE_CHECKING:
     from kvcluster.bench.report import SweepReport
@@ -212,8 +213,7 @@ async def _run_curve(
 
 def _address(plan: Any) -> str:
     """Returns the first endpoint, because all members of a cluster are too long for a legend."""
-    first, *others = plan.endpoints or [plan.kubeconfig]
-    return f"{first} and {len(others)} more" if others else str(first)
+    return join_first(plan.endpoints or [str(plan.kubeconfig)], 1)
 
 
 def _name_curves(plans: list[tuple[str, Any]], curves: list[Any]) -> list[str]:

@@ -41,6 +41,7 @@ from kvcluster.support.process.daemon import is_running
 from kvcluster.support.shell import format_command
 from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.terminal import echo
+from kvcluster.support.wording import pluralize
 
 FOLLOW_POLL_S = 0.1
 """New log lines appear up to this much later, which still looks immediate."""
@@ -534,7 +535,7 @@ def down(state_dir: Path | None, json: bool) -> None:
                     flush=True,
                 )
             else:
-                echo(f"stopped {count} member{'' if count == 1 else 's'}", flush=True)
+                echo(f"stopped {pluralize(count, 'member')}", flush=True)
                 if data.survives_down:
                     echo(line)
         finally:  # a closed stdout must not hide the loss

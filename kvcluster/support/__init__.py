@@ -16,6 +16,7 @@ kubeconfig      loads a kubeconfig file
 claims          the outcome of a test tool, derived from its evidence
 predicates      rejects results of predicates that are always true
 terminal        sanitizes terminal and log output
+wording         plurals, and lists that end in "and 3 more"
 shell           formats commands that users paste into a shell
 junit           writes JUnit XML
 lazy            lazy exports of packages

@@ -21,6 +21,7 @@ from kvcluster.cluster.shortcuts import to_string
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.failures import Failure
 from kvcluster.support.terminal import align, sanitize_line
+from kvcluster.support.wording import and_more, join_first
 
 if TYPE_CHECKING:
     from kvcluster.cluster import Cluster
@@ -53,7 +54,7 @@ def describe_etcd(etcd: Cluster, failure: Failure) -> str:
     evidence = etcd._read_evidence()  # first, because reading the keys can have an outcome too
     try:
         keys = etcd.keys()
-        key_line = "Keys: " + (_join(keys, len(keys), len(keys) if failure.is_verbose else MAX_KEYS) or "none")
+        key_line = "Keys: " + (join_first(keys, len(keys) if failure.is_verbose else MAX_KEYS) or "none")
     except STORE_ERRORS as error:  # it has no leader, for example
         keys = []
         key_line = f"The keys cannot be read: {error}"
@@ -63,14 +64,6 @@ def describe_etcd(etcd: Cluster, failure: Failure) -> str:
     lines.append(key_line)
     lines += _describe_requests(evidence, MAX_VERBOSE_REQUESTS if failure.is_verbose else MAX_REQUESTS)
     return "\n".join(map(sanitize_line, lines))  # a key may contain a newline
-
-
-def _join(names: Sequence[str], total: int, limit: int) -> str:
-    """Lists at most `limit` names, and counts the rest of `total`."""
-    shown = names[:limit]
-    if total > len(shown):
-        return f"{', '.join(shown)} and {total - len(shown)} more"
-    return ", ".join(shown)
 
 
 # -- outcomes -----------------------------------------------------------------------------------------------------------
@@ -95,7 +88,7 @@ def _describe_outcomes(evidence: Evidence, keys: list[str], failure: Failure) ->
             line += f" ({at_least}{outcome.times} times)"
         lines.append(line)
     if len(shown) < len(ranked):
-        lines.append(f"  … and {len(ranked) - len(shown)} more; pytest -vv shows them")
+        lines.append(f"  … {and_more(len(ranked) - len(shown))}; pytest -vv shows them")
     return lines
 
 
@@ -157,7 +150,7 @@ def _describe_outcome(outcome: facts.Outcome, keys: list[str]) -> str:
 
 
 def _describe_lease_keys(lease: facts.LeaseSummary) -> str:
-    return _join([to_string(key) for key in lease.keys], lease.key_count, len(lease.keys))
+    return join_first([to_string(key) for key in lease.keys], len(lease.keys), total=lease.key_count)
 
 
 def _describe_rejection(rejection: facts.Rejection) -> str:
@@ -191,9 +184,9 @@ def _describe_near_keys(asked: KeyRange, keys: list[str]) -> str:
         if name in keys:
             return "; the key exists now"
         if longer := [key for key in keys if key.startswith(name)]:
-            return f"; it named one key, not a prefix, and now there is {_join(longer, len(longer), 2)}"
+            return f"; it named one key, not a prefix, and now there is {join_first(longer, 2)}"
     elif inside := [key for key in keys if key >= name and (asked.end == b"\0" or key < to_string(asked.end))]:
-        return f"; the range now has {_join(inside, len(inside), 2)}"
+        return f"; the range now has {join_first(inside, 2)}"
 
     # A prefix is compared with the beginning of each key. Slashes at the ends and the case are typical mistakes.
     wanted = name.strip("/").lower()
@@ -238,7 +231,7 @@ def _describe_clock(clock: ManualClock) -> list[str]:
         keys = _describe_lease_keys(lease) or "no keys"
         lines.append(f"  Lease {lease.id} (TTL {lease.ttl_s} s) still exists, and has {keys}")
     if len(clock.leases) > MAX_LEASES:
-        lines.append(f"  … and {len(clock.leases) - MAX_LEASES} more leases")
+        lines.append(f"  … {and_more(len(clock.leases) - MAX_LEASES, 'lease')}")
     return lines
 
 

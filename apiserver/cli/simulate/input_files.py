@@ -16,6 +16,7 @@ from apiserver.objects.placement.volumes import pvc_name_of, storage_class_of, w
 from apiserver.scheduler import NodeInfo, PodInfo
 from kvcluster.cli.running import UsageError
 from kvcluster.support.files.user_files import read_file
+from kvcluster.support.wording import join_first
 
 MAX_NAMED = 3
 """A note names this many objects of each kind, and counts the others."""
@@ -35,10 +36,7 @@ class SimulationInput:
         by_kind: dict[str, list[str]] = {}
         for obj in objects:
             by_kind.setdefault(obj["kind"], []).append(describe(obj))
-        listed = [
-            ", ".join(names[:MAX_NAMED]) + (f" and {len(names) - MAX_NAMED} more" if names[MAX_NAMED:] else "")
-            for names in by_kind.values()
-        ]
+        listed = [join_first(names, MAX_NAMED) for names in by_kind.values()]
         if listed:
             self.notes.append(f"{remark}: {', '.join(listed)}")
 

@@ -19,10 +19,10 @@ from math import inf
 
 from apiserver.explore.planning.budget import estimate_sufficient_budget_s
 from apiserver.explore.planning.selection import Selection
-from apiserver.explore.reporting.layout import pluralize
 from apiserver.explore.results import FAULT_KINDS, PROPERTIES, Alarm, Check, Exploration, LeftOut, PlannedFault, Run
 from apiserver.explore.tolerances import EDIT_NOT_REVERTED, UNCONFIRMED
 from kvcluster.support.claims import Claim, Outcome, Statement, derive_outcome
+from kvcluster.support.wording import pluralize
 
 REFERENCES = "references"
 """The entry in `Exploration.claimed` for the claim that the operator works without a fault."""

@@ -6,9 +6,10 @@ import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
-from apiserver.explore.reporting.layout import indent, limit, pluralize, section, wrap
+from apiserver.explore.reporting.layout import indent, limit, section, wrap
 from apiserver.explore.results import FAILURES, PROPERTIES, Exploration, FieldCoverage, Run
 from kvcluster.support.terminal import align
+from kvcluster.support.wording import pluralize
 
 MAX_REASONS = 20
 """This limit and the next keep the section on one screen. The JSON output has everything."""

@@ -7,12 +7,13 @@ from fnmatch import fnmatchcase
 from itertools import groupby
 
 from apiserver.explore.differences import Difference
-from apiserver.explore.reporting.layout import pluralize, section
+from apiserver.explore.reporting.layout import section
 from apiserver.explore.results import Run
 from apiserver.server.interception import ROUTINE_RESOURCES, LoggedRequest
 from apiserver.testing.operator.permissions import READS, find_missing_rule, list_missing_rules
 from apiserver.testing.operator.redaction import LOG_LINES
 from kvcluster.support.terminal import align, sanitize
+from kvcluster.support.wording import pluralize
 
 REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6
 """How many requests are shown on either side of the fault. This limit and the next keep the table on one screen."""

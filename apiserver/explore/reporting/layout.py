@@ -5,13 +5,15 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Iterable, Sequence
 
+from kvcluster.support.wording import first_lines
+
 TEXT_WIDTH = 110
 """With two levels of indentation, a wrapped line still fits a terminal of 120 columns."""
 
 
 def limit(lines: Sequence[str], count: int) -> list[str]:
     """Returns the first lines, and says how many follow."""
-    return list(lines) if len(lines) <= count + 1 else [*lines[:count], f"… and {len(lines) - count} more"]
+    return list(lines) if len(lines) <= count + 1 else first_lines(lines, count)
 
 
 def indent(lines: Iterable[str]) -> list[str]:
@@ -26,8 +28,3 @@ def wrap(text: str) -> list[str]:
 def section(heading: str, lines: Sequence[str]) -> list[str]:
     """Returns an empty line, the heading and the indented lines; nothing if there are no lines."""
     return ["", heading, *indent(lines)] if lines else []
-
-
-def pluralize(count: int, noun: str) -> str:
-    """Returns a number with its noun, such as "1 run" or "2 runs"."""
-    return f"1 {noun}" if count == 1 else f"{count} {noun}s"

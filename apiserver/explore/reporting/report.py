@@ -13,12 +13,13 @@ from apiserver.explore.reporting.accepted import suggest_entry
 from apiserver.explore.reporting.claims import explain_outcome, find_outcome, find_unclaimed, list_claims
 from apiserver.explore.reporting.coverage import count_verdicts, format_coverage
 from apiserver.explore.reporting.evidence import format_evidence
-from apiserver.explore.reporting.layout import indent, limit, pluralize, section, wrap
+from apiserver.explore.reporting.layout import indent, limit, section, wrap
 from apiserver.explore.reporting.matrix import format_matrix
 from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
 from apiserver.explore.tolerances import OPAQUE_ANNOTATION, TOLERANCES, UNUSED_ENTRY
 from kvcluster.support.shell import format_command
 from kvcluster.support.terminal import align, sanitize
+from kvcluster.support.wording import and_more, pluralize
 
 MAX_SYMPTOMS = 10
 """This limit and the next four keep each part on one screen. The result and the JSON output have everything."""
@@ -196,7 +197,7 @@ def _list_runs(runs: Sequence[Run], known: Sequence[str] = ()) -> list[str]:
             seen.update(further)
         else:
             omitted += 1
-    return [*lines, f"… and {omitted} more"] if omitted else lines
+    return [*lines, f"… {and_more(omitted)}"] if omitted else lines
 
 
 def _format_accepted(alarm: Alarm) -> list[str]:

@@ -14,6 +14,7 @@ from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.failures.lost_writes import LostWrite, describe_rejection, find_denied_reads, find_lost_writes
 from apiserver.testing.operator.redaction import list_secret_values, redact
+from kvcluster.support.wording import join_first
 
 if TYPE_CHECKING:
     from apiserver.cluster.control_plane import ControlPlane
@@ -75,8 +76,7 @@ class Evidence:
             return f"no client has watched {resource.plural}; is the operator running?"
         if not namespaces:
             others = sorted({f"{watch.resource}.{watch.group}".removesuffix(".") for watch in watches})
-            more = f" and {len(others) - MAX_RESOURCES} more" if len(others) > MAX_RESOURCES else ""
-            return f"no client has watched {resource.plural}, but only {', '.join(others[:MAX_RESOURCES])}{more}"
+            return f"no client has watched {resource.plural}, but only {join_first(others, MAX_RESOURCES)}"
         if namespaces & {"", namespace}:
             return ""
         watched = ", ".join(sorted(namespaces)[:MAX_NAMESPACES])

@@ -17,6 +17,7 @@ from apiserver.testing.failures.evidence import Evidence
 from apiserver.testing.failures.waits import MAX_LOST_WRITES, SEARCH_TIMEOUT_S, shorten
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.failures import Failure
+from kvcluster.support.wording import and_more
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
@@ -92,7 +93,7 @@ def describe_unready(lines: Sequence[str], failure: Failure) -> str:
     if not failure.is_verbose:
         lines = [line for line in lines if not _is_stated(line, failure.message)]
         if len(lines) > MAX_UNREADY:
-            lines = [*lines[:MAX_UNREADY], f"… and {len(lines) - MAX_UNREADY} more; kube.why() has all"]
+            lines = [*lines[:MAX_UNREADY], f"… {and_more(len(lines) - MAX_UNREADY)}; kube.why() has all"]
     return _format_list("Not ready:", lines)
 
 

@@ -19,6 +19,7 @@ from apiserver.testing.failures.words import explain_word
 from apiserver.testing.states import Until, find_word
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.terminal import sanitize
+from kvcluster.support.wording import first_lines
 
 if TYPE_CHECKING:
     from apiserver.testing.failures.evidence import Evidence
@@ -100,7 +101,7 @@ def fit_message(message: str) -> str:
     """Shortens a message to MAX_LINES and MAX_CHARS. The longest lines lose their middle, so that each keeps its point."""
     lines = message.splitlines()
     if len(lines) > MAX_LINES:
-        lines[MAX_LINES - 1 :] = [f"… and {len(lines) - MAX_LINES + 1} more lines"]
+        lines = first_lines(lines, MAX_LINES - 1, noun="line")
     width = MAX_CHARS
     while sum(min(len(line), width) + 1 for line in lines) > MAX_CHARS:
         width -= 1

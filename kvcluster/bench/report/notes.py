@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.measurements import Host, ServerMetrics
-from kvcluster.bench.metrics import format_count
 from kvcluster.bench.plan import WATCH_WORKLOADS
 from kvcluster.bench.result import Result
+from kvcluster.support.wording import pluralize
 
 
 def describe_environment(result: Result) -> list[str]:
@@ -27,7 +27,7 @@ def describe_environment(result: Result) -> list[str]:
             lines.append("It was not checked whether other processes used the CPUs.")
     if quota := result.cpu_quota:
         cores = "1 core" if quota.cores == 1 else f"{quota.cores:g} cores"
-        lines.append(f"CPU quota: {cores}, used up in {format_count(quota.throttled_periods, 'period')}")
+        lines.append(f"CPU quota: {cores}, used up in {pluralize(quota.throttled_periods, 'period')}")
     if result.watch is not None and result.clock_uncertainty_ms:
         lines.append(
             f"The workers' clocks were corrected by up to {result.clock_offset_ms:,.1f} ms. "
@@ -39,7 +39,7 @@ def describe_environment(result: Result) -> list[str]:
 def describe_host(host: Host) -> str:
     loads = [f"{load:g}" for load in host.load if load is not None]
     load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
-    return f"Machine: {format_count(host.cpus, 'CPU')}{load}, {host.system}, Python {host.python}"
+    return f"Machine: {pluralize(host.cpus, 'CPU')}{load}, {host.system}, Python {host.python}"
 
 
 def describe_server_metrics(server: ServerMetrics) -> list[str]:
@@ -47,8 +47,8 @@ def describe_server_metrics(server: ServerMetrics) -> list[str]:
     formats: dict[str, Callable[[float], str]] = {
         "cpu_cores": "{:.2f} cores".format,
         "rss_mb": "{:,.0f} MB resident".format,
-        "slow_watchers": lambda count: format_count(count, "slow watcher"),
-        "terminated_watchers": lambda count: format_count(count, "terminated watcher"),
+        "slow_watchers": lambda count: pluralize(round(count), "slow watcher"),
+        "terminated_watchers": lambda count: pluralize(round(count), "terminated watcher"),
     }
     peaks = []
     for name, format_peak in formats.items():

@@ -22,13 +22,14 @@ from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import Series, TimelineRow
-from kvcluster.bench.metrics import format_count, format_number
+from kvcluster.bench.metrics import format_number
 from kvcluster.bench.report.notes import describe_environment
 from kvcluster.bench.report.tables import titled_series
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 from kvcluster.support.claims import Outcome
 from kvcluster.support.files.result_files import write_result
+from kvcluster.support.wording import pluralize
 
 BLUE = "#2f6fb4"
 ORANGE = "#d9822b"
@@ -331,18 +332,18 @@ def _build_header(result: Result) -> list[Caption]:
     facts = [f"{result.throughput:,.0f} {result.unit}/s"]
     if result.latency_ms.max:
         facts.append(f"p50 {format_number(result.latency_ms.p50)} ms, p99 {format_number(result.latency_ms.p99)} ms")
-    facts.append(format_count(result.errors, "error"))
+    facts.append(pluralize(result.errors, "error"))
     lines = [", ".join(facts)]
     if watch := result.watch:
-        title += f", {format_count(watch.watchers, 'watcher')}, {format_number(watch.puts_per_s)} writes/s"
+        title += f", {pluralize(watch.watchers, 'watcher')}, {format_number(watch.puts_per_s)} writes/s"
         if watch.unchecked:
             lines.append(
-                f"{format_count(watch.delivered, 'event')} delivered; the number of undelivered events is unknown"
+                f"{pluralize(watch.delivered, 'event')} delivered; the number of undelivered events is unknown"
             )
         elif watch.watchers:
             lines.append(
-                f"{watch.delivered:,} of {format_count(watch.expected, 'event')} delivered: "
-                f"{watch.undelivered:,} undelivered, {watch.lost:,} lost, {format_count(watch.duplicates, 'duplicate')}, "
+                f"{watch.delivered:,} of {pluralize(watch.expected, 'event')} delivered: "
+                f"{watch.undelivered:,} undelivered, {watch.lost:,} lost, {pluralize(watch.duplicates, 'duplicate')}, "
                 f"{watch.out_of_order:,} out of order, {watch.wrong:,} wrong"
             )
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvcluster.bench.measurements import ScenarioResult, WatchResult
-from kvcluster.bench.metrics import format_count
+from kvcluster.support.wording import pluralize
 
 
 def describe_violations(watch: WatchResult | None) -> list[str]:
@@ -22,9 +22,7 @@ def describe_violations(watch: WatchResult | None) -> list[str]:
     if summary:
         sentences.append(f"The events break the guarantees of a watch: {summary}.")
     if watch.wrong_lists:
-        sentences.append(
-            f"{watch.wrong_lists:,} of {format_count(watch.lists, 'list')} differed from what was written."
-        )
+        sentences.append(f"{watch.wrong_lists:,} of {pluralize(watch.lists, 'list')} differed from what was written.")
     if first := watch.first_violation:
         facts = {"watcher": first.watcher, "key": first.key, "revision": first.revision}
         place = "".join(f", {name} {value}" for name, value in facts.items() if value)
@@ -36,7 +34,7 @@ def describe_violations(watch: WatchResult | None) -> list[str]:
 def describe_scenario(scenario: ScenarioResult) -> str:
     """Returns one line with the number of affected watchers and the time of each step."""
     steps = ", ".join(f"{step.name} at {step.s:.2f} s" for step in scenario.steps) or "did not start"
-    return f"Scenario for {format_count(scenario.watchers, 'watcher')}: {steps}"
+    return f"Scenario for {pluralize(scenario.watchers, 'watcher')}: {steps}"
 
 
 def watch_warnings(watch: WatchResult) -> list[str]:
@@ -46,19 +44,19 @@ def watch_warnings(watch: WatchResult) -> list[str]:
         warnings.append(f"Not all events were checked: {watch.unchecked}.")
     if watch.relists:
         warnings.append(
-            f"{format_count(watch.compacted, 'watcher')} had to list again, and skipped "
-            f"{format_count(watch.compacted_events, 'event')}. Such events are not counted as lost."
+            f"{pluralize(watch.compacted, 'watcher')} had to list again, and skipped "
+            f"{pluralize(watch.compacted_events, 'event')}. Such events are not counted as lost."
         )
     elif watch.compacted:
         warnings.append(
-            f"Compaction cancelled {format_count(watch.compacted, 'watcher')}, which missed "
-            f"{format_count(watch.compacted_events, 'event')}. Such events are not counted as lost."
+            f"Compaction cancelled {pluralize(watch.compacted, 'watcher')}, which missed "
+            f"{pluralize(watch.compacted_events, 'event')}. Such events are not counted as lost."
         )
     if scenario := watch.scenario:
         if scenario.failover_ms is not None:
             warnings.append("A member failed during the run. Its clients reconnected.")
         if scenario.not_caught_up:
-            warnings.append(f"{format_count(scenario.not_caught_up, 'watcher')} had not caught up when the run ended.")
+            warnings.append(f"{pluralize(scenario.not_caught_up, 'watcher')} had not caught up when the run ended.")
         elif watch.compacted and not watch.relists:
             warnings.append("No catch-up time is measured for a watcher that was cancelled before it caught up.")
         if scenario.generator_saturated:

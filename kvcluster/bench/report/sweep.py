@@ -14,7 +14,7 @@ from typing import Any
 
 from kvcluster.bench.advice import describe_remedies, explain_doubts
 from kvcluster.bench.doubts import find_doubts
-from kvcluster.bench.metrics import format_count, format_number
+from kvcluster.bench.metrics import format_number
 from kvcluster.bench.plan import CLIENT_WORKLOAD, WATCH_WORKLOADS
 from kvcluster.bench.report.html import build_page
 from kvcluster.bench.report.notes import describe_host
@@ -22,6 +22,7 @@ from kvcluster.bench.report.scenario import describe_violations
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep import Curve, Step
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
+from kvcluster.support.wording import pluralize
 
 COLUMN_WIDTH = 11
 
@@ -81,9 +82,9 @@ def describe_workload(report: SweepReport) -> str:
         return report.workload
     plan, watch = results[0].plan, results[0].watch
     fixed = {
-        "watchers": format_count(watch.watchers, "watcher") if watch else "",
+        "watchers": pluralize(watch.watchers, "watcher") if watch else "",
         "rate": f"{format_number(plan.rate)} {load_unit(replace(report, vary='rate'))}",
-        "val-size": f"values of {format_count(plan.val_size, 'byte')}" if report.workload != "lease" else "",
+        "val-size": f"values of {pluralize(plan.val_size, 'byte')}" if report.workload != "lease" else "",
     }
     if report.workload == CLIENT_WORKLOAD:
         fixed["val-size"] = f"{plan.objects:,} {plan.resource} of {plan.val_size:,} bytes"

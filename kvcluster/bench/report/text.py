@@ -10,12 +10,13 @@ from collections.abc import Iterable, Mapping
 from kvcluster.bench.advice import explain_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import WatchResult
-from kvcluster.bench.metrics import METRICS, SCENARIO_METRICS, format_count, format_number, metrics_of
+from kvcluster.bench.metrics import METRICS, SCENARIO_METRICS, format_number, metrics_of
 from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, explain_untimed_events, group_table, series_table
 from kvcluster.bench.result import Result
 from kvcluster.support.terminal import align
+from kvcluster.support.wording import pluralize
 
 BAR_WIDTH = 40
 ROWS = 10
@@ -96,9 +97,9 @@ def _watch(watch: WatchResult, metrics: Mapping[str, float]) -> list[str]:
     rare = [name for name in RARE_WATCH_METRICS if metrics.get(name) or watch.sync_ms is not None]
     lines = [
         "",
-        f"Watch: {format_count(watch.watchers, 'watcher')} on {format_count(watch.streams, 'stream')}, "
-        f"{format_count(watch.puts, 'put')}, "
-        f"{format_number(watch.delivered)} of {format_count(watch.expected, 'event')} delivered",
+        f"Watch: {pluralize(watch.watchers, 'watcher')} on {pluralize(watch.streams, 'stream')}, "
+        f"{pluralize(watch.puts, 'put')}, "
+        f"{format_number(watch.delivered)} of {pluralize(watch.expected, 'event')} delivered",
         *_metric_rows(metrics, [*WATCH_METRICS, *rare]),
         *_table(group_table(watch)),
     ]

@@ -11,7 +11,6 @@ from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.claims import BenchStatement, merge_claims
 from kvcluster.bench.doubts import collect_doubts
 from kvcluster.bench.measurements import STOPPED_BY_USER
-from kvcluster.bench.metrics import format_count
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import History, find_bracket
@@ -20,6 +19,7 @@ from kvcluster.bench.sweep.steps import Step, evaluate_step, find_lost_work
 from kvcluster.bench.workers import run_plan
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
 from kvcluster.support.predicates import check_callback
+from kvcluster.support.wording import pluralize
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -159,7 +159,7 @@ async def run_sweep(
     steps: list[Step] = []
     while (load := search.next_load(_history(steps))) is not None:
         if len(steps) == sweep.max_steps:
-            limit = format_count(sweep.max_steps, "step")
+            limit = pluralize(sweep.max_steps, "step")
             return Curve(sweep=sweep, steps=steps, interrupted=f"reached the limit of {limit}")
         step_plan = build_step_plan(plan, sweep, load)
         if steps:  # the notice would appear between the rows of the table

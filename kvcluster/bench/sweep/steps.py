@@ -12,12 +12,13 @@ from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR, THROTTLED
 from kvcluster.bench.durability import LOST_WRITES
 from kvcluster.bench.engine.phases import NOT_SENT
-from kvcluster.bench.metrics import FailCondition, format_count, format_number, is_about_condition, metrics_of
+from kvcluster.bench.metrics import FailCondition, format_number, is_about_condition, metrics_of
 from kvcluster.bench.plan import PlanError
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
 from kvcluster.support.claims import Claim, Outcome
+from kvcluster.support.wording import pluralize
 
 MIN_SENT_SHARE = 0.95
 """The fraction of its requests that the generator must send. The rest allows for late timers at the end of a step."""
@@ -95,7 +96,7 @@ def _find_errors(result: Result) -> list[str]:
     errors = [result.interrupted] if result.interrupted else []
     if result.errors:
         messages = result.error_messages
-        errors.append(f"{format_count(result.errors, 'error')}: {max(messages, key=messages.__getitem__)}")
+        errors.append(f"{pluralize(result.errors, 'error')}: {max(messages, key=messages.__getitem__)}")
     metrics = metrics_of(result)
     if result.incidents or "failover_ms" in metrics:
         errors.append("a member failed")

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from kvcluster.errors import ConfigError
+from kvcluster.support.wording import pluralize
 
 MEMBER_COUNT = 3
 BASE_PORT = 2379
@@ -68,7 +69,7 @@ class Layout:
         """
         count = len(client_urls)
         if (self.members or self.client_urls) and count != self.member_count:
-            return f"has {count} member{'' if count == 1 else 's'}, not {self.member_count}: use --members {count}"
+            return f"has {pluralize(count, 'member')}, not {self.member_count}: use --members {count}"
         addresses = {name: urlsplit(url) for name, url in client_urls.items()}
         first = next(iter(addresses.values()))
         if self.host is not None and first.hostname != self.host.lower():

@@ -21,6 +21,7 @@ from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from kvcluster.support.errors import SimulationError, UnusedFaultError
+from kvcluster.support.wording import and_more
 
 log = logging.getLogger(__name__)
 
@@ -240,7 +241,7 @@ class Ledger:
             return ""
         lines = messages[:MAX_FAILURES]
         if further := len(messages) - len(lines) + self._dropped_failures:
-            lines.append(f"and {further} more, which the log has")
+            lines.append(f"{and_more(further)}, which the log has")
         heading = (
             "the simulation could not do what Kubernetes does, so the code under test may have taken another path:"
         )

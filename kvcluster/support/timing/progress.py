@@ -19,6 +19,8 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Literal
 
+from kvcluster.support.wording import pluralize
+
 MAX_CREDIT = 10
 """The writes to one object that count as progress. A pod needs about five."""
 GAIN_S = 1.0
@@ -191,14 +193,14 @@ class Activity:
         calls = {callee: count for callee, count in progress.calls.most_common(MAX_NAMED) if count >= min_count}
         for callee in sorted(running_callees):
             calls.setdefault(callee, progress.calls[callee] or 1)
-        callees = [f"{callee} ({_count(count, 'call')})" for callee, count in calls.items()]
+        callees = [f"{callee} ({pluralize(count, 'call')})" for callee, count in calls.items()]
 
         objects = []
         for key, count, revisions in progress.list_most_written():
             if count >= min_count:
                 name, authors = self.describe_object(key, revisions)
                 by_authors = f", lately by {' and '.join(authors)}" if authors else ""
-                objects.append(f"{name} ({_count(count, 'write')}{by_authors})")
+                objects.append(f"{name} ({pluralize(count, 'write')}{by_authors})")
 
         lines = ""
         if callees:
@@ -211,7 +213,3 @@ class Activity:
 def find_activity(loop: asyncio.AbstractEventLoop) -> Activity:
     """Returns the activity of a virtual clock's loop. For any other loop, it returns one that learns nothing."""
     return getattr(loop, "clock_activity", None) or Activity()
-
-
-def _count(number: int, noun: str) -> str:
-    return f"1 {noun}" if number == 1 else f"{number} {noun}s"

@@ -48,6 +48,7 @@ from apiserver.objects.meta import parse_time
 from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.support.gaps import Gap, LogGaps
 from kvcluster.support.timing.steady_time import SteadyTime
+from kvcluster.support.wording import join_first
 
 MAX_ASSUMPTIONS = 5
 """The assumptions in that line, which a person should still read. Further ones are counted."""
@@ -344,8 +345,7 @@ def _end_of(state: RunState) -> float:
 
 
 def _join(assumptions: tuple[str, ...]) -> str:
-    omitted = len(assumptions) - MAX_ASSUMPTIONS
-    return "; ".join(assumptions[:MAX_ASSUMPTIONS]) + (f"; and {omitted} more" if omitted > 0 else "")
+    return join_first(assumptions, MAX_ASSUMPTIONS, separator="; ")
 
 
 def _list_runs(pod: api.Pod, container: str) -> dict[RunId, RunState]:

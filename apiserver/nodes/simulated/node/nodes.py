@@ -66,6 +66,7 @@ from apiserver.protocols.kubelet_socket import socket_annotations
 from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import FirstFailure, run_all
 from kvcluster.support.timing.skipping import PeriodicWork, Skipper
+from kvcluster.support.wording import join_first
 
 log = logging.getLogger(__name__)
 
@@ -333,8 +334,7 @@ class SimulatedNodes:
         node = self.find_present(name)
         if node is None:
             names = [known.name for known in self._nodes.values() if known.present]
-            more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
-            raise ValueError(f"{name!r} is not a simulated node; available nodes: {', '.join(names[:MAX_NAMED])}{more}")
+            raise ValueError(f"{name!r} is not a simulated node; available nodes: {join_first(names, MAX_NAMED)}")
         return node
 
     def allocatable_of(self, name: str) -> dict[str, str]:

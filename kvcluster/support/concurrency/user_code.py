@@ -80,11 +80,24 @@ def _name_callback(frames: Iterable[FrameType]) -> str:
     # Libraries such as Hypothesis add hooks to the garbage collector. A long collection ends in such a hook, in any thread.
     collector_hooks = [getattr(hook, "__code__", None) for hook in gc.callbacks]
     for frame in frames:
-        if frame.f_code in collector_hooks:
+        if frame.f_code in collector_hooks or _is_imported_by_own_code(frame):
             break
         if is_user_frame(frame):
             return f"{frame.f_code.co_qualname} ({frame.f_code.co_filename}, line {frame.f_lineno})"
     return ""
+
+
+def _is_imported_by_own_code(frame: FrameType) -> bool:
+    """Returns whether a frame loads a library for one of our `import` statements, which takes long on a starved host.
+
+    A user's plugin is loaded by `importlib.import_module` instead, so it stays the user's code.
+    """
+    if frame.f_code.co_name != "<module>" or not is_user_frame(frame):
+        return False
+    importer = frame.f_back
+    while importer is not None and importer.f_code.co_filename.startswith("<frozen importlib"):
+        importer = importer.f_back
+    return importer is not None and str(importer.f_globals.get("__name__")).partition(".")[0] in _CLUSTER_PACKAGES
 
 
 def name_calling_callback(frame: FrameType | None) -> str:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 from urllib.request import urlopen
 
@@ -186,20 +188,31 @@ def test_a_loop_ends_an_advance_and_is_named_by_each_wait(mode: Any, caplog: pyt
     clock = VirtualClock(mode)
     culprits = r"(?s)controller Stamper \(\d+ calls.*Secret default/a \(\d+ writes, lately by Stamper\)"
 
+    async def expect_culprits(wait: Callable[..., Awaitable[object]]) -> None:
+        """A timeout names a loop after its eleventh round. On a busy host, the timeout has to grow until that many fit."""
+        timeout_s = 0.1
+        while True:
+            caplog.clear()
+            with pytest.raises(TimeoutError) as raised:
+                await wait(timeout_s=timeout_s)
+            if re.search(culprits, str(raised.value)):
+                return
+            assert timeout_s < WAIT_S, raised.value
+            timeout_s *= 2
+
     async def test() -> None:
         async with AsyncLocalCluster(time=clock, nodes=0, controllers=[Stamper]) as kube:
             await kube.create(SECRET)
-            with pytest.raises(TimeoutError, match=culprits):
-                await kube.advance(60, stall_timeout_s=0.1)
-            for wait in (kube.settle, lambda timeout_s: kube.wait("secret/a", "deleted", timeout_s=timeout_s)):
-                with pytest.raises(TimeoutError, match=culprits):
-                    await wait(timeout_s=0.25)
+            await expect_culprits(lambda timeout_s: kube.advance(60, stall_timeout_s=timeout_s))
+            assert caplog.text.count("Called meanwhile: controller Stamper") == 1
+            await expect_culprits(kube.settle)
+            await expect_culprits(partial(kube.wait, "secret/a", "deleted"))
             await kube.delete("secret/a")
             await kube.advance(60)
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(test())
-    assert caplog.text.count("Called meanwhile: controller Stamper") == 1
+    assert "Called meanwhile" not in caplog.text  # only an advance warns
 
 
 def test_a_loop_whose_rounds_are_brief_steps_ends_an_advance():

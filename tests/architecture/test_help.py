@@ -133,7 +133,7 @@ def test_every_subcommand_and_flag_is_in_one_short_section(path: str):
     command = COMMANDS[path]
     expected = list(command.commands) if isinstance(command, click.Group) else []
     for parameter in command.params:
-        if isinstance(parameter, click.Option) and parameter.name != "help_all":
+        if isinstance(parameter, click.Option) and not parameter.hidden:
             expected.append(parameter.opts[0].removeprefix("--"))
     shown = read_names(path)
     assert [name for name in expected if shown.count(name) != 1] == []

@@ -55,9 +55,10 @@ from kvcluster.bench.measurements import (
     WatchResult,
     find_tightest_quota,
 )
-from kvcluster.bench.metrics import METRICS, FailCondition, format_number, is_latency, metrics_of
+from kvcluster.bench.metrics import MEMORY_METRICS, METRICS, FailCondition, format_number, is_latency, metrics_of
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watched, Watchers, Writers
 from kvcluster.bench.model_file import read_model_file
+from kvcluster.bench.offered_load import MIN_SENT_SHARE
 from kvcluster.bench.outage_rule import Outage
 from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.plan import CLIENT_WORKLOAD, Plan, PlanError
@@ -68,7 +69,7 @@ from kvcluster.bench.report.notes import describe_environment
 from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.sweep import Curve, Step, Sweep, run_sweep
 from kvcluster.bench.sweep.settings import build_search, parse_slo
-from kvcluster.bench.sweep.steps import MIN_SENT_SHARE, evaluate_step
+from kvcluster.bench.sweep.steps import evaluate_step
 from kvcluster.bench.workers import BenchProgress, run_plan
 from kvcluster.support.claims import Claim, Outcome
 

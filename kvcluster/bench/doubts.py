@@ -14,6 +14,9 @@ THROTTLED = "a CPU quota throttled the run"
 NEGATIVE_LATENCY = "a latency is negative, so the clocks of the workers disagree"
 MOVED_CLOCK = "a clock jumped or drifted during the run"
 
+SLOW_HOST = (BUSY_HOST, THROTTLED, STALLED_GENERATOR)
+"""The doubts that say only that the host withheld CPU time. At a given load, that can only make an operation slower."""
+
 MAX_WAITED_SHARE = 0.1
 """The generator competes for a CPU if it waited for one for more than this fraction of the time.
 

@@ -18,8 +18,9 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from kvcluster.bench.claims import BenchStatement
-from kvcluster.bench.doubts import collect_doubts
+from kvcluster.bench.doubts import SLOW_HOST
 from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WATCH_OPENS, WRITES, WatchResult
+from kvcluster.bench.offered_load import has_kept_rate
 from kvcluster.bench.plan import CLIENT_WORKLOAD
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
@@ -43,6 +44,12 @@ FAULT_COUNTS = frozenset(
     | _CLIENT_FAULT_COUNTS
 )
 """The counts that a slow host does not raise for a correct server or client. Doubts about a run apply to all others."""
+MEMORY_METRICS = frozenset({"rss_mb", "peak_rss_mb", "kb_per_object"})
+_OTHER_LATENCIES = frozenset(
+    {"reaction_p50_ms", "reaction_p99_ms", "reaction_max_ms", "expiry_p50_ms", "expiry_p99_ms", "expiry_max_ms"}
+    | {"unaffected_p99_ms"}
+)
+"""The latencies that `is_latency` leaves out, because they are not those of a series of operations."""
 SERIES_METRICS = {
     WRITES: "write",
     READS: "read",
@@ -210,10 +217,33 @@ class FailConditionError(ConfigError):
     """An invalid --fail-if condition."""
 
 
-def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Result]) -> Claim:
+def find_doubts_about_limit(metric: str, run: Result, *, is_met_upper_limit: bool) -> list[str]:
+    """Returns the doubts about a run that leave a condition on this metric undecided.
+
+    This is the one rule for `--fail-if`, `compare`, sweeps and `apiserver load`: a slow host counts only if it could have
+    changed the result. For example, a p99 of 26 ms at a fixed rate would not have been above 5,000 ms on an idle host.
+
+    Args:
+        metric: A name in METRICS.
+        run: The result from which the condition reads the metric.
+        is_met_upper_limit: Whether the condition is an absolute upper limit, and the run has stayed within it.
+    """
+    if metric in FAULT_COUNTS:
+        return []
+    is_met_latency_limit = is_met_upper_limit and (is_latency(metric) or metric in _OTHER_LATENCIES)
+    if metric in MEMORY_METRICS or (is_met_latency_limit and has_kept_rate(run)):
+        return [doubt for doubt in run.doubts if doubt not in SLOW_HOST]
+    return run.doubts
+
+
+def judge(
+    condition: str, metric: str, failure: str | None, runs: Sequence[Result], *, is_upper_limit: bool = False
+) -> Claim:
     """Returns the claim that a condition is false in these runs. `failure` says how it is true, or is None.
 
-    The claim has no evidence if a run lacks the metric. On doubtful runs it neither passes nor fails, unless it counts faults.
+    `is_upper_limit` says that the condition is absolute, and fails on high values, as "p99_ms > 20" does.
+
+    The claim has no evidence if a run lacks the metric. It neither passes nor fails if `find_doubts_about_limit` has a doubt.
     It never passes on a run that was interrupted or completed nothing: the missing requests might have violated it.
     For the same reason, a condition on the latency never passes on a run with errors. A request that has timed out
     has no latency, although it was the slowest.
@@ -221,7 +251,10 @@ def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Resul
     statement = f"{condition}{_CONDITION_SUFFIX}"
     is_measured = all(is_measured_in(run, metric) for run in runs)
     has_completed_nothing = any(not run.throughput for run in runs)
-    doubts = [] if metric in FAULT_COUNTS else collect_doubts(runs)
+    doubts: list[str] = []
+    for run in runs:
+        found = find_doubts_about_limit(metric, run, is_met_upper_limit=is_upper_limit and not failure)
+        doubts += [doubt for doubt in found if doubt not in doubts]
 
     if failure and (not doubts or has_completed_nothing):
         return BenchStatement.CONDITION_IS_FALSE.claim(condition, wrong=len(runs), detail=failure)
@@ -270,7 +303,8 @@ class FailCondition(NamedTuple):
 
     def claim(self, result: Result) -> Claim:
         """Returns the claim that the condition is false in this run."""
-        return judge(str(self), self.metric, self.failure(result), [result])
+        is_upper_limit = self.comparison in (">", ">=")
+        return judge(str(self), self.metric, self.failure(result), [result], is_upper_limit=is_upper_limit)
 
     def __str__(self) -> str:
         return f"{self.metric} {self.comparison} {self.number:g}"

@@ -2,7 +2,7 @@
 
 A difference counts only if it exceeds the spread, that is, if the worst run of one side is better than the other side's
 best run. There is no verdict without a spread, for different workloads, or for incomplete runs. If any run is doubtful
-(doubts.py), only the counts of faults have a verdict.
+(doubts.py), `find_doubts_about_limit` decides which metrics keep their verdict.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from kvcluster.bench.advice import describe_remedies
 from kvcluster.bench.claims import find_claims
-from kvcluster.bench.doubts import collect_doubts, find_doubts
-from kvcluster.bench.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of
+from kvcluster.bench.doubts import find_doubts
+from kvcluster.bench.metrics import METRICS, find_doubts_about_limit, format_number, metrics_of
 from kvcluster.bench.report.files import read_runs
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
@@ -149,11 +149,12 @@ def compare(a: Side, b: Side) -> Comparison:
         validity_errors.append(f"there is only one run in {' and in '.join(single_run_sides)}; measure with --runs 5")
     spreads_a, spreads_b = _spreads(a.runs), _spreads(b.runs)
     rows = [_compare_spreads(name, spreads_a[name], spreads_b[name]) for name in spreads_a if name in spreads_b]
-    if collect_doubts([*a.runs, *b.runs]):
-        rows = [
-            row._replace(verdict="inconclusive") if row.verdict and row.name not in FAULT_COUNTS else row
-            for row in rows
-        ]
+    for index, row in enumerate(rows):
+        is_doubtful = any(
+            find_doubts_about_limit(row.name, run, is_met_upper_limit=False) for run in [*a.runs, *b.runs]
+        )
+        if row.verdict and is_doubtful:
+            rows[index] = row._replace(verdict="inconclusive")
     return Comparison(a, b, [row._replace(verdict="") for row in rows] if validity_errors else rows, validity_errors)
 
 

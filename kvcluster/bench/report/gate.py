@@ -35,8 +35,10 @@ class GateCondition(NamedTuple):
             return [judge(str(self), metric, failure, [*comparison.a.runs, *second.runs])]
         claims = []
         for run in second.runs:
-            failure = self.condition.failure(run)
-            claims.append(judge(str(self), metric, failure and f"{failure} in a run of {second.name}", [run]))
+            claim = self.condition.claim(run)
+            if claim.violations:
+                claim = claim._replace(detail=f"{claim.detail} in a run of {second.name}")
+            claims.append(claim)
         return claims
 
     def _describe_change(self, row: Row) -> str:

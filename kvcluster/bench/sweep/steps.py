@@ -12,7 +12,14 @@ from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR, THROTTLED
 from kvcluster.bench.durability import LOST_WRITES
 from kvcluster.bench.engine.phases import NOT_SENT
-from kvcluster.bench.metrics import FailCondition, format_number, is_about_condition, metrics_of
+from kvcluster.bench.metrics import (
+    FailCondition,
+    find_doubts_about_limit,
+    format_number,
+    is_about_condition,
+    metrics_of,
+)
+from kvcluster.bench.offered_load import MIN_SENT_SHARE
 from kvcluster.bench.plan import PlanError
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
@@ -20,8 +27,6 @@ from kvcluster.bench.sweep.settings import offered_rate
 from kvcluster.support.claims import Claim, Outcome
 from kvcluster.support.wording import pluralize
 
-MIN_SENT_SHARE = 0.95
-"""The fraction of its requests that the generator must send. The rest allows for late timers at the end of a step."""
 WATCH_ERRORS = {
     "lost": "lost events",
     "duplicates": "duplicate events",
@@ -41,7 +46,7 @@ class Step:
     Attributes:
         load: The rate, the number of watchers, or the size of values in bytes.
         verdict: "sustained" if no backlog grew, nothing failed or was lost, and the SLO was met. "inconclusive" if the
-            step did not measure the server: the generator was saturated, or the step failed on a busy host.
+            step did not measure the server: the generator was saturated, or a busy host may have changed the verdict.
             Otherwise "failed".
         reasons: Why the step was not sustained.
         achieved_rate: The operations (for watches: writes) per second that the server kept up with.
@@ -111,16 +116,17 @@ def _find_backlog(result: Result) -> list[str]:
     return [f"backlog: latency grew by {result.latency_growth * 1e3:,.0f} ms per second"]
 
 
-def _find_slo_violations(result: Result, slo: Sequence[FailCondition]) -> list[str]:
+def _find_missed_limits(result: Result, slo: Sequence[FailCondition]) -> list[FailCondition]:
     metrics = metrics_of(result)
     for condition in slo:
         if condition.metric not in metrics:
             raise PlanError(f"--slo '{condition}': this run has no {condition.metric}")
-    return [
-        f"{condition.metric} is {format_number(metrics[condition.metric])}"
-        for condition in slo
-        if not condition.is_true(metrics[condition.metric])
-    ]
+    return [condition for condition in slo if not condition.is_true(metrics[condition.metric])]
+
+
+def _find_slo_violations(result: Result, slo: Sequence[FailCondition]) -> list[str]:
+    metrics = metrics_of(result)
+    return [f"{limit.metric} is {format_number(metrics[limit.metric])}" for limit in _find_missed_limits(result, slo)]
 
 
 def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, has_failed: bool) -> str | None:
@@ -144,14 +150,25 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
         if not result.operations:
             return "no watched key was written: lower --watched-keys"
         unproven = [claim for claim in result.claims if claim.outcome is not Outcome.PASSED]
-        return explain_claim(unproven[0]) if unproven else None
+        if unproven:
+            return explain_claim(unproven[0])
+        for limit in slo:
+            if doubts := find_doubts_about_limit(limit.metric, result, is_met_upper_limit=True):
+                return f"{limit} is true, but {' and '.join(doubts)}"
+        return None
     # A request that was not sent is a consequence of latency, which the generator may have caused.
     if _find_errors(replace(result, errors=result.errors - result.error_messages.get(NOT_SENT, 0))):
         return None
-    if BUSY_HOST in result.doubts:  # a step that is sustained on a busy host would also be on an idle one
+    # One missed limit that no doubt affects, such as a limit on memory, decides the step.
+    missed = [] if result.interrupted else _find_missed_limits(result, slo)
+    doubts_by_limit = [find_doubts_about_limit(limit.metric, result, is_met_upper_limit=False) for limit in missed]
+    if result.doubts and not all(doubts_by_limit):
+        return None
+    if BUSY_HOST in result.doubts:
         return BUSY_HOST
     if THROTTLED in result.doubts:
         return THROTTLED
+    # The length of a stall is known, so a stall excuses only a limit that was missed by about that length.
     delay_ms, fastest_ms = result.generator.longest_delay_ms, result.latency_ms.min
     limits = [condition for condition in slo if condition.metric.endswith("_ms")]
     is_delay_above_slo = any(limit.is_true(fastest_ms) and not limit.is_true(fastest_ms + delay_ms) for limit in limits)

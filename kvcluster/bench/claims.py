@@ -10,9 +10,9 @@ import math
 from collections.abc import Iterable
 from typing import Protocol
 
+from kvcluster.bench.interruptions import Party
 from kvcluster.bench.measurements import (
     READS,
-    STOPPED_BY_USER,
     WATCH_OPENS,
     WRITES,
     ScenarioStep,
@@ -67,7 +67,7 @@ class Run(Protocol):
     @property
     def durability_gap(self) -> str: ...
     @property
-    def has_lost_worker(self) -> bool: ...
+    def interrupted_by(self) -> Party | None: ...
 
 
 def find_claims(run: Run) -> list[Claim]:
@@ -112,7 +112,7 @@ def _claim_completion(run: Run) -> Claim:
         )
     claim = BenchStatement.COMPLETES.claim(right=sum(series.operations for series in kinds.values()))
 
-    if run.interrupted == STOPPED_BY_USER or run.has_lost_worker:
+    if run.interrupted_by in ("user", "load tester"):
         return claim.with_doubt(f"the run ended early: {run.interrupted}")
     if run.interrupted:
         return claim._replace(wrong=max(run.errors, 1), detail=run.interrupted)

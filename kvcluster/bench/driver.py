@@ -18,6 +18,7 @@ from kvcluster.bench.durability import Durability
 from kvcluster.bench.engine.deliveries import Batch, Deliveries, Watcher
 from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, Event
 from kvcluster.bench.engine.lists import Listed
+from kvcluster.bench.interruptions import Cause, Interrupt
 from kvcluster.bench.model import Model, Readers, Watchers, Writers
 from kvcluster.bench.outage_rule import SILENT_CHECKS, MemberFailed, Outage, find_check_interval_s
 from kvcluster.bench.plan import Plan
@@ -64,7 +65,7 @@ class DriverContext:
     Attributes:
         run_id: 16 hexadecimal digits that are the same in all workers, and differ from run to run.
         fail: Counts an error with this message. The run continues.
-        interrupt: Ends the run early, for this reason.
+        interrupt: Ends the run early, for this reason. Without a cause, the server is blamed.
         count: Adds 1 to the counter with this name, such as "relists". The result has the sum of all workers.
         member_failed: Reports a lost connection, which the driver replaces (outage_rule.py): (endpoint's index, reason).
         durability: What the store has acknowledged to this process.
@@ -74,7 +75,7 @@ class DriverContext:
     model: Model
     run_id: str
     fail: Callable[[str], object]
-    interrupt: Callable[[str], object]
+    interrupt: Interrupt
     count: Callable[[str], object]
     member_failed: MemberFailed
     durability: Durability = field(default_factory=Durability)
@@ -179,6 +180,8 @@ class PuttingDriver(Driver, Protocol):
         """Connects, like `open_writer`."""
 
 
-def make_tasks(interrupt: Callable[[str], object]) -> Tasks:
-    """Returns an owner for background tasks of a run. If one fails, it interrupts the run, which then cannot pass."""
-    return Tasks(lambda error: interrupt(f"a task of the load tester failed: {error!r}"), expected=(OSError,))
+def make_tasks(interrupt: Interrupt) -> Tasks:
+    """Returns an owner for background tasks of a run. If one fails, it interrupts the run, whose outcome is an error."""
+    return Tasks(
+        lambda error: interrupt(f"a task of the load tester failed: {error!r}", Cause.LOST_WORKER), expected=(OSError,)
+    )

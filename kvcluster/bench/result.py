@@ -13,9 +13,11 @@ from kvcluster.bench.claims import find_claims
 from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset, find_uncertainty_ns
 from kvcluster.bench.doubts import MOVED_CLOCK, NEGATIVE_LATENCY, find_doubts
 from kvcluster.bench.histogram import Histogram
+from kvcluster.bench.interruptions import Cause, Interruption, Party, choose_interruption
 from kvcluster.bench.measurements import (
     READS,
     SATURATED,
+    STOPPED_BY_USER,
     WRITES,
     CpuQuota,
     GeneratorUsage,
@@ -30,7 +32,7 @@ from kvcluster.bench.measurements import (
     find_tightest_quota,
 )
 from kvcluster.bench.outage_rule import Move
-from kvcluster.bench.plan import Plan
+from kvcluster.bench.plan import CLIENT_WORKLOAD, Plan
 from kvcluster.bench.recorder import Recording, merge, merge_histograms, merge_series
 from kvcluster.bench.records import Record, RecordError, to_json
 from kvcluster.bench.workloads import import_workload
@@ -67,7 +69,8 @@ class Result(Record):
         stated_doubts: Doubts that a workload has found itself. `doubts` includes them.
         stated_claims: Claims that do not follow from the other fields, such as those of `--fail-if`. `claims` includes them.
         durability_gap: Why it is not known whether the acknowledged writes survived a reconnection, or "".
-        has_lost_worker: Whether a worker of the load tester has died. That says nothing about the server.
+        has_lost_worker: Whether a worker of the load tester, or one of its tasks, has died. That says nothing about the server.
+        has_reached_write_limit: Whether the run ended because a worker made as many writes as it can check.
         interrupted: Why the run stopped early, or None. The other fields contain what was measured until then.
         histogram: The latencies as a DDSketch in protobuf, compressed with zlib, in base64.
         host: The host of the generator, or None if the workers ran on Dask.
@@ -101,6 +104,7 @@ class Result(Record):
     stated_claims: list[Claim] = field(default_factory=list)
     durability_gap: str = ""
     has_lost_worker: bool = False
+    has_reached_write_limit: bool = False
     interrupted: str | None = None
     histogram: str = ""
     started_at: str = ""
@@ -125,6 +129,17 @@ class Result(Record):
     def read_latency_ms(self) -> Latency | None:
         """The latency of the reads of a watch test or of `mixed`, or None."""
         return self.series[READS].latency_ms if READS in self.series else None
+
+    @property
+    def interrupted_by(self) -> Party | None:
+        """Whose interruption ended the run: "user", "load tester", "server" or "client". None if there was none."""
+        if self.has_lost_worker or self.has_reached_write_limit:
+            return "load tester"
+        if not self.interrupted:
+            return None
+        if self.interrupted == STOPPED_BY_USER:
+            return "user"
+        return "client" if self.workload == CLIENT_WORKLOAD else "server"
 
     @property
     def doubts(self) -> list[str]:
@@ -153,6 +168,7 @@ class Result(Record):
             "workload": self.workload,
             "outcome": self.outcome.value,
             "claims": to_json(self.claims),
+            "interrupted_by": self.interrupted_by,
             "doubts": self.doubts,
             "advised_workers": self.advised_workers,
             **super().to_json(),
@@ -206,7 +222,7 @@ class WorkerResult:
     cpu_share: float = 0.0
     waited_share: float = 0.0
     longest_delay_s: float = 0.0
-    interrupted: str | None = None
+    interruption: Interruption | None = None
     durability_gap: str = ""
     moves: Sequence[Move] = ()
     extra: Any = None
@@ -222,8 +238,7 @@ def build_result(
     servers: Sequence[ServerProcess] = (),
     cpu_quotas: Sequence[CpuQuota] = (),
     server_metrics: Sequence[ServerMetrics] = (),
-    interrupted: str | None = None,
-    has_lost_worker: bool = False,
+    interruption: Interruption | None = None,
     started_at: str = "",
     tool: str = "kvcluster",
     host: Host | None = None,
@@ -236,7 +251,7 @@ def build_result(
     durability_gap = ""
     for worker in workers:
         error_messages.update(worker.recording.error_messages)
-        interrupted = interrupted or worker.interrupted
+        interruption = choose_interruption(interruption, worker.interruption)
         durability_gap = durability_gap or worker.durability_gap
 
     # The operations of a watch test are its deliveries, and it lasts from its first write to its last delivery.
@@ -262,6 +277,7 @@ def build_result(
     quotas = [*cpu_quotas, *(quota for worker in workers for quota in worker.cpu_quotas)]
     offsets_ns = [worker.clock_offset.offset_ns for worker in workers] or [0]
     uncertainty_ns = find_uncertainty_ns(worker.clock_offset for worker in workers)
+    reason, cause = interruption or (None, None)
     return Result(
         plan=plan,
         unit=workers[0].unit if workers else "operations",
@@ -282,9 +298,10 @@ def build_result(
         watch=watch,
         incidents=incidents,
         notes=_describe_incidents(incidents, watch),
-        interrupted=interrupted,
+        interrupted=reason,
         durability_gap=durability_gap,
-        has_lost_worker=has_lost_worker,
+        has_lost_worker=cause is Cause.LOST_WORKER,
+        has_reached_write_limit=cause is Cause.WRITE_LIMIT,
         histogram=merge_histograms(recordings).encode(),
         started_at=started_at,
         host=host,

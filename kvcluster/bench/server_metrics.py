@@ -61,7 +61,7 @@ class MetricsScraper:
         self._readings: dict[str, list[_Reading]] = {endpoint: [] for endpoint in sources}
         self._errors: dict[str, str] = {}
         self._failures: list[str] = []
-        self._tasks = make_tasks(self._failures.append)
+        self._tasks = make_tasks(lambda reason, cause=None: self._failures.append(reason))
 
     async def __aenter__(self) -> Self:
         """Reads each server once, which may make it load code, and then keeps reading those that have responded."""

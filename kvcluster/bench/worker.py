@@ -162,7 +162,7 @@ async def _measure(
         finished_s=finished_s,
         index=context.index,
         usable_cpus=len(inspection.read_affinity(os.getpid())),
-        interrupted=context.interrupted,
+        interruption=context.interruption,
         durability_gap=context.durability.gap,
         moves=context.moves,
         extra=extra,

@@ -31,6 +31,7 @@ from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import DRIVERS, prepared
 from kvcluster.bench.host.environment import describe_host, find_server_version, metrics_sources
 from kvcluster.bench.host.usage import CpuUsage
+from kvcluster.bench.interruptions import Cause, Interruption, choose_interruption
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.measurements import STOPPED_BY_USER
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
@@ -107,6 +108,7 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None, *, stop: a
 
     Raises:
         LoadError: The run cannot start, or was stopped before it started.
+        PlanError: A worker of a watch test would make more writes than it can check.
         TypeError: `on_progress` has other parameters, or is defined with `async def`.
     """
     check_callback("on_progress", on_progress, ["progress"], is_optional=True)
@@ -188,9 +190,9 @@ class BenchRun:
         self._lead_s = lead_s
         self._now = clock_of(plan, clock_offset)
         self._changed = asyncio.Event()
-        self._failure: str | None = None
-        self._interrupted: str | None = None
-        self._has_lost_worker = False
+        self._failure: Interruption | None = None
+        self._interruption: Interruption | None = None
+        """The failure that has ended the measurement. Later ones are its consequences."""
         self._tasks = make_tasks(self.interrupt)
         self._workers: Sequence[Worker] = ()
         self._usage: CpuUsage | None = None
@@ -209,14 +211,14 @@ class BenchRun:
         finally:
             await self._tasks.stop()
 
-    def interrupt(self, reason: str) -> None:
+    def interrupt(self, reason: str, cause: Cause = Cause.SERVER) -> None:
         """Ends the run early. The result has the reason; before the start, `run_until_done` raises it as a LoadError."""
-        self._failure = reason
+        self._failure = choose_interruption(self._failure, Interruption(reason, cause))
         self._changed.set()
 
     async def _fail_on_stop(self) -> None:
         await self._stop.wait()
-        self.interrupt(STOPPED_BY_USER)
+        self.interrupt(STOPPED_BY_USER, Cause.USER)
 
     async def _run(self) -> Result:
         plan = self._plan
@@ -241,8 +243,7 @@ class BenchRun:
             servers=self._usage.servers() if self._usage else (),
             cpu_quotas=self._usage.quotas if self._usage else (),
             server_metrics=scraper.results(self._measuring_since_s),
-            interrupted=self._interrupted,
-            has_lost_worker=self._has_lost_worker,
+            interruption=self._interruption,
             started_at=started_at,
             tool=build_version(),
             host=host,
@@ -255,11 +256,8 @@ class BenchRun:
             worker.send("go", start_s)
         ticker = self._tasks.start(self._tick(time.monotonic() + self._lead_s), "progress")
         try:
-            await self._wait_until(self._all_finished)
-            if self._failure is not None:  # the last worker to finish was the one that failed
-                raise LoadError(self._failure)
-        except LoadError as error:
-            self._interrupted = str(error)
+            await self._wait_until(lambda: self._all_finished() or self._failure is not None)
+            self._interruption = self._failure
         finally:
             ticker.cancel()
             if self._usage is not None:
@@ -283,7 +281,7 @@ class BenchRun:
         """Waits for the condition. Raises LoadError if a worker has failed, or the run is stopped."""
         while not condition():
             if self._failure is not None:
-                raise LoadError(self._failure)
+                raise LoadError(self._failure.reason)
             self._changed.clear()
             await self._changed.wait()
 
@@ -335,10 +333,8 @@ class BenchRun:
             worker.result = data
             worker.is_finished = True
         elif kind in ("failed", "lost"):
-            if kind == "lost" and self._failure is None:
-                self._has_lost_worker = True
             worker.is_finished = True
-            self._failure = data
+            self.interrupt(data, Cause.LOST_WORKER if kind == "lost" else Cause.SERVER)
 
 
 # -- in the worker's process --------------------------------------------------------------------------------------------

@@ -11,6 +11,7 @@ from typing import Any
 
 from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset
 from kvcluster.bench.durability import Durability
+from kvcluster.bench.interruptions import Cause, Interruption, choose_interruption
 from kvcluster.bench.outage_rule import Move
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
@@ -55,7 +56,7 @@ class WorkerContext:
         self.broadcast = broadcast
         self.inbox: asyncio.Queue[Any] = asyncio.Queue()
         self.stop = asyncio.Event()
-        self.interrupted: str | None = None
+        self.interruption: Interruption | None = None
         self.durability = Durability()
         self.moves: list[Move] = []
         self.begin_measurement: Callable[[], object] = recorder.begin
@@ -68,10 +69,14 @@ class WorkerContext:
         if len(self.moves) < MAX_MOVES:
             self.moves.append(Move(self.now(), endpoint, reason, drained_age_s))
 
-    def interrupt(self, reason: str) -> None:
+    @property
+    def interrupted(self) -> str | None:
+        """Why this worker has stopped the run, or None."""
+        return self.interruption.reason if self.interruption else None
+
+    def interrupt(self, reason: str, cause: Cause = Cause.SERVER) -> None:
         """Stops the run early; the result contains what was measured until now."""
-        if self.interrupted is None:
-            self.interrupted = reason
+        self.interruption = choose_interruption(self.interruption, Interruption(reason, cause))
         self.stop.set()
 
 

@@ -35,12 +35,17 @@ FAIL_IF_HELP = (
 
 
 @click.command("compare", cls=Command)
-@positional("a", type=PATH, help="The baseline: a result file (--runs 5 --json), or a directory of them.")
+@positional(
+    "a", type=PATH, help="The baseline: a result file (--runs 5 --json), a directory of them, or a saved sweep."
+)
 @positional("b", type=PATH, help="Result file or directory to compare with the baseline.")
 @option("--fail-if", multiple=True, help=FAIL_IF_HELP)
 @option("--html", type=PATH, help="Write the comparison as an HTML page.")
 def compare_command(a: Path, b: Path, fail_if: tuple[str, ...], html: Path | None) -> None:
-    """Compare two sets of runs: print the medians, their ratio and the spread of each metric."""
+    """Compare two sets of runs: print the medians, their ratio and the spread of each metric.
+
+    For two files of `bench sweep --json`, print both knees.
+    """
     try:
         code = _compare(a, b, fail_if, html)
     except ConfigError as error:
@@ -54,15 +59,23 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
     from kvcluster.bench.report import (
         compare,
         compare_html,
+        compare_sweeps_text,
         compare_text,
         find_gate_claims,
         parse_gate_condition,
         read_sides,
+        read_sweep,
     )
 
     if html is not None and (html.suffix == ".json" or html.resolve() in (a.resolve(), b.resolve())):
         raise ConfigError(f"--html {html} could overwrite a result; give the name of an HTML file")
     conditions = [parse_gate_condition(expression) for expression in expressions]
+    sweep_a, sweep_b = read_sweep(a), read_sweep(b)
+    if sweep_a is not None and sweep_b is not None:
+        if conditions or html is not None:
+            raise ConfigError("--fail-if and --html need the results of --runs; for two sweeps, leave these flags out")
+        echo(compare_sweeps_text(str(a), sweep_a, str(b), sweep_b), end="")
+        return 0
     comparison = compare(*read_sides(a, b))
     gate = []
     if conditions and not comparison.validity_errors:

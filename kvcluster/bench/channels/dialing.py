@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import os
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
 from kvcluster import pb
@@ -23,6 +23,7 @@ from kvcluster.bench.channels.connections import (
 )
 from kvcluster.bench.channels.read_back import read, read_back
 from kvcluster.bench.durability import LOST_WRITES, Durability, Fate
+from kvcluster.bench.interruptions import Interrupt
 from kvcluster.bench.outage_rule import MemberFailed, Outage, find_check_interval_s
 from kvcluster.bench.plan import Plan
 from kvcluster.support.concurrency.tasks import race
@@ -40,7 +41,7 @@ class RunContext(Protocol):
     @property
     def durability(self) -> Durability: ...
     @property
-    def interrupt(self) -> Callable[[str], object]: ...
+    def interrupt(self) -> Interrupt: ...
     @property
     def member_failed(self) -> MemberFailed: ...
 

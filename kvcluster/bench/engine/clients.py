@@ -15,7 +15,10 @@ from kvcluster.bench.engine.expiries import Lease
 from kvcluster.bench.engine.history import AMBIGUOUS, REJECTED, WriteLog
 from kvcluster.bench.engine.lists import ListLog
 from kvcluster.bench.engine.phases import PhaseRunner
+from kvcluster.bench.engine.roles import assign_roles
+from kvcluster.bench.interruptions import Cause
 from kvcluster.bench.model import DataSet, Readers, Writers
+from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import WorkerContext
 
@@ -26,6 +29,26 @@ MAX_WRITES = 10_000_000
 
 MARK_INTERVAL_NS = 1_000_000
 """The resolution of `Writer.marks`. A list that is stale by less than this may go unnoticed."""
+
+
+def explain_excess_writes(plan: Plan) -> str | None:
+    """Returns why a worker would exceed MAX_WRITES, or None. The writes of a closed loop with a duration are not known."""
+    if plan.workload not in WATCH_WORKLOADS:
+        return None
+    model = plan.build_model()
+    limit = f"a worker of the load tester can check at most {MAX_WRITES:,}"
+    if (preloaded := model.data.preloaded + model.data.history) > MAX_WRITES:
+        return f"the data set needs {preloaded:,} writes, but {limit}; use fewer keys or a shorter history"
+    for role in assign_roles(plan, model):
+        if role.writers is None:
+            continue
+        measured = role.writers.rate * plan.duration_s if plan.duration_s else role.total
+        writes = round(role.writers.rate * plan.warm_up_s + measured)
+        if writes > MAX_WRITES:
+            return (
+                f"one worker would make {writes:,} writes, but {limit}; use a shorter run, a lower rate or more workers"
+            )
+    return None
 
 
 class Writer(ABC):
@@ -99,7 +122,9 @@ class Writer(ABC):
         log.stamps.extend(stamps)
         self._floors.extend([self._context.durability.floor] * len(keys))
         if tickets.stop > MAX_WRITES:
-            self._context.interrupt(f"a worker made {MAX_WRITES:,} writes, the most that it can check")
+            self._context.interrupt(
+                f"a worker of the load tester made {MAX_WRITES:,} writes, the most that it can check", Cause.WRITE_LIMIT
+            )
         return tickets, stamps
 
     def _on_success(self, tickets: Sequence[int], revisions: Sequence[int]) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kvcluster.bench.driver import make_tasks
+from kvcluster.bench.interruptions import Cause
 from kvcluster.bench.workload import WorkerContext
 
 STOP = "stop"
@@ -49,8 +50,8 @@ class Peers:
     async def close(self) -> None:
         await self._tasks.stop()
 
-    def _interrupt(self, reason: str) -> None:
-        self._context.interrupt(reason)
+    def _interrupt(self, reason: str, cause: Cause = Cause.SERVER) -> None:
+        self._context.interrupt(reason, cause)
         self.send(STOP)  # the task that failed may be the one that forwards it
 
     def _on_message(self, topic: str, data: Any) -> None:

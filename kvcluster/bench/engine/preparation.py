@@ -10,7 +10,8 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 
 from kvcluster.bench.driver import Driver, DriverContext
-from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
+from kvcluster.bench.engine.clients import explain_excess_writes
+from kvcluster.bench.plan import WATCH_WORKLOADS, Plan, PlanError
 from kvcluster.support.concurrency.tasks import Nursery
 
 DRIVERS = {"etcd": "kvcluster.bench.etcd.driver", "kubernetes": "apiserver.load.driver"}
@@ -46,11 +47,13 @@ def make_idle_driver(plan: Plan) -> Driver:
 async def prepared(plan: Plan) -> AsyncIterator[Plan]:
     """Sets up a watch test, yields its plan with a new `run_id`, and cleans up. Other plans are yielded as they are.
 
-    A cancellation does not interrupt the cleanup. Raises LoadError.
+    A cancellation does not interrupt the cleanup. Raises LoadError, or PlanError if the plan has too many writes.
     """
     if plan.workload not in WATCH_WORKLOADS:
         yield plan
         return
+    if excess := explain_excess_writes(plan):
+        raise PlanError(excess)
     plan = replace(plan, run_id=secrets.token_hex(8))
     driver = make_idle_driver(plan)
     try:

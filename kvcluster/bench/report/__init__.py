@@ -8,7 +8,8 @@ Upstream: etcd's pkg/report.
 from kvcluster.bench.metrics import FailCondition, parse_condition
 from kvcluster.bench.report.compare import compare, compare_text, median_run, read_sides, spread_text
 from kvcluster.bench.report.compare_page import compare_html
-from kvcluster.bench.report.files import build_csv, encode_json, read_runs
+from kvcluster.bench.report.compare_sweeps import compare_sweeps_text
+from kvcluster.bench.report.files import build_csv, encode_json, read_runs, read_sweep
 from kvcluster.bench.report.gate import find_gate_claims, parse_gate_condition
 from kvcluster.bench.report.html import build_html
 from kvcluster.bench.report.knee_plot import draw_knee_png, draw_knee_svg

@@ -18,6 +18,7 @@ from kvcluster.bench.advice import describe_remedies
 from kvcluster.bench.claims import find_claims
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.metrics import METRICS, find_doubts_about_limit, format_number, metrics_of
+from kvcluster.bench.plan import Plan
 from kvcluster.bench.report.files import read_runs
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
@@ -144,7 +145,11 @@ def _count_doubts(runs: Runs) -> list[str]:
 
 def compare(a: Side, b: Side) -> Comparison:
     """Compares the metrics that all runs of both sides have."""
-    validity_errors = [*_find_different_settings([*a.runs, *b.runs]), *_find_unusable_runs(a), *_find_unusable_runs(b)]
+    validity_errors = [
+        *find_different_settings([run.plan for run in [*a.runs, *b.runs]]),
+        *_find_unusable_runs(a),
+        *_find_unusable_runs(b),
+    ]
     if single_run_sides := [side.name for side in (a, b) if len(side.runs) < MIN_RUNS]:
         validity_errors.append(f"there is only one run in {' and in '.join(single_run_sides)}; measure with --runs 5")
     spreads_a, spreads_b = _spreads(a.runs), _spreads(b.runs)
@@ -158,14 +163,15 @@ def compare(a: Side, b: Side) -> Comparison:
     return Comparison(a, b, [row._replace(verdict="") for row in rows] if validity_errors else rows, validity_errors)
 
 
-def _find_different_settings(runs: Runs) -> Iterator[str]:
-    workloads = dict.fromkeys(run.workload for run in runs)
+def find_different_settings(plans: Sequence[Plan]) -> Iterator[str]:
+    """Yields a phrase for each setting that changes the load, and that is not the same in all plans."""
+    workloads = dict.fromkeys(plan.workload for plan in plans)
     if len(workloads) > 1:
         yield f"the workloads differ: {' and '.join(workloads)}"
         return
-    plans = [run.plan.to_json() for run in runs]
-    for name in dict.fromkeys(name for plan in plans for name in plan if name not in IGNORED_FIELDS):
-        values = [plan[name] for plan in plans if name in plan]
+    settings = [plan.to_json() for plan in plans]
+    for name in dict.fromkeys(name for plan in settings for name in plan if name not in IGNORED_FIELDS):
+        values = [plan[name] for plan in settings if name in plan]
         if other := [value for value in values if value != values[0]]:
             yield f"the workloads differ: {name} is {values[0]} and {other[0]}"
 

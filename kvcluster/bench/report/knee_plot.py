@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from itertools import cycle
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,8 @@ from kvcluster.bench.report.sweep import (
 )
 from kvcluster.bench.sweep import Curve
 
+TITLE_COLUMNS = 80
+"""About this many characters of the title fit above the axes."""
 MARKERS: dict[str, dict[str, Any]] = {
     "sustained": {"marker": "o", "markersize": 5},
     "failed": {"marker": "x", "markersize": 7, "markeredgewidth": 1.6},
@@ -61,7 +64,7 @@ def _draw(report: SweepReport) -> Any:
     axes.set_xlabel(f"offered load, {load_unit(report)}")
     format_log_axis(axes.xaxis)
     format_log_axis(axes.yaxis)
-    axes.set_title(describe_workload(report), loc="left", fontsize=11)
+    axes.set_title(textwrap.fill(describe_workload(report), TITLE_COLUMNS), loc="left", fontsize=11)
     axes.legend(frameon=False, loc="upper center", bbox_to_anchor=(0.5, -0.13), ncols=2)
     warnings = []
     for name, curve in report.curves:

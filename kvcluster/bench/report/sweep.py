@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import csv
 import io
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from html import escape
@@ -15,7 +16,7 @@ from typing import Any
 from kvcluster.bench.advice import describe_remedies, explain_doubts
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.metrics import format_number
-from kvcluster.bench.plan import CLIENT_WORKLOAD, WATCH_WORKLOADS
+from kvcluster.bench.plan import CLIENT_WORKLOAD, WATCH_WORKLOADS, Plan
 from kvcluster.bench.report.html import build_page
 from kvcluster.bench.report.notes import describe_host
 from kvcluster.bench.report.scenario import describe_violations
@@ -89,8 +90,32 @@ def describe_workload(report: SweepReport) -> str:
     if report.workload == CLIENT_WORKLOAD:
         fixed["val-size"] = f"{plan.objects:,} {plan.resource} of {plan.val_size:,} bytes"
     phrases = [phrase for name, phrase in fixed.items() if phrase and name != report.vary]
+    phrases += _describe_connections(plan, is_varying_watchers=report.vary == "watchers")
     phrases.append(f"steps of {plan.duration_s:g} s")
     return f"{report.workload}: {', '.join(phrases)}"
+
+
+def _describe_connections(plan: Plan, *, is_varying_watchers: bool) -> list[str]:
+    """Names the streams and connections of the watchers; without watchers, the connections of the requests."""
+    if plan.workload == CLIENT_WORKLOAD:  # the client under test chooses its connections
+        return []
+    if plan.workload not in WATCH_WORKLOADS:
+        return [pluralize(plan.conns, "connection")]
+    model = plan.build_model()
+    if not model.watchers:
+        connections = [writers.conns for writers in model.writers] + [readers.conns for readers in model.readers]
+        return [pluralize(sum(connections), "connection")] if all(connections) else []
+
+    varied = model.watchers[0]
+    streams = pluralize(sum(group.streams for group in model.watchers), "stream")
+    if model.protocol == "kubernetes":
+        if is_varying_watchers:
+            return [f"{pluralize(varied.per_connection, 'stream')} per connection"]
+        count = sum(math.ceil(group.count / group.per_connection) for group in model.watchers)
+        return [streams, pluralize(count, "connection")]
+    if is_varying_watchers:
+        streams = f"{pluralize(varied.per_stream, 'watcher')} per stream"
+    return [streams, pluralize(sum(group.conns for group in model.watchers), "connection")]
 
 
 def format_knee(report: SweepReport, curve: Curve) -> str:

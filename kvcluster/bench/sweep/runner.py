@@ -10,8 +10,9 @@ from typing import Any
 from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.claims import BenchStatement, merge_claims
 from kvcluster.bench.doubts import collect_doubts
+from kvcluster.bench.engine.clients import explain_excess_writes
 from kvcluster.bench.measurements import STOPPED_BY_USER
-from kvcluster.bench.plan import Plan
+from kvcluster.bench.plan import Plan, PlanError
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import History, find_bracket
 from kvcluster.bench.sweep.settings import Sweep, build_search, build_step_plan, parse_slo
@@ -30,11 +31,13 @@ class Curve:
         sweep: The settings.
         steps: The steps, in the order in which they ran.
         interrupted: Why the sweep stopped before the search was finished, or None.
+        has_reached_write_limit: Whether it stopped because the next step has more writes than the load tester can check.
     """
 
     sweep: Sweep
     steps: list[Step]
     interrupted: str | None = None
+    has_reached_write_limit: bool = False
 
     @property
     def knee(self) -> int | None:
@@ -88,7 +91,11 @@ class Curve:
         if self.interrupted is None:
             if has_inconclusive_limit:
                 ends = ends.with_doubt("the search ended at an inconclusive step")
-        elif self.interrupted == STOPPED_BY_USER or len(self.steps) in (0, self.sweep.max_steps):
+        elif (
+            self.interrupted == STOPPED_BY_USER
+            or self.has_reached_write_limit
+            or len(self.steps) in (0, self.sweep.max_steps)
+        ):
             ends = ends.with_doubt(self.interrupted)
         else:  # a later step could not start: the server has died
             ends = ends._replace(right=0, wrong=1, detail=self.interrupted)
@@ -121,6 +128,7 @@ class Curve:
             "limit": limit and {"load": limit.load, "verdict": limit.verdict, "reasons": limit.reasons},
             "doubts": self.doubts,
             "interrupted": self.interrupted,
+            "has_reached_write_limit": self.has_reached_write_limit,
             "sweep": asdict(self.sweep),
             "steps": [step.to_json() for step in self.steps],
         }
@@ -148,7 +156,7 @@ async def run_sweep(
         The steps and the knee. Problems after the first step are reported in its `interrupted`.
 
     Raises:
-        PlanError: The sweep does not fit the workload.
+        PlanError: The sweep does not fit the workload, or its first step has more writes than a worker can check.
         LoadError: The first step cannot start.
         TypeError: A callback has other parameters, or `on_step` is defined with `async def`.
     """
@@ -162,6 +170,12 @@ async def run_sweep(
             limit = pluralize(sweep.max_steps, "step")
             return Curve(sweep=sweep, steps=steps, interrupted=f"reached the limit of {limit}")
         step_plan = build_step_plan(plan, sweep, load)
+        if excess := explain_excess_writes(step_plan):
+            if not steps:
+                raise PlanError(excess)
+            return Curve(
+                sweep=sweep, steps=steps, interrupted=f"in the next step, {excess}", has_reached_write_limit=True
+            )
         if steps:  # the notice would appear between the rows of the table
             step_plan = replace(step_plan, is_announced=True)
         try:

@@ -138,6 +138,8 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
         return None  # a retry must not hide a lost event
     if result.has_lost_worker:
         return "the generator lost a worker"
+    if result.has_reached_write_limit:
+        return "the generator reached its limit of writes"
     if set(result.error_messages) == {NOT_SENT} and not _find_backlog(result) + _find_slo_violations(result, slo):
         return "the generator cannot keep this many requests in flight"
     if SATURATED_GENERATOR in result.doubts:

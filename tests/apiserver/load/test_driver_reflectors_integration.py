@@ -59,7 +59,7 @@ class Run:
             model=Model(protocol="kubernetes", data=data, watchers=(group,), **model),
             run_id="0123456789abcdef",
             fail=self.errors.append,
-            interrupt=self.errors.append,
+            interrupt=lambda reason, cause=None: self.errors.append(reason),
             count=lambda name: self.counters.update([name]),
             member_failed=lambda endpoint, reason: None,
         )

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvcluster.bench import Host, Plan, Result, ServerProcess, Violation, WatchResult, build_result
+from kvcluster.bench.interruptions import Cause, Interruption
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, WRITES, ScenarioResult, Series, TimelineRow
 from kvcluster.bench.metrics import FailConditionError
 from kvcluster.bench.recorder import Recorder
@@ -103,7 +104,7 @@ def test_text_report_of_an_interrupted_run_begins_with_the_reason():
 
 
 def test_reports_of_a_run_without_operations():
-    result = build_result(Plan(workload="put"), [], interrupted="no response for 3 s")
+    result = build_result(Plan(workload="put"), [], interruption=Interruption("no response for 3 s", Cause.SERVER))
     assert "INTERRUPTED" in build_text(result)
     assert build_csv(result).splitlines()[1:] == ["put,,,,,,,,interrupted: no response for 3 s"]
     assert "<svg" not in build_html(result)

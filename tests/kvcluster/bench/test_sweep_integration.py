@@ -10,46 +10,21 @@ import pytest
 
 from kvcluster.bench import (
     Curve,
-    GeneratorUsage,
-    GroupResult,
     Host,
-    Latency,
     LoadError,
     Plan,
     PlanError,
     Result,
     Sweep,
-    WatchResult,
-    build_result,
     run_sweep,
 )
 from kvcluster.bench.engine.phases import NOT_SENT
 from kvcluster.bench.report import SweepReport, build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
+from tests.kvcluster.bench.sweep_results import make_result
 
 WATCH = Plan(workload="watch")
-EMPTY = build_result(WATCH, [])
 BUSY = Host(load=[0, 0], cpus=2, usable_cpus=2, idle_cores=0, other_cores=1)
 Model = Callable[[Plan], Result]
-
-
-def make_result(plan: Plan, *, p99_ms: float = 5.0, achieved: float = 1.0, **changes: Any) -> Result:
-    """The result of a step. `changes` replaces fields of the result, of its `watch` or of its `generator`."""
-    rate = plan.rate * achieved
-    operations = round(rate * plan.duration_s)
-    watch = {"watchers": 100, "puts": operations, "puts_per_s": rate, "lost": 0, "duplicates": 0, "out_of_order": 0}
-    groups = [GroupResult(name="watchers", watchers=1, delivered=operations, expected=operations)]
-    watch |= {"delivered": operations, "expected": operations, "lists": 1, "groups": groups}
-    generator = EMPTY.generator.to_json()
-    for block in (watch, generator):
-        block.update({name: changes.pop(name) for name in list(changes) if name in block})
-    fields = {
-        "operations": operations,
-        "throughput": rate,
-        "duration_s": plan.duration_s,
-        "latency_ms": Latency(p50=p99_ms / 2, p99=p99_ms, max=p99_ms),
-        "watch": WatchResult(**watch) if plan.workload != "put" else None,
-    }
-    return replace(EMPTY, plan=plan, generator=GeneratorUsage(**generator), **(fields | changes))
 
 
 def server_with_capacity(capacity: int, load_of: Callable[[Plan], float] = lambda plan: plan.rate) -> Model:

@@ -39,7 +39,7 @@ def make_result(*, workload: str = "put", slowness: int = 1, errors: int = 0, in
         Plan(workload=workload, total=3000),
         [worker],
         servers=[ServerProcess(pid=42, cpu_s=0.03, rss_mb=1234.5)],
-        interrupted=interrupted,
+        interruption=Interruption(interrupted, Cause.SERVER) if interrupted else None,
         host=Host(system="Linux", cpus=2, python="3.11.7", load=[0.5, 7.25]),
         server_version="3.5.1",
     )

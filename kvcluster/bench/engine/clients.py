@@ -32,7 +32,10 @@ MARK_INTERVAL_NS = 1_000_000
 
 
 def explain_excess_writes(plan: Plan) -> str | None:
-    """Returns why a worker would exceed MAX_WRITES, or None. The writes of a closed loop with a duration are not known."""
+    """Returns why a worker would exceed MAX_WRITES, or None.
+
+    Only a rate and a duration count. A huge `put_total` is permitted, because it is a way to say "until I stop the run".
+    """
     if plan.workload not in WATCH_WORKLOADS:
         return None
     model = plan.build_model()
@@ -42,8 +45,7 @@ def explain_excess_writes(plan: Plan) -> str | None:
     for role in assign_roles(plan, model):
         if role.writers is None:
             continue
-        measured = role.writers.rate * plan.duration_s if plan.duration_s else role.total
-        writes = round(role.writers.rate * plan.warm_up_s + measured)
+        writes = round(role.writers.rate * (plan.warm_up_s + plan.duration_s))
         if writes > MAX_WRITES:
             return (
                 f"one worker would make {writes:,} writes, but {limit}; use a shorter run, a lower rate or more workers"

@@ -98,7 +98,7 @@ async def test_a_writer_that_reaches_its_limit_does_not_blame_the_server(monkeyp
         ({"rate": 10_000, "duration_s": 1000, "workers": 2}, False),
         ({"rate": 10_000, "duration_s": 1000, "workload": "kube-watch"}, True),
         ({"rate": 10_000, "duration_s": 1000, "workload": "put"}, False),  # it keeps no log of its writes
-        ({"put_total": 10_000_001}, True),
+        ({"put_total": 10**9}, False),  # the user will stop this run
         ({"duration_s": 100_000}, False),
     ],
 )

@@ -229,7 +229,7 @@ async def test_after_sigterm_the_keys_are_deleted_or_the_command_for_that_is_pri
                 break
             process.send_signal(signal.SIGTERM)
             out, err = await process.communicate()
-        assert process.returncode == 3 and b"stopped by the user" in out
+        assert process.returncode == 143 and b"stopped by the user" in out
         if not flags:
             removal = shlex.split(err.decode().partition("and no others: kvcluster bench ")[2])
             assert "Deleted" in (await run_bench(*removal)).out

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
@@ -26,6 +27,19 @@ class Failure(NamedTuple):
     def message(self) -> str:
         """The text of the exception with its notes. The user sees it above the report."""
         return "\n".join([str(self.error), *getattr(self.error, "__notes__", ())])
+
+
+def is_test_failure(error: BaseException) -> bool:
+    """Returns whether an exception fails a test. A skip, an expected failure, Ctrl-C and a cancellation do not."""
+    # A framework that has not been imported cannot have raised the exception.
+    if (unittest := sys.modules.get("unittest")) and isinstance(error, unittest.SkipTest):
+        return False
+    if pytest := sys.modules.get("pytest"):
+        if isinstance(error, (pytest.xfail.Exception, pytest.exit.Exception)):
+            return False
+        if isinstance(error, pytest.fail.Exception):  # it is no subclass of Exception
+            return True
+    return isinstance(error, Exception)
 
 
 def read_source(test: Any) -> str:

@@ -4,7 +4,7 @@ It also fails a test in which the simulation or a check in a callback has failed
 test's clusters.
 
 The check is part of the test's call, so pytest reports a failure, and not an error in a teardown. A test that fails or
-is skipped is not checked, not even when its fixtures end their faults.
+is skipped is not checked, not even when its fixtures end their faults. The error of a failed test only gets notes about them.
 
 This module is a pytest plugin, which the first test with a cluster registers. PYTEST_DONT_REWRITE.
 """

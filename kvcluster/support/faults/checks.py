@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import warnings
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 
@@ -16,8 +16,17 @@ from kvcluster.support.concurrency.lifecycle import Lifecycle
 from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.concurrency.unstarted_calls import UnstartedCalls
 from kvcluster.support.errors import SimulationError, UnusedFaultError
-from kvcluster.support.failures import Failure
-from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.failures import Failure, is_test_failure
+from kvcluster.support.faults.ledger import CheckedRule, Ledger
+
+MAX_UNUSED_NOTES = 2
+"""The rules without an effect that a failed test names. A test that fails early leaves all its rules unused."""
+
+
+class _UnusedRuleNote(str):
+    """A note about a rule without an effect. One error may get such notes from several clusters and blocks."""
+
+    __slots__ = ()
 
 
 class Checks:
@@ -89,7 +98,8 @@ class Checks:
         earlier = self._ledger.unchecked.copy()
         try:
             yield
-        except BaseException:
+        except BaseException as error:
+            self._add_unused_rules_to(error, except_for=earlier)
             with suppress(TimeoutError):  # a callback blocks the cluster, which the stop will report
                 self._run_in_loop(lambda: self._ledger.waive(except_for=earlier))
             raise
@@ -104,6 +114,27 @@ class Checks:
         # This does not wait for the cluster's loop, which a callback may block. At worst, a new failure is missed.
         if report := self._ledger.take_failures():
             error.add_note(f"Before this error, {report}")
+        self._add_unused_rules_to(error)
+
+    def _add_unused_rules_to(self, error: BaseException, except_for: Container[CheckedRule] = ()) -> None:
+        """Names the rules that have had no effect. A misspelled selector would otherwise give only a timeout."""
+        if not is_test_failure(error) or isinstance(error, UnusedFaultError) or not self._ledger.list_unused():
+            return
+        messages: list[str] = []
+
+        def explain() -> None:
+            rules = [rule for rule in self._ledger.list_unused() if rule not in except_for]
+            messages.extend(self._ledger.explain(rule) for rule in rules[:MAX_UNUSED_NOTES])
+
+        with suppress(TimeoutError):  # a callback blocks the cluster, which the stop will report
+            self._run_in_loop(explain)
+        for message in messages:
+            notes = [note for note in getattr(error, "__notes__", ()) if isinstance(note, _UnusedRuleNote)]
+            note = _UnusedRuleNote(f"Until this error, {message}")
+            # The timeout of `fault.wait()` has the explanation already.
+            if len(notes) < MAX_UNUSED_NOTES and note not in notes and message not in str(error):
+                with suppress(AttributeError):  # a frozen dataclass takes no note
+                    error.add_note(note)
 
     def describe_failure(self, failure: Failure) -> str:
         """Returns the report about a blocking cluster after a failed test; "" if it has none."""

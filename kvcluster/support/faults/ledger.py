@@ -107,7 +107,7 @@ class Ledger:
 
     def waive(self, except_for: Container[CheckedRule] = ()) -> None:
         """Makes the present rules optional, for example because their test has failed for another reason."""
-        for rule in [*self.unchecked, *self._unmatched]:
+        for rule in self.list_unused():
             if rule not in except_for:
                 self._forget(rule)
 
@@ -172,11 +172,19 @@ class Ledger:
         yield
         _raise_unused(messages)
 
+    def list_unused(self) -> list[CheckedRule]:
+        """Returns the rules that have had no effect so far: the faults, and then the rules that only set a test up."""
+        return [*self.unchecked, *self._unmatched]
+
+    def explain(self, rule: CheckedRule) -> str:
+        """Says that a rule has had no effect, and what the reason may be."""
+        return self._missed.get(rule) or rule.explain()
+
     def _take_messages(self, rules: Sequence[CheckedRule]) -> list[str]:
-        missed = dict(self._missed)
+        messages = [self.explain(rule) for rule in rules]
         for rule in rules:
             self._forget(rule)
-        return [missed.get(rule) or rule.explain() for rule in rules]
+        return messages
 
     # -- rules that only set a test up ----------------------------------------------------------------------------------
 

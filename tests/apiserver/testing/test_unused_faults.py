@@ -191,4 +191,5 @@ def test_next(kube_session, kube):
     report = run_pytest(tmp_path, suite)
     assert "= 3 failed, 1 passed, 1 skipped in" in report
     assert "you asked for update; the client sent create" in report
-    assert "matched no request" not in report.partition("_ test_broken _")[2].partition("_ test_session _")[0]
+    broken = report.partition("_ test_broken _")[2].partition("_ test_session _")[0]
+    assert "Until this error, the fault" in broken and "Pass optional=True" not in broken

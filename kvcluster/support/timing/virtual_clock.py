@@ -40,7 +40,7 @@ import logging
 import math
 import selectors
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from time import thread_time
 from typing import Any, NamedTuple, Protocol
@@ -63,6 +63,7 @@ from kvcluster.support.timing.parking import Parking
 from kvcluster.support.timing.process_changes import process_changes_of
 from kvcluster.support.timing.progress import Activity, Progress
 from kvcluster.support.timing.reactions import Reactions
+from kvcluster.support.timing.timeouts import response_timeout
 from kvcluster.support.timing.timers import BRIEF_S, LoopClock, TimerClock
 from kvcluster.support.timing.wait_limits import DefaultTimeout, WaitLimit, reaction_waits_of
 
@@ -612,7 +613,9 @@ class VirtualClock(_Timers):
             return
         at_full_rest: asyncio.Future[None] = self.loop.create_future()
         self._awaiting_full_rest.append(at_full_rest)
-        await asyncio.wait([at_full_rest], timeout=MAX_REST_WAIT_S)
+        with suppress(TimeoutError):
+            async with response_timeout(MAX_REST_WAIT_S):  # a pause of the whole process also pauses users' code
+                await asyncio.wait([at_full_rest])
         if not at_full_rest.done():
             self._is_user_code_restless = True
             await self._wait_for_rest()

@@ -11,6 +11,7 @@ import pytest
 
 from kvcluster.support.concurrency.thread_pool import TransientThreadPool
 from kvcluster.support.timing import virtual_clock
+from kvcluster.support.timing.holds import Callees
 from kvcluster.support.timing.timers import for_step
 from kvcluster.support.timing.virtual_clock import MIN_PURGE, VirtualClock
 
@@ -151,6 +152,38 @@ def test_only_one_call_waits_for_a_loop_that_never_rests(monkeypatch: pytest.Mon
         given_up_s = clock.monotonic_s()
         await clock.wait_at_rest()
         assert clock.monotonic_s() == given_up_s
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(main())
+
+
+@pytest.mark.parametrize("does_return", [True, False])
+def test_a_pause_of_the_process_does_not_use_up_the_wait_for_the_code_of_users(
+    monkeypatch: pytest.MonkeyPatch, does_return: bool
+):
+    clock = VirtualClock("manual")
+    if not does_return:
+        monkeypatch.setattr(virtual_clock, "MAX_REST_WAIT_S", 0.01)
+    returned: list[str] = []
+
+    async def call_webhook() -> None:
+        loop = asyncio.get_running_loop()
+        with Callees().hold("the webhook"):
+            while not clock._awaiting_full_rest:  # noqa: ASYNC110 - no event announces the wait
+                await asyncio.sleep(0.001)
+            read_time = loop.time
+            monkeypatch.setattr(loop, "time", lambda: read_time() + 1.5 * virtual_clock.MAX_REST_WAIT_S)
+            for _ in range(5):  # enough turns for an expired timeout to end the wait
+                await asyncio.sleep(0)
+            if not does_return:
+                await asyncio.Event().wait()
+            returned.append("the webhook")
+
+    async def main() -> None:
+        call = asyncio.create_task(call_webhook())
+        await clock.wait_at_rest(waits_for_users=True)
+        assert bool(returned) == does_return
+        call.cancel()
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(main())

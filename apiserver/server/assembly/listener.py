@@ -13,7 +13,7 @@ import asyncio
 import logging
 import secrets
 import socket
-from functools import cached_property, partial
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -24,6 +24,7 @@ from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credent
 from apiserver.server.assembly.initial_objects import ServerNetwork
 from apiserver.server.assembly.ports import Port
 from apiserver.server.http import Pipeline, PipelineSwitch
+from kvcluster.support.concurrency.first_use import locked_cached_property
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.sockets.listening import SocketServer, bind_port, serve_tcp
 from kvcluster.support.timing import unpatched
@@ -221,7 +222,7 @@ class Listener:
             self.web = HttpServer(self.switch, settings)
         return self.web()
 
-    @cached_property
+    @locked_cached_property
     def signing_key_pair(self) -> tuple[bytes, bytes]:
         """The (certificate, private key) of the CA that signs CSRs, in PEM.
 
@@ -237,7 +238,7 @@ class Listener:
             raise LookupError("the API server has no CA of its own")
         return self.identity.authority, self.identity.authority_key
 
-    @cached_property
+    @locked_cached_property
     def trust(self) -> Credentials:
         """The part of the credentials with which a client verifies the server. Unlike the rest, it needs no new key."""
         identity = self.identity
@@ -248,7 +249,7 @@ class Listener:
         server_name = choose_server_name(identity.serving, urlsplit(self._url).hostname or "")
         return Credentials(identity.ca, server_name=server_name)
 
-    @cached_property
+    @locked_cached_property
     def credentials(self) -> Credentials:
         """The administrator's credentials: a client certificate if the server can issue one, otherwise a token.
 

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -32,6 +33,7 @@ class LocalEndpoint:
         self._store = store
         self._access = access
         self._files: ClientFiles | None = None
+        self._files_lock = threading.Lock()  # any thread of a test may be the first to ask for the kubeconfig
 
     @property
     def url(self) -> str:
@@ -46,9 +48,10 @@ class LocalEndpoint:
     @property
     def kubeconfig_path(self) -> Path:
         """The path of an administrator's kubeconfig, for kubectl and client libraries. It exists until `stop`."""
-        if self._files is None:
-            self._files = ClientFiles(self.url, self._planes.listener.credentials)
-        return self._files.kubeconfig
+        with self._files_lock:
+            if self._files is None:
+                self._files = ClientFiles(self.url, self._planes.listener.credentials)
+            return self._files.kubeconfig
 
     @checked
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
@@ -122,5 +125,6 @@ class LocalEndpoint:
 
     def remove_files(self) -> None:
         """Removes the kubeconfig and kubectl's cache. It is idempotent, and works in any thread."""
-        if self._files is not None:
-            self._files.close()
+        with self._files_lock:
+            if self._files is not None:
+                self._files.close()

@@ -9,12 +9,15 @@ shown at once, but a command fails only if it is confirmed or lasts for a grace 
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import NamedTuple, TypedDict, cast
+from typing import NamedTuple, TypedDict, TypeVar, cast
 
 from apiserver.client import Client, Object
 from apiserver.diagnosis.changes import query_server
 from apiserver.errors import ServerUnreachableError, StatusError
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 
@@ -35,6 +38,8 @@ RETRY_S = 0.1
 once.
 """
 NO_LEADER = "the store has no leader"
+
+Result = TypeVar("Result")
 
 
 class StoreReport(TypedDict, total=False):
@@ -90,6 +95,33 @@ STORE_UNRESPONSIVE = Health({}, "the API server gets no response from the store"
 async def fetch_health(client: Client) -> Health:
     """Asks the API server about its store, and confirms a suspicion. Raises StatusError or ServerUnreachableError."""
     return await confirm_health(client, await _query_store(client, RESPONSE_TIMEOUT_S), GRACE_S)
+
+
+async def read_unless_down(client: Client, read: Callable[[Health], Awaitable[Result]]) -> Result | Health:
+    """Returns the result of `read`, or the health if there is an outage before or during the call.
+
+    One check is not enough: a leader that has just been cut off looks healthy, but answers no read.
+    """
+    health = await fetch_health(client)
+    if health.outage:
+        return health
+
+    async def expire_on_outage() -> None:
+        nonlocal health
+        while not health.outage:
+            await unpatched.sleep(RESPONSE_TIMEOUT_S)
+            health = await confirm_health(client, await check_health(client), GRACE_S)
+        limit.reschedule(0.0)
+
+    try:
+        async with asyncio.timeout(None) as limit, Nursery() as nursery:
+            nursery.start(expire_on_outage(), "check for an outage", is_daemon=True)
+            result = await read(health)
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        return health
+    return result
 
 
 async def confirm_health(client: Client, health: Health, grace_s: float) -> Health:

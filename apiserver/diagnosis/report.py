@@ -16,13 +16,21 @@ MAX_UNKNOWN_PER_KIND = 3
 MAX_NAMES = 10
 """The names in one line of a report, which a person should still read. Further ones are counted."""
 
+Finding = Problem | str
+"""One line of a report: the problem of an object, or a sentence about something else, such as the store."""
+
 
 class Report(NamedTuple):
-    """A verdict, a line for each finding, and the names of the objects that only need more time."""
+    """A verdict, the findings, and the names of the objects that only need more time."""
 
     verdict: Verdict
-    lines: Sequence[str]
+    findings: Sequence[Finding]
     in_progress: Sequence[str] = ()
+
+    @property
+    def lines(self) -> list[str]:
+        """A line for each finding."""
+        return [str(finding) for finding in self.findings]
 
     def summarize(self) -> str:
         """Returns the last line of the report on a cluster; "" if it has problems."""
@@ -51,24 +59,22 @@ async def report_cluster(client: Client, namespaces: Iterable[str | None], store
     diagnosis = Diagnosis(problems, sorted(unlisted)).without_progress()
     in_progress = [problem.name for problem in problems if problem.obstacle.is_progressing]
     verdict = Verdict.NOT_READY if store_problems else diagnosis.verdict
-    return Report(verdict, [*store_problems, *_format_lines(diagnosis)], in_progress)
+    return Report(verdict, [*store_problems, *_list_findings(diagnosis)], in_progress)
 
 
-def _format_lines(diagnosis: Diagnosis) -> list[str]:
-    """Returns a line for each problem, then the warnings, then what was not examined."""
-    lines = [
-        str(problem) for severity in (Severity.PROBLEM, Severity.WARNING) for problem in diagnosis.select(severity)
-    ]
+def _list_findings(diagnosis: Diagnosis) -> list[Finding]:
+    """Returns the problems, then the warnings, then what was not examined."""
+    findings: list[Finding] = [*diagnosis.select(Severity.PROBLEM), *diagnosis.select(Severity.WARNING)]
     counts: Counter[str] = Counter()
     for problem in diagnosis.select(Severity.UNKNOWN):
         counts[problem.kind] += 1
         if counts[problem.kind] <= MAX_UNKNOWN_PER_KIND:
-            lines.append(str(problem))
+            findings.append(problem)
     omitted = {kind: count - MAX_UNKNOWN_PER_KIND for kind, count in counts.items() if count > MAX_UNKNOWN_PER_KIND}
-    lines += [f"unknown: {count} more of the kind {kind}" for kind, count in omitted.items()]
+    findings += [f"unknown: {count} more of the kind {kind}" for kind, count in omitted.items()]
     if diagnosis.unlisted:
-        lines.append(describe_unlisted(diagnosis.unlisted))
-    return lines
+        findings.append(describe_unlisted(diagnosis.unlisted))
+    return findings
 
 
 def describe_unlisted(resources: Sequence[str]) -> str:

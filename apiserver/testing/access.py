@@ -5,7 +5,7 @@ The internals are behind functions and not attributes, so that editors do not of
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from copy import copy
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.cluster.triggers import ROLE_AGGREGATION
 from apiserver.scheduler import SchedulerConfig
+from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local import LocalCluster
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.concurrency.callers import BlockingCaller
@@ -20,6 +21,7 @@ from kvcluster.support.concurrency.loop_thread import LoopThread
 
 if TYPE_CHECKING:
     from apiserver.cluster.hooks import RealNodes
+    from apiserver.diagnosis.report import Finding
     from apiserver.nodes.simulated import PodRule
 
 View = TypeVar("View", bound=LocalCluster)
@@ -33,6 +35,11 @@ def backend_of(kube: LocalCluster) -> LocalBackend:
 def thread_of(kube: LocalCluster) -> LoopThread:
     """Returns the thread in which the cluster runs."""
     return kube._caller.thread
+
+
+def list_findings(kube: KubeCluster) -> Sequence[Finding]:
+    """Returns the lines of `kube.why()` as values. It also works for a real cluster."""
+    return kube._caller.call(kube.aio._backend.objects.list_findings)
 
 
 def with_caller(kube: LocalCluster, view_class: type[View], caller: BlockingCaller) -> View:

@@ -126,9 +126,10 @@ def open_real_session(hooks: RunHooks, version: str | None) -> Iterator[RealSess
 
 def _describe_unready(kube: KubeCluster, failure: Failure) -> str:
     """Returns the report about a real cluster, which has no request log and no history."""
+    from apiserver.testing.access import list_findings  # noqa: PLC0415 - only a failed test needs it
     from apiserver.testing.failures.report import describe_unready  # noqa: PLC0415 - only a failed test needs it
 
-    return describe_unready(kube.why().splitlines(), failure)
+    return describe_unready(list_findings(kube), failure)
 
 
 def _describe(kube: LocalCluster, failure: Failure) -> str:

@@ -38,6 +38,7 @@ from kvcluster.support.timing.clock import Clock
 from kvcluster.support.timing.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
+    from apiserver.diagnosis.report import Finding, Report
     from apiserver.testing.failures.evidence import Evidence
 
 Patch = Object | list[Object]
@@ -490,17 +491,22 @@ class ObjectCommands:
 
         See `KubeCluster.why`.
         """
-        from apiserver.diagnosis.health import fetch_health  # noqa: PLC0415 - few tests need the diagnosis
+        return "\n".join(map(str, await self.list_findings(reference, namespace=namespace)))
+
+    async def list_findings(self, reference: str = "", *, namespace: str | None = None) -> Sequence[Finding]:
+        """Returns the lines of `why` as values."""
+        from apiserver.diagnosis.health import Health, read_unless_down  # noqa: PLC0415 - few tests need the diagnosis
         from apiserver.diagnosis.report import report_cluster, report_object  # noqa: PLC0415 - few tests need the diagnosis
 
-        health = await fetch_health(self._client)
-        if health.outage:
-            return "\n".join(health.problems)
-        if not reference:
-            namespaces = [namespace] if namespace else self._all_namespaces()
-            return "\n".join((await report_cluster(self._client, namespaces, health.problems)).lines)
-        obj = await self._run_on(reference, namespace or "default", self._read)
-        return "\n".join((await report_object(self._client, obj["kind"], obj)).lines)
+        async def diagnose(health: Health) -> Report:
+            if not reference:
+                namespaces = [namespace] if namespace else self._all_namespaces()
+                return await report_cluster(self._client, namespaces, health.problems)
+            obj = await self._run_on(reference, namespace or "default", self._read)
+            return await report_object(self._client, obj["kind"], obj)
+
+        outcome = await read_unless_down(self._client, diagnose)
+        return outcome.problems if isinstance(outcome, Health) else outcome.findings
 
     async def dump(self, *resources: str, namespace: str | None = None) -> str:
         """Exports objects as YAML that `apply` accepts. Server-set metadata, such as UIDs, is omitted.

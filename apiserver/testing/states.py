@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import linecache
+import re
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -20,6 +21,37 @@ KUBECTL_STATES = {"create": "exists", "delete": "deleted"}
 """The other values of kubectl's `--for`, and our names for them."""
 
 POD_PHASES = ("pending", "running", "succeeded", "failed", "unknown")
+
+POD_STATUSES = (
+    "Completed",
+    "ContainerCannotRun",
+    "ContainerCreating",
+    "ContainerStatusUnknown",
+    "CrashLoopBackOff",
+    "CreateContainerConfigError",
+    "CreateContainerError",
+    "DeadlineExceeded",
+    "ErrImageNeverPull",
+    "ErrImagePull",
+    "Error",
+    "Evicted",
+    "ImagePullBackOff",
+    "InvalidImageName",
+    "NodeAffinity",
+    "NodeLost",
+    "NotReady",
+    "OOMKilled",
+    "PodInitializing",
+    "RunContainerError",
+    "SchedulingGated",
+    "StartError",
+    "Terminating",
+    "UnexpectedAdmissionError",
+)
+"""The usual values of the column STATUS of `kubectl get pods`, other than the phases. A kubelet may report further ones."""
+
+POD_STATUS_PATTERN = re.compile(r"\d+/\d+|exitcode:\d+|signal:\d+|outof\S+")
+"""The values of that column that have a variable part, in lowercase and without the prefix "Init:"."""
 
 Until = str | Callable[[Object], object]
 
@@ -93,6 +125,23 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
         return is_current
     # A phase always means the phase, although kubectl may show something else, such as "Terminating".
     return kind == "Pod" and until.lower() not in POD_PHASES and pod_status(obj).lower() == until.lower()
+
+
+def is_known_state(kind: str, obj: Object, until: str) -> bool:
+    """Returns whether `is_in_state` understands a word for this object, even if the object is not in that state now."""
+    word = find_word(until).lower()
+    if match_condition(obj, word) is not None:
+        return True
+    if word != until.lower():
+        return False  # "condition=Running" and "Running=True" can only be conditions
+    if str(status_of(obj).get("phase")).lower() == word:
+        return True
+    if kind != "Pod":
+        return False
+    if word in POD_PHASES or word == pod_status(obj).lower():
+        return True
+    status = word.removeprefix("init:")
+    return status in map(str.lower, POD_STATUSES) or POD_STATUS_PATTERN.fullmatch(status) is not None
 
 
 def _ask_predicate(kind: str, obj: Object, predicate: Callable[[Object], object]) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Awaitable, Callable, Sequence, Set
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -87,34 +87,31 @@ class Evidence:
         return redact(text, self.hidden_values)
 
 
-async def collect_evidence(
+def collect_evidence(
     plane: ControlPlane,
     test_agent: str,
     operator_errors: Sequence[str],
-    read_hidden_values: Callable[[Set[str]], Awaitable[list[str]]],
+    hidden_values: Sequence[str],
 ) -> Evidence:
-    """Reads the records of a control plane. It waits for the store, so the caller must bound it.
+    """Reads the records of a control plane.
 
     Args:
         plane: The current control plane.
         test_agent: The user agent of the commands of `kube`.
         operator_errors: The last error in the log of each operator; "" for one that has none.
-        read_hidden_values: Adds the values of the stored Secrets to the given ones.
+        hidden_values: The values of Secrets.
     """
     builtin = plane.builtin
     requests: list[LoggedRequest] | None = None
     is_complete = False
-    sent_secrets: set[str] = set()
     if builtin.fault_injector is not None:
         log = builtin.fault_injector.requests
         requests = log.list_without_gap([test_agent, *builtin.list_custom_agents()])
         is_complete = requests is not None and plane.logs_from_start and not log.has_cleared_clients
-        sent_secrets = _list_sent_secrets(log.buffer.list_kept())
 
     last_errors = builtin.describe_custom_errors()
     last_errors += [f"the last error in the operator's log: {line}" for line in operator_errors if line]
 
-    hidden_values = await read_hidden_values(sent_secrets)
     return Evidence(
         catalog=plane.server.registry.catalog,
         test_agent=test_agent,
@@ -127,11 +124,14 @@ async def collect_evidence(
     )
 
 
-def _list_sent_secrets(requests: Sequence[LoggedRequest]) -> set[str]:
+def list_sent_secrets(plane: ControlPlane) -> set[str]:
     """Returns the values of Secrets in requests. The store lacks those that were rejected, replaced or deleted."""
+    injector = plane.builtin.fault_injector
+    if injector is None:
+        return set()
     values: set[str] = set()
     names = set()
-    for request in requests:
+    for request in injector.requests.buffer.list_kept():
         if (request.group, request.resource) != ("", "secrets") or request.verb not in ("create", "update", "patch"):
             continue
         names.add(request.name)

@@ -11,10 +11,13 @@ from typing import TYPE_CHECKING
 
 from apiserver.diagnosis.assumptions import describe_assumptions
 from apiserver.diagnosis.conventions import NO_REPORT
-from apiserver.diagnosis.health import GRACE_S, check_health
+from apiserver.diagnosis.health import GRACE_S
+from apiserver.diagnosis.report import Finding
+from apiserver.diagnosis.verdicts import Problem
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.failures.evidence import Evidence
 from apiserver.testing.failures.waits import MAX_LOST_WRITES, SEARCH_TIMEOUT_S, shorten
+from apiserver.testing.operator.redaction import redact
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.failures import Failure
 from kvcluster.support.wording import and_more
@@ -48,23 +51,19 @@ async def describe_failure(cluster: LocalBackend, failure: Failure, *, was_env_u
         was_env_used: Whether `kube.env()` was called, so that the test expects a client.
     """
     parts: list[str] = []
-    unready: list[str] = []
+    unready: Sequence[Finding] = ()
     evidence = None
     async with _reading("What is not ready", parts, MAX_DIAGNOSIS_S):
-        unready = (await cluster.objects.why()).splitlines()
-    if parts:  # it has failed; a leader that has just been cut off looks healthy at first, and answers no read
-        health = await check_health(cluster.objects.client)
-        unready = (health.outage or health.suspicion).splitlines()
+        unready = await cluster.objects.list_findings()
     async with _reading("The likely causes, the log of an operator and the changes", parts):
         evidence = await cluster.collect_evidence()
     if evidence is not None:
-        unready = evidence.redact("\n".join(unready)).splitlines()
         async with _reading("The likely causes", parts):
             expects_client = was_env_used or bool(cluster.operators.attached)
             parts.insert(0, _format_list("Likely causes:", _list_causes(evidence, failure, expects_client)))
             if evidence.lost_writes:
-                unready = [line.replace(f": {NO_REPORT}", "") for line in unready]  # a controller may have tried
-    parts.append(describe_unready(unready, failure))
+                unready = [_without_blame(finding) for finding in unready]
+    parts.append(describe_unready(unready, failure, evidence.hidden_values if evidence else ()))
     parts.append(cluster.reports.describe_seen_states())
     parts.append(describe_assumptions(cluster.reports.read_assumptions().without_plain_servers()))
     parts.append(_describe_requests(cluster, failure))
@@ -88,18 +87,27 @@ async def _reading(subject: str, parts: list[str], timeout_s: float = SEARCH_TIM
         parts.append(f"{subject} cannot be read: {cause or type(error).__name__}")
 
 
-def describe_unready(lines: Sequence[str], failure: Failure) -> str:
-    """Formats the output of `kube.why`, without the problems that the exception has already stated."""
+def _without_blame(finding: Finding) -> Finding:
+    """Removes the claim that no controller has reported on an object. After a lost write, a controller may have tried."""
+    if isinstance(finding, Problem) and finding.obstacle.explanation == NO_REPORT:
+        return finding._replace(obstacle=finding.obstacle._replace(explanation=""))
+    return finding
+
+
+def describe_unready(findings: Sequence[Finding], failure: Failure, hidden_values: Sequence[str] = ()) -> str:
+    """Formats the findings of `kube.why`, without the problems that the exception has already stated."""
     if not failure.is_verbose:
-        lines = [line for line in lines if not _is_stated(line, failure.message)]
-        if len(lines) > MAX_UNREADY:
-            lines = [*lines[:MAX_UNREADY], f"… {and_more(len(lines) - MAX_UNREADY)}; kube.why() has all"]
+        findings = [finding for finding in findings if not _is_stated(finding, failure.message, hidden_values)]
+    lines = [redact(str(finding), hidden_values) for finding in findings]
+    if not failure.is_verbose and len(lines) > MAX_UNREADY:
+        lines = [*lines[:MAX_UNREADY], f"… {and_more(len(lines) - MAX_UNREADY)}; kube.why() has all"]
     return _format_list("Not ready:", lines)
 
 
-def _is_stated(line: str, message: str) -> bool:
-    name, _, problem = line.removeprefix("warning: ").removeprefix("unknown: ").partition(": ")
-    return bool(problem) and problem in message and name.partition("/")[2].partition(" ")[0] in message
+def _is_stated(finding: Finding, message: str, hidden_values: Sequence[str]) -> bool:
+    if not isinstance(finding, Problem):
+        return finding in message
+    return finding.object["metadata"]["name"] in message and redact(finding.message, hidden_values) in message
 
 
 def _format_list(title: str, lines: Sequence[str]) -> str:
@@ -149,14 +157,14 @@ def _describe_requests(cluster: LocalBackend, failure: Failure) -> str:
     return f"{title}\n{table}"
 
 
-async def _describe_changes(cluster: LocalBackend, failure: Failure, unready: Sequence[str]) -> str:
+async def _describe_changes(cluster: LocalBackend, failure: Failure, unready: Sequence[Finding]) -> str:
     history = await cluster.reports.read_kept_history()
     if failure.is_verbose:
         return f"Changes:\n{history}"
     # An assertion may name its object only in the source, as in `assert pod["spec"]["nodeName"] == "node-1"`.
     texts = [str(failure.error), failure.source]
     text = next((text for text in texts if history.is_mentioned_in(text)), "")
-    unready_names = [line.removeprefix("warning: ").removeprefix("unknown: ").partition(": ")[0] for line in unready]
+    unready_names = [finding.name for finding in unready if isinstance(finding, Problem)]
     del unready_names[MAX_CHANGES:]  # no more would fit, and each object is sought in this text
     is_wait = isinstance(failure.error, TimeoutError)
     return "Changes:\n" + history.about(

@@ -197,12 +197,13 @@ class _Clues:
             self._add(neighbors.describe_labels(plural, timeout.selector, objects))
 
     async def _add_word(self, resource: ServedResource, obj: Object) -> None:
-        if word := find_word(self.timeout.until):
+        until = self.timeout.until
+        if isinstance(until, str) and find_word(until):
             events: Sequence[Object] = ()
             with suppress(StatusError):
                 selector = f"involvedObject.uid={obj['metadata'].get('uid')}"
                 events, _ = await self.client.list_all(EVENTS, self.timeout.namespace, field_selector=selector)
-            self._add(explain_word(resource.kind, obj, word, events, is_ready=self.timeout.verdict is Verdict.READY))
+            self._add(explain_word(resource.kind, obj, until, events, is_ready=self.timeout.verdict is Verdict.READY))
 
     async def _add_related_problems(self, resource: ServedResource) -> None:
         """Adds the problems of the objects that should have created or filled the awaited one."""

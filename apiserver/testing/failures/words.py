@@ -7,8 +7,8 @@ from difflib import get_close_matches
 from typing import Any
 
 from apiserver.client import Object
-from apiserver.client.conditions import list_conditions, match_condition, status_of
-from apiserver.testing.states import POD_PHASES, ROLLED_OUT
+from apiserver.client.conditions import list_conditions, status_of
+from apiserver.testing.states import POD_STATUSES, ROLLED_OUT, find_word, is_known_state
 
 USUAL_STATES = {
     "Deployment": ("Available", ROLLED_OUT),
@@ -23,21 +23,21 @@ WORDS_OF_PODS = ("ready", "running", "succeeded", "completed", "available")
 Path = tuple[str | int, ...]
 
 
-def explain_word(kind: str, obj: Object, word: str, events: Sequence[Object], *, is_ready: bool) -> str:
+def explain_word(kind: str, obj: Object, until: str, events: Sequence[Object], *, is_ready: bool) -> str:
     """Returns advice for a wait whose word the object does not have; "" if the word may simply be yet to come.
 
     Args:
         kind: The kind of the object.
         obj: The object.
-        word: The name of the awaited condition or phase.
+        until: The awaited condition or phase, as the caller has written it.
         events: The Events about the object.
         is_ready: Whether the diagnosis has found the object ready, so that more time would not have helped.
     """
-    status = status_of(obj)
-    if match_condition(obj, word) or str(status.get("phase")).lower() == word.lower():
+    if is_known_state(kind, obj, until):
         return ""
-    if kind == "Pod" and word.lower() in POD_PHASES:
-        return ""
+    status, word = status_of(obj), find_word(until)
+    if is_known_state(kind, obj, word):
+        return f'"{word}" is not a condition of this {kind}; wait for "{word}" alone'
     lead = f'"{word}" is neither a condition nor the phase of this {kind}'
 
     usual = USUAL_STATES.get(kind, ())
@@ -54,6 +54,8 @@ def explain_word(kind: str, obj: Object, word: str, events: Sequence[Object], *,
     known = [condition["type"] for condition in list_conditions(obj)]
     if isinstance(status.get("phase"), str):
         known.append(status["phase"])
+    if kind == "Pod":
+        known += POD_STATUSES
     if near := get_close_matches(word, [*known, *usual], n=1, cutoff=0.8):
         return "" if near[0].lower() == word.lower() else f'{lead}; did you mean "{near[0]}"?'
     if is_ready:

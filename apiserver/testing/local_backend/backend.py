@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, cast
@@ -154,7 +154,7 @@ class LocalBackend:
             runtime_config: The API versions and resources to enable or disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
                 waiting times. `AsyncLocalCluster` has only the real time of its caller's event loop.
-            reaction_time_s: After a client's watch was sent a change, `advance` and "auto" move at most 50 s ahead until
+            reaction_time_s: After a client's watch was sent a change, `advance` and "auto" do not move the clock until
                 the clients have been quiet for this many seconds of real time. A wait lasts at most 20 times as long; a
                 resource that still changes then is ignored until it pauses. 0 turns the waits off.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
@@ -278,6 +278,7 @@ class LocalBackend:
         self._version = features.version
         self._is_simulated = runtime == "simulated" and not etcd_servers
         self._dashboard: Dashboard | None = None
+        self._starting_dashboard = asyncio.Lock()
         self.may_change_port = False
         """Whether the start takes any free port if `port` cannot be bound."""
         self.failed: asyncio.Future[None] | None = None
@@ -415,13 +416,16 @@ class LocalBackend:
         from apiserver.testing.failures.evidence import collect_evidence  # noqa: PLC0415 - only a timeout needs it
 
         operator_errors = [operator.find_last_error() for operator in self.operators.attached]
-        return await collect_evidence(self.planes.current, TEST_AGENT, operator_errors, self.read_hidden_values)
+        hidden_values = await self.read_hidden_values()
+        return collect_evidence(self.planes.current, TEST_AGENT, operator_errors, hidden_values)
 
-    async def read_hidden_values(self, more_values: Set[str] = frozenset()) -> list[str]:
-        """Returns the values that a report must redact: those of the cluster's Secrets, and `more_values`."""
+    async def read_hidden_values(self) -> list[str]:
+        """Returns the values that every message must redact: those of the stored Secrets, and of those in the request log."""
+        from apiserver.testing.failures.evidence import list_sent_secrets  # noqa: PLC0415 - only a failure needs it
         from apiserver.testing.operator.redaction import read_hidden_values  # noqa: PLC0415 - only a failure needs it
 
-        return await read_hidden_values(self.store.client, self.planes.current.server.registry, more_values)
+        plane = self.planes.current
+        return await read_hidden_values(self.store.client, plane.server.registry, list_sent_secrets(plane))
 
     def _has_own_nodes(self) -> bool:
         """Returns the value of `ApiServerConfig.has_own_nodes` for this cluster."""
@@ -596,11 +600,12 @@ class LocalBackend:
             The dashboard's URL. It contains a secret token, and anyone on the host who knows it can control the
             cluster.
         """
-        if self._dashboard is None:
-            create_dashboard: CreateDashboard = load_hook("dashboard")
-            self._dashboard = create_dashboard(self.client(user_agent="dashboard/kvcluster"))
-            await self._dashboard.start()
-        return self._dashboard.url
+        async with self._starting_dashboard:  # a second caller must not get the URL before the dashboard listens
+            if self._dashboard is None:
+                create_dashboard: CreateDashboard = load_hook("dashboard")
+                self._dashboard = create_dashboard(self.client(user_agent="dashboard/kvcluster"))
+                await self._dashboard.start()
+            return self._dashboard.url
 
     # -- commands ------------------------------------------------------------------------------------------------------
 

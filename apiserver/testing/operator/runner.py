@@ -84,6 +84,8 @@ class OperatorRunner:
         self._resources = AsyncExitStack()
         self._earlier_log: list[str] = []
         self._earlier_rules: list[MissingRule] = []
+        self._last_rules: list[MissingRule] = []  # at the end of the block, for the failure report
+        self._lines_before_restore = 0
         self._notes: list[str] = []
         self._known_exits = 0
         self._is_exit_reported = False
@@ -125,6 +127,8 @@ class OperatorRunner:
 
     async def open(self) -> None:
         """Starts the operator on the present control plane."""
+        self._lines_before_restore = len(self._earlier_log)
+        self._last_rules = []
         chosen = await choose_deployment(self._cluster.client(user_agent="test/kvcluster"), self._deployment)
         supervisor = Supervisor(self._cluster, self._command._replace(deployment=chosen.deployment))
         self._open_supervisor = await self._resources.enter_async_context(supervisor)
@@ -162,6 +166,7 @@ class OperatorRunner:
             self._last_downtime = self._explain_downtime()
             self._earlier_log = self._read_log()
             self._earlier_rules = self.list_missing_rules()
+            self._last_rules = self._list_missing_rules_since_restore()
             self._open_supervisor = self._replica = None
         await self._resources.aclose()
 
@@ -412,18 +417,24 @@ class OperatorRunner:
             lines += self._open_supervisor.read_whole_log()
         return lines
 
+    def _read_log_since_restore(self) -> list[str]:
+        """Returns the lines that a message may quote. Older lines belong to another test, whose Secrets are forgotten."""
+        return self._read_log()[self._lines_before_restore :]
+
     def list_missing_rules(self) -> list[MissingRule]:
         """Returns the RBAC rules that would have allowed the denied requests, each rule once."""
         rules = list(self._earlier_rules)
-        if self._open_supervisor is not None:
-            for rule in list_missing_rules(self._open_supervisor.own_requests):
-                if rule not in rules:
-                    rules.append(rule)
+        rules += [rule for rule in self._list_missing_rules_since_restore() if rule not in rules]
         return rules
+
+    def _list_missing_rules_since_restore(self) -> list[MissingRule]:
+        if self._open_supervisor is None:
+            return self._last_rules
+        return list(list_missing_rules(self._open_supervisor.own_requests))
 
     def find_last_error(self) -> str:
         """Returns the last line of the operator's log that reports an error; "" if there is none. It is not redacted."""
-        return find_last_error(self._read_log())
+        return find_last_error(self._read_log_since_restore())
 
     async def describe(self) -> str:
         """Returns the operator's part of a failure report, without the values of Secrets."""
@@ -431,11 +442,11 @@ class OperatorRunner:
         lines = list(self._notes)
         if downtime := self._explain_downtime() or self._last_downtime:
             lines.append(downtime)
-        if missing_rules := self.list_missing_rules():
+        if missing_rules := self._list_missing_rules_since_restore():
             lines += ["", "Denied requests of the operator:"]
             lines += [f"    {rule}" for rule in missing_rules]
         lines += ["", "Last lines of the operator's log:"]
-        for line in shorten_log(self._read_log())[-LOG_LINES:] or ["no output"]:
+        for line in shorten_log(self._read_log_since_restore())[-LOG_LINES:] or ["no output"]:
             lines.append(f"    {line}".rstrip())
         return sanitize(redact("\n".join(lines).strip(), hidden_values))
 

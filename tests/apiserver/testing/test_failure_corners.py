@@ -147,7 +147,7 @@ async def test_the_report_about_a_store_that_is_down():
 
 def test_a_diagnosis_that_hangs_leaves_the_rest_of_the_report(kube, monkeypatch):
     monkeypatch.setattr(reports, "MAX_DIAGNOSIS_S", 0)
-    monkeypatch.setattr(backend_of(kube).objects, "why", asyncio.Event().wait)
+    monkeypatch.setattr(backend_of(kube).objects, "list_findings", asyncio.Event().wait)
     report = report_of(kube)
     assert "What is not ready cannot be read: TimeoutError" in report and "Changes:" in report
 

@@ -233,7 +233,8 @@ class ObjectWait:
                 timeout.reason = f"it is not in the namespace {self.namespace}, but in {elsewhere}"
         elif (until != "deleted" or is_deleting(obj)) and not names_status(until):
             with suppress(StatusError, ServerUnreachableError):
-                timeout.verdict, lines, _ = await report_object(self.client, resource.kind, obj)
+                report = await report_object(self.client, resource.kind, obj)
+                timeout.verdict, lines = report.verdict, report.lines
                 timeout.reason = "; ".join([timeout.reason, *lines] if timeout.verdict is Verdict.READY else lines)
         return timeout
 

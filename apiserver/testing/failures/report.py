@@ -63,7 +63,7 @@ async def describe_failure(cluster: LocalBackend, failure: Failure, *, was_env_u
             parts.insert(0, _format_list("Likely causes:", _list_causes(evidence, failure, expects_client)))
             if evidence.lost_writes:
                 unready = [_without_blame(finding) for finding in unready]
-    parts.append(describe_unready(unready, failure, evidence.hidden_values if evidence else ()))
+    parts.append(describe_unready(unready, failure, () if evidence is None else evidence.hidden_values))
     parts.append(cluster.reports.describe_seen_states())
     parts.append(describe_assumptions(cluster.reports.read_assumptions().without_plain_servers()))
     parts.append(_describe_requests(cluster, failure))

@@ -173,8 +173,7 @@ def test_a_pause_of_the_process_does_not_use_up_the_wait_for_the_code_of_users(
                 await asyncio.sleep(0.001)
             read_time = loop.time
             monkeypatch.setattr(loop, "time", lambda: read_time() + 1.5 * virtual_clock.MAX_REST_WAIT_S)
-            for _ in range(5):  # enough turns for an expired timeout to end the wait
-                await asyncio.sleep(0)
+            await asyncio.sleep(0.05)  # the loop comes to rest, so an expired timeout would end the wait
             if not does_return:
                 await asyncio.Event().wait()
             returned.append("the webhook")

@@ -110,7 +110,7 @@ class ComponentState(NamedTuple):
         initial_nodes: The UID of each Node of the initial state, by name.
         root_ca: The certificate that the store has in each namespace, if its publisher is dormant.
         assumptions: What the nodes have assumed so far.
-        assumes_usage: Whether a simulated container uses what it requests, unless a rule or an annotation sets its usage.
+        assumes_usage: Whether a simulated container has an idle usage if no rule or annotation sets its usage.
             Otherwise it has no metrics, as in the copies that `explore` makes.
         log_lines: The lines that a test has appended to the logs of simulated containers.
     """

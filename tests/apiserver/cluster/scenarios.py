@@ -341,7 +341,9 @@ async def volume(world: World) -> None:
 
 async def autoscaling(world: World) -> None:
     """It scales twice: as in Kubernetes, a lost status leaves `lastScaleTime` unset until the next time."""
-    await world.apply(DEPLOYMENT.replace("image:", "resources: {requests: {cpu: 100m}}, image:"))
+    deployment = DEPLOYMENT.replace("image:", "resources: {requests: {cpu: 100m}}, image:")
+    busy = "annotations: {nodes.kvcluster/cpu-usage: 100m}"
+    await world.apply(deployment.replace("{labels: {app: web}}", f"{{labels: {{app: web}}, {busy}}}"))
     await world.until("pods", running(3))
     with world.cluster.fleet.pods("app=web").use(cpu="300m", together=True):
         await world.apply("""
@@ -354,7 +356,7 @@ async def autoscaling(world: World) -> None:
               metrics: [{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 50}}}]
         """)
         await world.until("pods", running(6))
-    await world.until("pods", running(10))  # without a rule, each pod uses all that it requests
+    await world.until("pods", running(10))  # without the rule, each pod uses the 100m of its annotation
 
 
 async def taint(world: World) -> None:

@@ -14,6 +14,8 @@ STARVED = (
     "unable to start container process: container init was OOM-killed (memory limit too low?): unknown"
 )
 """containerd's error for such a limit."""
+IDLE_DIVISOR = 10
+"""An idle container uses a tenth of its requests. That is below the usual targets of autoscalers, but not zero."""
 
 
 def is_too_little_memory(resources: api.ResourceRequirements) -> bool:
@@ -48,14 +50,20 @@ def list_measured(pod: api.Pod) -> list[api.Container]:
 
 
 def find_own_usage(pod: api.Pod, container: api.Container) -> ContainerUsage:
-    """Returns the usage in the pod's annotations, or else the container's requests."""
+    """Returns the usage in the pod's annotations, or else that of an idle container: a tenth of its requests."""
     requests = (container.get("resources") or {}).get("requests") or {}
-    cpu = annotation_of(pod, CPU_USAGE) or requests.get("cpu", "0")
-    memory = annotation_of(pod, MEMORY_USAGE) or requests.get("memory", "0")
     try:
-        return ContainerUsage(milli_value(cpu) * 1_000_000, int_value(memory))
+        if cpu := annotation_of(pod, CPU_USAGE):
+            cpu_nanos = milli_value(cpu) * 1_000_000
+        else:
+            cpu_nanos = milli_value(requests.get("cpu", "0")) * 1_000_000 // IDLE_DIVISOR
+        if memory := annotation_of(pod, MEMORY_USAGE):
+            memory_bytes = int_value(memory)
+        else:
+            memory_bytes = int_value(requests.get("memory", "0")) // IDLE_DIVISOR
     except ValueError:
         return ContainerUsage(0, 0)  # the annotation is not a quantity
+    return ContainerUsage(cpu_nanos, memory_bytes)
 
 
 def find_memory_limit(pod: api.Pod, container: api.Container) -> int | None:

@@ -429,7 +429,7 @@ class PodRules:
         assume_success: Whether a pod that runs to completion succeeds if its outcome is unknown.
 
     Attributes:
-        assumes_usage: Whether a container uses what it requests, unless a rule or an annotation sets its usage.
+        assumes_usage: Whether a container has an idle usage if no rule or annotation sets its usage.
     """
 
     def __init__(

@@ -125,7 +125,7 @@ class SimulatedPods:
         raise RejectedError(400, f"{reason}; {REAL_PODS_HINT}")
 
     async def read_usage(self, keys: Sequence[str]) -> PodUsage:
-        """Returns the usage of each container and sidecar: from a rule, from the pod's annotations, or else its requests."""
+        """Returns the usage of each container and sidecar: from a rule, from an annotation, or else its idle usage."""
         pods = filter(None, map(self._pods.store.find, keys)) if keys else self._pods.list()
         running = [pod for pod in pods if (pod.get("status") or {}).get("phase") == "Running"]
         running = [pod for pod in running if not self._has_failed(pod["spec"]["nodeName"])]

@@ -442,7 +442,8 @@ class Pods:
     ) -> Rule:
         """Makes the containers handle SIGTERM. Use it to test graceful shutdown.
 
-        Without this rule, they exit at once with code 143. After the grace period, they are killed with code 137.
+        Without this rule, they exit at once with code 143, or with 0 if they are known servers such as nginx in a deleted
+        pod with `restartPolicy: Always`. After the grace period, they are killed with code 137.
 
         Args:
             exit_code: The exit code after SIGTERM, from 0 to 255.
@@ -510,6 +511,7 @@ class Pods:
     ) -> Rule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
 
+        Without a rule or an annotation, a container uses a tenth of its requests.
         Sidecars count as containers. An older rule still sets the resource that this one leaves out.
         A container that uses more memory than its limit is killed, as under `out_of_memory`.
 

@@ -63,7 +63,7 @@ class Behavior(NamedTuple):
     Attributes:
         end: How the container exits on its own.
         on_term: How it exits after SIGTERM. It is killed if this takes longer than the grace period. None unless a rule or
-            an annotation states it; then its script's trap or TERMINATED applies.
+            an annotation states it; then its script's trap, a clean shutdown (clean_shutdown.py) or TERMINATED applies.
         start_s: How long it keeps its whole pod from getting a sandbox. With inf, the pod waits until the rules change.
         pull_s: How long the first pull of its image takes. It may be inf, too.
         pull_failure: Why its image cannot be pulled.

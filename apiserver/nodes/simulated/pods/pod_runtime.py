@@ -14,16 +14,19 @@ from apiserver.nodes.reports.termination_messages import build_termination_messa
 from apiserver.nodes.runtime import Container, Sandbox
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
 from apiserver.nodes.simulated.containers.behaviors import (
+    SUCCESS,
     TERMINATED,
     Behavior,
     decide_trap,
     explain_unknown_outcome,
     is_repaired,
 )
+from apiserver.nodes.simulated.containers.clean_shutdown import shuts_down_cleanly
 from apiserver.nodes.simulated.containers.command_outcomes import (
     COMMAND,
     NO_INPUTS,
     START_ERROR,
+    Exit,
     Trap,
     predict_message,
     predict_trap,
@@ -355,7 +358,7 @@ class PodRuntime:
         self._pod.context.on_effect(Effect.GETS_SIGTERM, self._pod.behaviors[action.name])
         end, trap, assumed = self._pod.behaviors[action.name].on_term, None, None
         if end is None:
-            container, end = self._containers[action.id], TERMINATED
+            container, end = self._containers[action.id], self._find_default_exit(action.name)
             trap = self._find_trap(container, now_s)
             if trap is not None:
                 pod, assume_success = self._pod.machine.pod, self._pod.context.assume_success
@@ -368,6 +371,20 @@ class PodRuntime:
         after_s = max(after_s, self._pod.context.delays.pod_stop_s)
         duration_s = min(after_s, action.time_s)
         self._stops[action.id] = Stop(now_s + duration_s, exit_code, duration_s, trap, assumed)
+
+    def _find_default_exit(self, name: str) -> Exit:
+        """Returns how a container exits after SIGTERM if no rule, annotation or trap decides that."""
+        machine = self._pod.machine
+        tracker = machine.trackers[name]
+        # A test that stages a failure, such as an eviction or a failed probe, expects the exit code of a failure.
+        is_ordinary_deletion = machine.is_deleted and not machine.eviction_message
+        if (
+            is_ordinary_deletion
+            and tracker.role in ("main", "sidecar")
+            and shuts_down_cleanly(machine.pod, tracker.spec)
+        ):
+            return SUCCESS
+        return TERMINATED
 
     def _find_trap(self, container: Container, now_s: float) -> Trap | None:
         """Returns the exit of a script that traps SIGTERM. A trap applies only to a pod that shows every state."""

@@ -143,7 +143,7 @@ def test_the_first_pod_that_gets_sigterm_takes_handle_term(kube):
         kube.patch(f"pod/{name}", {"metadata": {"finalizers": ["example.com/keep"]}})
         kube.delete(f"pod/{name}", wait=False)
     kube.advance(3)
-    assert [read_exit_code(kube, name) for name in "abc"] == [143, 7, 143]
+    assert [read_exit_code(kube, name) for name in "abc"] == [0, 7, 0]  # Without the rule, nginx exits with 0.
 
 
 def test_the_first_pod_that_gets_a_request_takes_a_handler(kube):

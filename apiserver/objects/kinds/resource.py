@@ -195,9 +195,6 @@ class Resource:
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
     validates_annotations: bool = False  # `validate` reads metadata, so it also runs if only that changes
     raw_fields: tuple[RawField, ...] = ()
-    # The timestamps from which a component counts a period, such as "status.conditions.*.lastUpdateTime". See
-    # server/registry/client_timestamps.py. Omit those that clients compare with the real time, such as a Lease's renewTime.
-    client_timestamps: tuple[str, ...] = ()
     is_stored_as_json: bool = False  # in Kubernetes, where an empty list then stays one (CRDs)
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
     is_deleted_by_uid: bool = False  # a delete checks its preconditions itself, and adds the UID to them

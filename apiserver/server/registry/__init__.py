@@ -10,7 +10,6 @@ conversion       calls the conversion webhooks of custom resources
 field_versions   converts objects for the field manager
 writes           the description of an update
 metadata         server-managed metadata: UIDs, generated names, timestamps and managedFields
-client_timestamps  moves a client's real-time timestamps onto a virtual clock
 deletion         graceful deletion and finalizers
 apply            server-side apply
 leases           etcd leases for objects with a TTL

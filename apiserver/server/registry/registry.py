@@ -54,7 +54,7 @@ from apiserver.server.admission import (
     WriteOptions,
     mutate,
 )
-from apiserver.server.registry import client_timestamps, deletion
+from apiserver.server.registry import deletion
 from apiserver.server.registry.field_versions import VersionConverter, run_with_conversions
 from apiserver.server.registry.keys import check_key
 from apiserver.server.registry.metadata import (
@@ -84,9 +84,7 @@ from apiserver.server.registry.validation import (
 from apiserver.server.registry.writes import Projection, Write, apply_change, changed_to_hub, prepare_update
 from apiserver.server.storage import NEWEST, Page, PageRequest, Stored, Term, WatchCache
 from kvcluster.client import Client
-from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock
-from kvcluster.support.timing.timers import LoopClock
 
 NAME_ATTEMPTS = 8
 """Upstream's maxNameGenerationCreateAttempts. If all generated names exist, the client gets 409."""
@@ -111,8 +109,6 @@ class Registry(Persistence):
         self.jitter = Random(seed)
         """Chooses the default timeouts of watches."""
         self._chain = Chain(())
-        self._has_real_time = type(clock) is LoopClock  # so an ordinary server pays nothing for the next attribute
-        self._client_timestamps = client_timestamps.ClientTimestamps()
         self._update_locks: WeakValueDictionary[tuple[str, str, str], asyncio.Lock] = WeakValueDictionary()  # by object
         super().__init__(catalog, kv, clock, features, lifetime_s)
 
@@ -210,8 +206,6 @@ class Registry(Persistence):
                 del obj["metadata"]["deletionTimestamp"]
         uid = self.identities.uid(attributes.requested, attributes.namespace, obj["metadata"].get("name", ""))
         fill_system_fields(resource, obj, attributes.namespace, uid, now)
-        if not self._has_real_time:
-            self._translate_timestamps(attributes, None, now)
         for prepare in steps.prepare:
             await prepare(attributes)
         if resource.warn_before_create is not None:
@@ -287,8 +281,6 @@ class Registry(Persistence):
         check_resource_version(write.resource, attributes.obj, old)
         if not write.subresource:
             old = resource.as_compared(old, attributes.obj)
-        if not self._has_real_time:
-            self._translate_timestamps(attributes, old, now)
         for prepare in steps.prepare:
             await prepare(attributes)
         prepare_update(write, attributes.obj, old, now)
@@ -327,17 +319,6 @@ class Registry(Persistence):
         return Attributes(UPDATE, resource, subresource, write.namespace, write.name, obj, old, self, options, served)
 
     # ---- the last steps of a create or update ----
-
-    def _translate_timestamps(self, attributes: Attributes, old: Object | None, now: str) -> None:
-        """Moves the timestamps that a client or a webhook has taken from the real time onto the cluster's clock."""
-        resource, options = attributes.resource, attributes.options
-        assert isinstance(options, WriteOptions)
-        # The components read the cluster's clock, so their timestamps are right even if they are near the real time.
-        if not resource.client_timestamps or options.is_from_component:
-            return
-        real_s = unpatched.time()
-        if client_timestamps.has_own_time(self.clock, real_s):
-            self._client_timestamps.translate(resource, attributes.obj, old, now, real_s)
 
     async def _finish(
         self,

@@ -1,10 +1,11 @@
-"""With a virtual clock, a timestamp that a client takes from the real time counts from the write."""
+"""A client reads back the timestamps that it wrote. The one exception is the decision about a CSR after an advance."""
 
 from __future__ import annotations
 
 import asyncio
 import base64
 
+import aiohttp
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -80,17 +81,26 @@ def test_a_rewrite_with_the_old_timestamp_does_not_restart_the_period(cluster, a
     cluster.advance(minutes=30)
     assert approve(cluster, stored, "read and written back") == stored
     assert approve(cluster, sent, "sent again") == stored
-    assert approve(cluster, real_time(5), "stamped again") == format_time(cluster.now_s())
+    assert approve(cluster, real_time(5), "stamped again") == stored
 
 
-def test_only_a_timestamp_within_a_minute_of_the_real_time_is_replaced(cluster):
+@pytest.mark.parametrize(
+    ("advanced_s", "offset_s", "is_replaced"),
+    [(600, -120, False), (600, 300, False), (600, -5, True), (600, 30, True), (0, -5, False)],
+)
+def test_only_an_approval_with_the_real_time_is_replaced_after_an_advance(cluster, advanced_s, offset_s, is_replaced):
+    cluster.advance(advanced_s)
+    create_request(cluster)
+    sent = real_time(offset_s)
+    assert approve(cluster, sent) == (format_time(cluster.now_s()) if is_replaced else sent)
+
+
+def test_the_failure_that_a_signer_reports_keeps_its_time(cluster):
     cluster.advance(minutes=10)
     create_request(cluster)
-    for offset_s in (-120, 120):
-        sent = real_time(offset_s)
-        assert approve(cluster, sent) == sent
-    for offset_s in (-30, 30):
-        assert approve(cluster, real_time(offset_s)) == format_time(cluster.now_s())
+    condition = {"type": "Failed", "status": "True", "lastUpdateTime": real_time()}
+    (stored,) = patch_status(cluster, CSRS, "agent", {"conditions": [condition]})["conditions"]
+    assert stored["lastUpdateTime"] == condition["lastUpdateTime"]
 
 
 def test_a_cluster_in_real_time_stores_what_was_sent():
@@ -100,47 +110,46 @@ def test_a_cluster_in_real_time_stores_what_was_sent():
         assert approve(cluster, sent) == sent
 
 
-def test_the_ttl_of_a_job_counts_from_the_write_of_its_manager(cluster):
+@pytest.mark.parametrize("advanced_s", [0, 7200])
+def test_a_finished_job_keeps_its_duration(cluster, advanced_s):
     pod = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "busybox"}]}
-    spec = {"managedBy": "example.com/queue", "ttlSecondsAfterFinished": 600, "template": {"spec": pod}}
-    cluster.advance(hours=2)
+    spec = {"managedBy": "example.com/queue", "template": {"spec": pod}}
+    cluster.advance(advanced_s)
     cluster.create({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "work"}, "spec": spec})
-    now = real_time()
+    start, end = real_time(-45), real_time(-5)
     conditions = [
-        {"type": name, "status": "True", "lastTransitionTime": now} for name in ("SuccessCriteriaMet", "Complete")
+        {"type": name, "status": "True", "lastTransitionTime": end} for name in ("SuccessCriteriaMet", "Complete")
     ]
-    status = {"startTime": now, "completionTime": now, "succeeded": 1, "conditions": conditions}
-    patch_status(cluster, "batch/v1/jobs", "work", status, namespace="default")
-    cluster.advance(minutes=9)
-    assert cluster.get("job/work")
-    cluster.advance(minutes=2)
-    assert cluster.get("job/work") is None
+    status = {"startTime": start, "completionTime": end, "succeeded": 1, "conditions": conditions}
+    stored = patch_status(cluster, "batch/v1/jobs", "work", status, namespace="default")
+    assert (stored["startTime"], stored["completionTime"]) == (start, end)
+    assert [condition["lastTransitionTime"] for condition in stored["conditions"]] == [end, end]
 
 
-def test_a_transition_in_the_same_real_second_is_new(cluster):
+def test_the_condition_of_a_pod_keeps_its_time(cluster):
     spec = {"containers": [{"name": "main", "image": "nginx"}]}
     cluster.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": spec})
-    now = real_time()
-    for readiness in ("True", "False", "True"):
-        cluster.advance(minutes=5)
-        condition = {"type": "Ready", "status": readiness, "lastTransitionTime": now}
-        status = patch_status(cluster, "v1/pods", "web", {"conditions": [condition]}, namespace="default")
-        assert status["conditions"][0]["lastTransitionTime"] == format_time(cluster.now_s())
+    cluster.advance(minutes=5)
+    condition = {"type": "Ready", "status": "True", "lastTransitionTime": real_time()}
+    status = patch_status(cluster, "v1/pods", "web", {"conditions": [condition]}, namespace="default")
+    assert status["conditions"][0]["lastTransitionTime"] == condition["lastTransitionTime"]
 
 
-def test_a_created_taint_is_translated_and_a_second_apply_keeps_it():
+async def test_two_managers_apply_the_same_timestamp_without_a_conflict():
     taint = {"key": "example.com/hot", "effect": "NoExecute", "timeAdded": real_time()}
     pool = {"name": "pool", "generation": 1, "resourceSliceCount": 1}
     spec = {"driver": "example.com", "allNodes": True, "pool": pool, "devices": [{"name": "gpu", "taints": [taint]}]}
     manifest = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "metadata": {"name": "gpus"}, "spec": spec}
-    with LocalCluster(time="manual", nodes=0, feature_gates={"DRADeviceTaints": True}) as cluster:
-        cluster.advance(hours=1)
-        (created,) = cluster.apply(manifest)
-        assert created["spec"]["devices"][0]["taints"][0]["timeAdded"] == format_time(cluster.now_s())
-        cluster.advance(hours=1)
-        (applied,) = cluster.apply(manifest)
-    assert applied["spec"] == created["spec"]
-    assert applied["metadata"]["generation"] == created["metadata"]["generation"]
+    headers = {"Content-Type": "application/apply-patch+yaml"}
+    async with LocalCluster(time="manual", nodes=0, feature_gates={"DRADeviceTaints": True}) as cluster:
+        url = f"{cluster.url}/apis/resource.k8s.io/v1/resourceslices/gpus"
+        for manager in ("first", "second"):
+            await cluster.aio.advance(hours=1)
+            query = {"fieldManager": manager}
+            async with aiohttp.request("PATCH", url, params=query, json=manifest, headers=headers) as response:
+                applied = await response.json()
+            assert response.ok, applied
+            assert applied["spec"]["devices"][0]["taints"] == [taint]
 
 
 def test_the_timestamps_of_leases_and_of_components_stay(cluster):

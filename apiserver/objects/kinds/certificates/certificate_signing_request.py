@@ -26,7 +26,9 @@ from apiserver.objects.meta import (
     invalid,
     missing,
     not_supported,
+    parse_time,
 )
+from kvcluster.support.timing import unpatched
 
 _USAGES = (
     "any", "cert sign", "client auth", "code signing", "content commitment", "crl sign", "data encipherment",
@@ -36,6 +38,8 @@ _USAGES = (
 )  # fmt: skip
 _APPROVED, _DENIED, _FAILED = "Approved", "Denied", "Failed"
 _MIN_EXPIRATION_S = 600
+_MAX_STAMP_AGE_S = 60.0
+"""How far from the real time the timestamp of an approval may be to mean "now". It is the timeout of a request."""
 
 
 def _conditions(request: api.CertificateSigningRequest) -> list[api.CertificateSigningRequestCondition]:
@@ -73,6 +77,32 @@ def _prepare_approval(request: api.CertificateSigningRequest, old: api.Certifica
     status.pop("conditions", None)
     conditions = _conditions(request)
     request["status"] = {**status, "conditions": conditions} if conditions else status
+
+
+def _set_timestamps(
+    request: api.CertificateSigningRequest, old: api.CertificateSigningRequest | None, now: str
+) -> None:
+    """Gives the cluster's time to an approval or a denial that has the real time, if a virtual clock is ahead.
+
+    This is the only timestamp of a client that the server replaces. After `advance(hours=2)`, `kubectl certificate approve`
+    writes a time that is two hours old for the cluster, so the cleaner would delete the request at once.
+    """
+    real_s = unpatched.time()
+    is_clock_ahead = parse_time(now) - real_s > _MAX_STAMP_AGE_S
+    if old is None or not is_clock_ahead or not _conditions(request):
+        return
+
+    stored_times = {condition.get("type"): condition.get("lastUpdateTime") for condition in _conditions(old)}
+    conditions = []
+    for sent in _conditions(request):
+        condition = sent.copy()  # the cache may share it
+        sent_time = sent.get("lastUpdateTime")
+        is_decision = sent.get("type") in (_APPROVED, _DENIED)
+        if is_decision and sent_time and abs(parse_time(sent_time) - real_s) <= _MAX_STAMP_AGE_S:
+            # An approver that sends its decision again must not restart the cleaner's period.
+            condition["lastUpdateTime"] = stored_times.get(sent.get("type")) or now
+        conditions.append(condition)
+    request["status"] = {**request["status"], "conditions": conditions}
 
 
 def _validate(request: api.CertificateSigningRequest) -> Causes:
@@ -208,5 +238,5 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,
-    client_timestamps=("status.conditions.*.lastUpdateTime",),  # for the cleaner
+    set_timestamps=_set_timestamps,
 )

@@ -32,6 +32,7 @@ def _declare(version: str, plural: str, kind: str, fields: dict[str, Any], *, na
         storage_prefix=f"/registry/{GROUP}/{plural}",
         openapi_schema=schema,
         is_custom=True,
+        is_stored_as_json=True,
         is_virtual=True,
     )
 

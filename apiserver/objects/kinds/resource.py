@@ -195,7 +195,9 @@ class Resource:
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
     validates_annotations: bool = False  # `validate` reads metadata, so it also runs if only that changes
     raw_fields: tuple[RawField, ...] = ()
-    is_stored_as_json: bool = False  # in Kubernetes, where an empty list then stays one (CRDs)
+    # Kubernetes stores CRDs and custom resources in JSON, and all other kinds in protobuf. In JSON, an empty list stays
+    # one, and an object reaches the size limit of the store earlier.
+    is_stored_as_json: bool = False
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
     is_deleted_by_uid: bool = False  # a delete checks its preconditions itself, and adds the UID to them
     subresources_without_table: tuple[str, ...] = ()  # they can be read, but not as a Table
@@ -293,9 +295,9 @@ class Resource:
         """Returns an object of the storage version as kube-apiserver reads it back. `old` is the stored object, if any."""
         if self.default_stored is not None:
             self.default_stored(obj)
-        if self.is_stored_as_json:
-            return with_zero_values(obj, self.stored.schema)
-        return obj if self.is_custom else after_protobuf(obj, self.stored.schema, old)
+        if not self.is_stored_as_json:
+            return after_protobuf(obj, self.stored.schema, old)
+        return obj if self.is_custom else with_zero_values(obj, self.stored.schema)
 
     def as_compared(self, old: Object, obj: Object) -> Object:
         """Returns the stored object for the hooks of an update, which compare it with `obj` (meta/spelling.py)."""

@@ -41,7 +41,7 @@ from apiserver.server.registry.leases import Leases
 from apiserver.server.registry.metadata import clear_storage_fields, is_unchanged, revision_or_zero
 from apiserver.server.registry.raw_data import RawTexts, choose_texts, stored_texts, with_texts
 from apiserver.server.registry.resources import ServedResources
-from apiserver.server.storage import Replacement, Stored, encode_value
+from apiserver.server.storage import Replacement, Stored, encode_value, escape_like_go
 from kvcluster.client import Client
 from kvcluster.errors import RequestTooLargeError
 from kvcluster.support.timing.clock import Clock
@@ -288,8 +288,8 @@ class Persistence(ServedResources):
     ) -> Stored | None:
         """Stores `obj`, which is read-only afterward. Returns None if `old` or an object in `related` has changed.
 
-        If a built-in object is too large for the store in JSON, it is written in protobuf (`is_compact`), as kube-apiserver
-        always does. If it is still too large, it is written without managedFields, unless `needs_owners` is true.
+        If an object is too large for the store in JSON, and kube-apiserver stores its kind in protobuf, it is written in
+        protobuf (`is_compact`). If it is still too large, it is written without managedFields, unless `needs_owners` is true.
         `raw_texts` are the texts to store for its raw fields. Raises 500 if it is too large, or 504 after the deadline.
         """
         check_deadline()
@@ -300,6 +300,8 @@ class Persistence(ServedResources):
             cache = self._find_cache(resource)
         try:
             value = encode_value(with_texts(obj, raw_texts) if raw_texts else obj, resource.is_custom)
+            if resource.is_stored_as_json:
+                value = escape_like_go(value)
             sent = encode_object(resource.stored.schema_name, orjson.loads(value)) if is_compact else value
             if len(sent) > MAX_SENT_BYTES:
                 raise RequestTooLargeError(
@@ -318,7 +320,7 @@ class Persistence(ServedResources):
                 self._write, resource, namespace, name, old, obj, related=related, raw_texts=raw_texts
             )
             # Our protobuf has the values of raw fields, but not their texts.
-            if not is_compact and not resource.is_custom and not raw_texts:
+            if not is_compact and not resource.is_stored_as_json and not raw_texts:
                 return await write_again(needs_owners=needs_owners, is_compact=True)
             # As upstream, an object is worth more than its managedFields, unless the write depends on them.
             if needs_owners or not obj["metadata"].pop("managedFields", None):

@@ -49,7 +49,7 @@ from apiserver.server.storage.pagination import (
 from apiserver.server.storage.quorum import wait_for_lost_quorum, wait_for_quorum
 from apiserver.server.storage.related import DEFERRED_PREFIX, Replacement
 from apiserver.server.storage.store_watch import StoreWatch
-from apiserver.server.storage.stored import MAX_REVISION, Stored, encode_value, parse_revision
+from apiserver.server.storage.stored import MAX_REVISION, Stored, encode_value, escape_like_go, parse_revision
 from apiserver.server.storage.watch_cache import NEWEST, PageRequest, WatchCache
 from apiserver.server.storage.watches import (
     CHUNK_BYTES,

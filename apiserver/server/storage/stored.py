@@ -53,17 +53,18 @@ def encode_value(obj: Object, is_custom: bool = False) -> bytes:
     if "resourceVersion" in metadata:
         metadata = {key: value for key, value in metadata.items() if key != "resourceVersion"}
     if is_custom:
-        value = orjson.dumps([[[[[{**obj, "metadata": metadata}]]]]], option=orjson.OPT_SORT_KEYS)[_MARGIN:-_MARGIN]
-        return value if len(value) < _MIN_ESCAPED_BYTES else _escape_like_go(value)
+        return orjson.dumps([[[[[{**obj, "metadata": metadata}]]]]], option=orjson.OPT_SORT_KEYS)[_MARGIN:-_MARGIN]
     ordered = {**_FIRST, **obj, "metadata": metadata}
     return orjson.dumps([[[[[ordered]]]]])[_MARGIN:-_MARGIN]  # slicing copies the bytes, as `shrink_to_fit` does
 
 
-def _escape_like_go(value: bytes) -> bytes:
+def escape_like_go(value: bytes) -> bytes:
     """Escapes what Go's JSON encoder escapes for HTML, so that the store rejects the same objects as too large.
 
-    In JSON, these characters occur only inside strings.
+    In JSON, these characters occur only inside strings. A value that fits in any case is returned as it is.
     """
+    if len(value) < _MIN_ESCAPED_BYTES:
+        return value
     for character in "&<>\u2028\u2029":
         value = value.replace(character.encode(), b"\\u%04x" % ord(character))
     return value

@@ -101,6 +101,7 @@ def declare_custom(crd: Object) -> list[Resource]:
         "tracks_generation": True,
         "unconditional_update": False,
         "is_custom": True,
+        "is_stored_as_json": True,
     }
     hub = Resource(version=storage, schema_name=f"{group}.{storage}.{names['kind']}", **common)
     conversion = spec.get("conversion") or {}

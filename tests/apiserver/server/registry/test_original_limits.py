@@ -52,6 +52,16 @@ def test_a_custom_resource_counts_with_the_escapes_of_go(kube):
     assert kube.get("site/a")["text"] == "<" * 262_000
 
 
+@pytest.mark.parametrize(("character", "count"), [('"', 800_000), ("<", 270_000)], ids=["quotes", "escapes of Go"])
+def test_a_crd_counts_in_json(kube, character, count):
+    """Each of these CRDs would fit in protobuf."""
+    large = crd("v1", group="large.example.com")
+    large["metadata"]["name"] = "sites.large.example.com"
+    large["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["description"] = character * count
+    with pytest.raises(StatusError, match="etcdserver: request is too large"):
+        kube.create(large)
+
+
 def test_a_builtin_object_counts_in_protobuf(kube):
     data = {"a": base64.b64encode(bytes(1_048_000)).decode()}
     metadata = {"name": "a", "annotations": {"a": "x" * 250_000}}

@@ -45,6 +45,8 @@ SILENT_PROBE_INTERVALS = 3
 Fewer would take a short stall for a failure; more would delay the failover.
 """
 HEALTH_CHECK = "/grpc.health.v1.Health/Check"
+AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
+
 REQUIRE_LEADER = {"hasleader": "true"}
 """The metadata that makes a member without a leader reject a call, or close a stream (clientv3.WithRequireLeader)."""
 FRAME_HEADER_BYTES = 9
@@ -160,7 +162,11 @@ class Channel(asyncio.Protocol):
         Raises the error for a non-zero gRPC status, or ConnectionLostError.
         """
         future: asyncio.Future[bytes] = self._loop.create_future()
-        metadata = {**REQUIRE_LEADER, **self.metadata} if require_leader else self.metadata
+        metadata = self.metadata
+        if path == AUTHENTICATE:  # the request for a new token must not carry the invalid one
+            metadata = {name: value for name, value in metadata.items() if name != "token"}
+        if require_leader:
+            metadata = {**REQUIRE_LEADER, **metadata}
         stream = self.connection.call_unary(path, payload, partial(self._settle, future), metadata or None)
         try:
             return await future

@@ -71,9 +71,10 @@ class Login:
         await self._tasks.stop()
 
     async def _log_in(self) -> None:
-        self._metadata.pop("token", None)  # the request for a new token must not carry the invalid one
+        # The old token stays until it is replaced. A server with --client-cert-auth takes a call without a token for one of
+        # the certificate's user, and its "permission denied" would never cause another login.
         try:
             self._metadata["token"] = await self._authenticate()
         except AuthNotEnabledError:
-            pass
+            self._metadata.pop("token", None)
         self.count += 1

@@ -22,7 +22,7 @@ from functools import partial
 
 from kvcluster import pb
 from kvcluster.client.calls import UnaryCalls
-from kvcluster.client.channel import Channel
+from kvcluster.client.channel import AUTHENTICATE, Channel
 from kvcluster.client.endpoints import TlsConfig
 from kvcluster.client.errors import TOKEN_ERRORS
 from kvcluster.client.interface import Watcher, resolve_range
@@ -37,8 +37,6 @@ from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.configuration.argument_types import checked
 
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
-
-_AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
 
 _KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 
@@ -143,7 +141,7 @@ class RemoteClient(UnaryCalls):
             await self._login.close()
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
-        if self._login is not None and path != _AUTHENTICATE:
+        if self._login is not None and path != AUTHENTICATE:
             is_token_fresh = False
             for _ in range(MAX_TOKEN_RETRIES):
                 logins = self._login.count

@@ -147,6 +147,28 @@ def test_a_client_certificate_names_the_user(tmp_path: Path):
         client.put(b"a", b"1")
 
 
+def test_a_failed_login_does_not_turn_a_client_into_the_user_of_its_certificate(tmp_path: Path):
+    authority = pki.make_ca()
+    ca_file, _ = write_pair(tmp_path, "ca", authority)
+    serving = write_pair(tmp_path, "server", pki.issue_serving(authority, ["127.0.0.1"]))
+    server = ServerConfig(client_tls=TlsFiles(*serving, ca_file, client_cert_auth=True))
+    as_root = TlsConfig(ca_file, *write_pair(tmp_path, "root", pki.issue_client(authority, "root")))
+    with Cluster(server=server) as etcd, connect(etcd.url, tls=as_root) as admin:
+        admin.user_add("root", None)
+        admin.user_grant_role("root", "root")
+        admin.user_add("guest", "old")
+        admin.auth_enable()
+        with connect(etcd.url, tls=as_root, user="guest", password="old", timeout_s=WAIT_S) as guest:
+            admin.user_change_password("guest", "new")  # it also ends the token
+            for _ in range(2):
+                with pytest.raises(errors.AuthFailedError):
+                    guest.put(b"a", b"written as root")
+
+            admin.user_change_password("guest", "old")
+            admin.user_grant_role("guest", "root")
+            guest.put(b"a", b"written as guest")
+
+
 # -- fast elections -------------------------------------------------------------------------------------------------------
 
 

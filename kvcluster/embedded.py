@@ -215,6 +215,14 @@ class EmbeddedClient(UnaryCalls):
             raise WrongLoopError
         return host
 
+    async def _host_for_call(self) -> MemberHost:
+        """Like `_host`, but it yields before it raises, so that a caller that retries at once cannot block the event loop."""
+        try:
+            return self._host()
+        except (ClientClosedError, StoppedError):
+            await unpatched.sleep(0)
+            raise
+
     async def _wait_for_election(self, host: MemberHost) -> MemberHost:
         """Returns the member for a request that needs the leader. Raises the error of a read, such as its timeout."""
         if not self._follows_leader or host.member.is_leader:
@@ -231,7 +239,7 @@ class EmbeddedClient(UnaryCalls):
         deadline_s = loop.time() + self._timeout_s
         async with asyncio.timeout_at(deadline_s if is_read else None):
             while True:
-                host = self._host()
+                host = await self._host_for_call()
                 try:
                     return await self._call_once(host, path, payload, is_read)
                 except ProposalDroppedError:  # the leader is transferring its leadership
@@ -265,7 +273,7 @@ class EmbeddedClient(UnaryCalls):
     @checked
     async def keep_alive_once(self, id: int) -> LeaseInfo:
         request = pb.LeaseKeepAliveRequest(ID=id)  # rejects an ID beyond 64 bits, which a follower could not forward
-        host = await self._wait_for_election(self._host())
+        host = await self._wait_for_election(await self._host_for_call())
         if host.member.is_storage_stalled:
             await asyncio.wait_for(host.wait_for_storage(), self._timeout_s)
         future: asyncio.Future[LeaseResponse | EtcdError] = asyncio.get_running_loop().create_future()
@@ -287,7 +295,7 @@ class EmbeddedClient(UnaryCalls):
         self._reads += 1
         if self._reads % YIELD_EVERY == 0:
             await unpatched.sleep(0)
-        host = self._host()
+        host = await self._host_for_call()
         member = host.member
         if member.is_storage_stalled:
             await asyncio.wait_for(host.wait_for_storage(), self._timeout_s)
@@ -389,11 +397,15 @@ class EmbeddedClient(UnaryCalls):
 
         While the leader changes, the error is ProposalDroppedError. The caller then takes the path through `_call`, which
         waits and retries. A coroutine that did so here would slow down every write. With `checks_quota`, the same error
-        sends every write along that path.
+        sends every write along that path. A closed client and a stopped member also take that path, because `_call` yields
+        before it raises their error.
         """
         if self._closed:
-            raise ClientClosedError
-        host = self._find()
+            raise ProposalDroppedError
+        try:
+            host = self._find()
+        except StoppedError:
+            raise ProposalDroppedError from None
         loop = asyncio.get_running_loop()
         if loop is not host.loop:
             raise WrongLoopError
@@ -508,7 +520,8 @@ class EmbeddedClient(UnaryCalls):
     async def grant(self, ttl_s: int, *, id: int = 0) -> LeaseInfo:
         request = pb.LeaseGrantRequest(TTL=ttl_s, ID=id)
         if not request.ID:
-            request.ID = self._host().member.new_lease_id()
+            host = await self._host_for_call()
+            request.ID = host.member.new_lease_id()
         try:
             applied = await self._propose(ops.LEASE_GRANT, request.SerializeToString(), request)
         except ProposalDroppedError:
@@ -534,7 +547,7 @@ class EmbeddedClient(UnaryCalls):
         # The message rejects a revision beyond 64 bits, as in the remote client.
         request = pb.WatchCreateRequest(key=key or b"\x00", range_end=range_end, start_revision=start_revision)
         watcher = EmbeddedWatcher(self._unregister, request.key, request.range_end, request.start_revision, prev_kv)
-        watcher.attach(self._host())
+        watcher.attach(await self._host_for_call())
         self._watchers[watcher] = None
         if progress_notify:
             watcher.start_progress_notifications(self._progress_interval_s)

@@ -172,7 +172,7 @@ class Session:
     async def __aenter__(self) -> Session:
         if self._is_open:
             raise RuntimeError("this Session is already open; enter it once, and share it between tasks")
-        self._lease_owner.check_open()
+        await self._lease_owner.check_open()
         loop = asyncio.get_running_loop()
         if self._owns_lease:
             await confirm_leader(self.client)
@@ -193,7 +193,7 @@ class Session:
             except LeaseNotFoundError:
                 raise build_gone_error(info.id) from None
 
-        self._lease_owner.check_open()  # the new lease has no key yet, so it blocks nobody until it expires
+        await self._lease_owner.check_open()  # the new lease has no key yet, so it blocks nobody until it expires
         self.lease = info.id
         self._keep_alive = KeepAlive(self.client, self.lease, info.granted_ttl_s, interrupt=True)
         self._keep_alive._start(renewed_s)

@@ -95,9 +95,10 @@ class LeaseOwner:
         self._is_closing = False
         self._is_closed = False
 
-    def check_open(self) -> None:
+    async def check_open(self) -> None:
         """Raises ClientClosedError once `close` has begun, so that no new block can outlast it."""
         if self._is_closing:
+            await unpatched.sleep(0)  # a caller that retries at once must not keep `close` from running
             raise ClientClosedError
 
     def add(self, keep_alive: KeepAlive, *, is_lock: bool) -> OpenLease:

@@ -28,6 +28,7 @@ from kvcluster.errors import ConnectionLostError, WrongLoopError
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.errors import STORE_ERRORS, is_timeout
 from kvcluster.support.security.tls import build_grpc_client_context
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 
 log = logging.getLogger(__name__)
@@ -91,6 +92,7 @@ class ChannelPool:
         if asyncio.get_running_loop() is not self.loop:
             raise WrongLoopError
         if self._closed:
+            await unpatched.sleep(0)  # a caller that retries at once must not block the event loop
             raise ClientClosedError
         index = self._current
         channel = self._channels[index]

@@ -15,7 +15,7 @@ import pytest
 from kvcluster import AsyncCluster, Lock, Namespaced, Session, connect
 from kvcluster.client import sync
 from kvcluster.client.errors import ClientClosedError
-from kvcluster.errors import ConnectionLostError, LeaseLost
+from kvcluster.errors import ConnectionLostError, LeaseLost, StoppedError
 from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.failover.virtual import in_virtual_time
 
@@ -239,6 +239,46 @@ def test_a_loop_that_campaigns_again_after_each_loss_ends_at_close():
         with pytest.raises(ClientClosedError):
             await leader
         assert not await other.leases()
+
+
+CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
+    "get": lambda client: client.get(b"key"),
+    "range": lambda client: client.range(prefix=b"key"),
+    "put": lambda client: client.put(b"key", b"value"),
+    "put_if": lambda client: client.put_if(b"key", b"value", mod_revision=0),
+    "delete": lambda client: client.delete(b"key"),
+    "grant": lambda client: client.grant(60),
+    "revoke": lambda client: client.revoke(1),
+    "keep_alive_once": lambda client: client.keep_alive_once(1),
+    "leases": lambda client: client.leases(),
+    "status": lambda client: client.status(),
+    "watch": lambda client: client.watch(b"key"),
+    "lock": lambda client: client.lock(NAME).__aenter__(),
+    "lead": lambda client: client.lead(NAME, b"me").__aenter__(),
+    "session": lambda client: Session(client).__aenter__(),
+}
+
+
+async def list_calls_that_do_not_yield(client: Any, expected: type[Exception]) -> list[str]:
+    """Returns the calls that raise `expected` before the event loop has run anything else."""
+    names = []
+    for name, call in CALLS.items():
+        others_ran = asyncio.Event()
+        asyncio.get_running_loop().call_soon(others_ran.set)
+        with pytest.raises(expected):
+            await call(client)
+        if not others_ran.is_set():
+            names.append(name)
+    return names
+
+
+async def test_each_call_yields_before_it_raises_so_that_a_loop_of_retries_cannot_hang_the_process():
+    async with AsyncCluster(members=1) as cluster:
+        for client in (cluster.client(), await connect(await cluster.listen())):
+            await client.close()
+            assert await list_calls_that_do_not_yield(client, ClientClosedError) == []
+        outliving_client = cluster.client()
+    assert await list_calls_that_do_not_yield(outliving_client, StoppedError) == []
 
 
 @pytest.mark.parametrize("is_cancelled", [True, False])

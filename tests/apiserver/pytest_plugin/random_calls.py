@@ -14,6 +14,7 @@ from unittest.mock import patch
 
 from apiserver import Device, Fault, LocalCluster, Node, Pods, Requests, Rule, StatusError
 from apiserver.client import find_kubectl
+from apiserver.errors import ServerUnreachableError
 from tests.apiserver.testing.installations import installation, mirror
 from tests.evidence.cases_pods import POD_RULES
 from tests.helpers.builders import config_map, deployment, pod
@@ -236,7 +237,21 @@ def call_at_random(kube: LocalCluster, seed: int) -> None:
     """Makes some of the calls in a random order. Many fail, because others have not prepared them or have broken them."""
     random = Random(seed)
     names = [name for name in CALLS if name != "LocalCluster.run_operator"]  # it waits 30 s for a broken cluster
-    for name in random.choices(names, k=random.randrange(len(names))):
+    call_in_order(kube, random.choices(names, k=random.randrange(len(names))))
+
+
+def call_in_order(kube: LocalCluster, names: list[str]) -> None:
+    """Makes the calls with these names, and ignores the errors that their order can cause."""
+    expected: list[type[Exception]] = [
+        StatusError,
+        TimeoutError,
+        ValueError,
+        LookupError,
+        subprocess.CalledProcessError,
+    ]
+    for name in names:
         print(name)
-        with suppress(StatusError, TimeoutError, ValueError, LookupError, subprocess.CalledProcessError):
+        with suppress(*expected):
             CALLS[name](kube)
+        if name == "LocalCluster.outage":  # nothing else may make the server unreachable
+            expected.append(ServerUnreachableError)

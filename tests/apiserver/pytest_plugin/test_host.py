@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
@@ -126,12 +127,21 @@ def test_the_settings_of_a_project_apply_although_the_kubeconfig_is_elsewhere(pr
     assert f"write --kvcluster-kubeconfig={kubeconfig}" in report and "passed" not in report, report
 
 
+def read_default_gc_threshold() -> str:
+    """Returns the thresholds of the garbage collector in a new process, such as "(700, 10, 10)"."""
+    command = [sys.executable, "-c", "import gc; print(gc.get_threshold())"]
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+
+
 def measure_growth(project: Path, measure: str, count: int) -> int:
     """Runs so many tests. Returns what each of the second half has added. measure: a function of host_process.py."""
     suite = f"""{WEB}
-import pytest
+import gc, pytest
 from tests.apiserver.cluster.host_process import {measure}
 
+# A user's process has Python's defaults. With the threshold of RUN_PYTEST, the oldest generation is not collected even once
+# in 2,000 tests, so garbage would count as growth.
+gc.set_threshold(*{read_default_gc_threshold()})
 sizes = []
 
 @pytest.mark.parametrize("number", range(1, {count} + 1))

@@ -295,7 +295,10 @@ class EmbeddedClient(UnaryCalls):
         self._reads += 1
         if self._reads % YIELD_EVERY == 0:
             await unpatched.sleep(0)
-        host = await self._host_for_call()
+        try:
+            host = self._host()  # hot path: the usual case needs no coroutine
+        except (ClientClosedError, StoppedError):
+            host = await self._host_for_call()
         member = host.member
         if member.is_storage_stalled:
             await asyncio.wait_for(host.wait_for_storage(), self._timeout_s)

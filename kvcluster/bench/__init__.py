@@ -55,7 +55,7 @@ from kvcluster.bench.measurements import (
     WatchResult,
     find_tightest_quota,
 )
-from kvcluster.bench.metrics import MEMORY_METRICS, METRICS, FailCondition, format_number, is_latency, metrics_of
+from kvcluster.bench.metrics import METRICS, FailCondition, format_number, is_latency, metrics_of
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watched, Watchers, Writers
 from kvcluster.bench.model_file import read_model_file
 from kvcluster.bench.offered_load import MIN_SENT_SHARE

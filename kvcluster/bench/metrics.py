@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from kvcluster.bench.claims import BenchStatement
-from kvcluster.bench.doubts import SLOW_HOST
+from kvcluster.bench.doubts import BUSY_HOST, SLOW_HOST
 from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WATCH_OPENS, WRITES, WatchResult
 from kvcluster.bench.offered_load import has_kept_rate
 from kvcluster.bench.plan import CLIENT_WORKLOAD
@@ -230,9 +230,12 @@ def find_doubts_about_limit(metric: str, run: Result, *, is_met_upper_limit: boo
     """
     if metric in FAULT_COUNTS:
         return []
-    is_met_latency_limit = is_met_upper_limit and (is_latency(metric) or metric in _OTHER_LATENCIES)
-    if metric in MEMORY_METRICS or (is_met_latency_limit and has_kept_rate(run)):
+    is_met_at_fixed_rate = is_met_upper_limit and has_kept_rate(run)
+    if is_met_at_fixed_rate and is_latency(metric):  # a quota or a stall only adds to the latency of an operation
         return [doubt for doubt in run.doubts if doubt not in SLOW_HOST]
+    # A quota or a stall can lower these metrics. For example, a throttled closed loop stores much less data.
+    if metric in MEMORY_METRICS or (is_met_at_fixed_rate and metric in _OTHER_LATENCIES):
+        return [doubt for doubt in run.doubts if doubt != BUSY_HOST]
     return run.doubts
 
 

@@ -19,7 +19,7 @@ from apiserver.load.client.results import (
     has_queue,
     is_sync_ours,
 )
-from kvcluster.bench import MEMORY_METRICS, FailCondition, Result, evaluate_step, is_latency, parse_slo
+from kvcluster.bench import FailCondition, GeneratorUsage, Result, evaluate_step, is_latency, parse_slo
 from kvcluster.support.claims import Claim, Outcome, Statement
 
 NOT_FINISHED = "the client was not seen to finish its work; if it needs more time, raise --timeout"
@@ -166,8 +166,10 @@ def _find_first_wrong(verdicts: Mapping[int, Verdict]) -> int:
 def judge_condition(condition: FailCondition, result: Result) -> Claim:
     """Returns the claim of a --fail-if condition. It adds the doubts that concern only some metrics of a client."""
     metric = condition.metric
-    if metric in MEMORY_METRICS:  # the other doubts that a client's test states are about its timings
-        result = replace(result, stated_doubts=_list_doubts_about_first_pass(result))
+    # The first pass keeps the same objects at any speed. The peak differs: a client that is fed slowly has a shorter queue.
+    if metric == "kb_per_object":
+        doubts = _list_doubts_about_first_pass(result)
+        result = replace(result, cpu_quota=None, generator=GeneratorUsage(), stated_doubts=doubts)
     claim = condition.claim(result)
     has_passed = claim.outcome is Outcome.PASSED
     reason = ""

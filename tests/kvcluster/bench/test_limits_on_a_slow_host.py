@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from apiserver.load.client.claims import judge_condition
+from apiserver.load.client.results import OUR_SIDE
 from kvcluster.bench import (
     CpuQuota,
     GeneratorUsage,
@@ -46,6 +47,7 @@ RUNS = {
     "stalled": replace(IDLE, generator=GeneratorUsage(longest_delay_ms=550)),
     "saturated": replace(BUSY, generator=GeneratorUsage(saturated=True)),
     "moved clock": replace(BUSY, stated_doubts=[MOVED_CLOCK]),
+    "slow fake cluster": replace(IDLE, stated_doubts=[OUR_SIDE]),
 }
 
 
@@ -69,6 +71,11 @@ def judge_in_compare(expression: str, run: Result) -> str:
         ("throttled", "p99_ms", 20, "inconclusive"),
         ("stalled", "p99_ms", 5000, "passed"),
         ("stalled", "p99_ms", 20, "inconclusive"),
+        ("throttled", "rss_mb", 500, "inconclusive"),
+        ("stalled", "rss_mb", 500, "inconclusive"),
+        ("throttled", "reaction_p99_ms", 5000, "inconclusive"),
+        ("stalled", "reaction_p99_ms", 5000, "inconclusive"),
+        ("slow fake cluster", "peak_rss_mb", 500, "inconclusive"),
         ("saturated", "p99_ms", 5000, "inconclusive"),
         ("saturated", "rss_mb", 500, "inconclusive"),
         ("moved clock", "p99_ms", 5000, "inconclusive"),
@@ -90,6 +97,11 @@ def test_all_commands_agree_on_a_limit(run_name: str, metric: str, limit: int, o
     assert judge_in_compare(str(condition), run) == outcome
     step = evaluate_step(100, run, [parse_slo(f"{metric} <= {limit}")])
     assert step.verdict == ("sustained" if outcome == "passed" else outcome)
+
+
+@pytest.mark.parametrize("run_name", ["throttled", "stalled", "slow fake cluster"])
+def test_the_memory_of_a_clients_first_pass_does_not_depend_on_speed(run_name: str):
+    assert judge_condition(parse_condition("kb_per_object > 500"), RUNS[run_name]).outcome == "passed"
 
 
 @pytest.mark.parametrize("expression", ["p99_ms > +25%", "p99_ms < 1", "p99_ms == 1", "throughput < 1"])

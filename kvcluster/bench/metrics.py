@@ -230,11 +230,14 @@ def find_doubts_about_limit(metric: str, run: Result, *, is_met_upper_limit: boo
     """
     if metric in FAULT_COUNTS:
         return []
-    is_met_at_fixed_rate = is_met_upper_limit and has_kept_rate(run)
-    if is_met_at_fixed_rate and is_latency(metric):  # a quota or a stall only adds to the latency of an operation
+    is_met_latency_limit = is_met_upper_limit and (is_latency(metric) or metric in _OTHER_LATENCIES)
+    is_met_at_fixed_rate = is_met_latency_limit and has_kept_rate(run)
+    # A quota or a stall only adds to a latency that counts from the due time. A client's lag counts from the actual write.
+    counts_from_due_time = is_latency(metric) and run.workload != CLIENT_WORKLOAD
+    if is_met_at_fixed_rate and counts_from_due_time:
         return [doubt for doubt in run.doubts if doubt not in SLOW_HOST]
     # A quota or a stall can lower these metrics. For example, a throttled closed loop stores much less data.
-    if metric in MEMORY_METRICS or (is_met_at_fixed_rate and metric in _OTHER_LATENCIES):
+    if metric in MEMORY_METRICS or is_met_at_fixed_rate:
         return [doubt for doubt in run.doubts if doubt != BUSY_HOST]
     return run.doubts
 

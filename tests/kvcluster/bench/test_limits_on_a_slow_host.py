@@ -26,6 +26,7 @@ from kvcluster.bench import (
 )
 from kvcluster.bench.doubts import MOVED_CLOCK
 from kvcluster.bench.measurements import READS
+from kvcluster.bench.plan import CLIENT_WORKLOAD
 from kvcluster.bench.report import compare, parse_condition, parse_gate_condition
 from kvcluster.bench.report.compare import Side
 
@@ -102,6 +103,14 @@ def test_all_commands_agree_on_a_limit(run_name: str, metric: str, limit: int, o
 @pytest.mark.parametrize("run_name", ["throttled", "stalled", "slow fake cluster"])
 def test_the_memory_of_a_clients_first_pass_does_not_depend_on_speed(run_name: str):
     assert judge_condition(parse_condition("kb_per_object > 500"), RUNS[run_name]).outcome == "passed"
+
+
+@pytest.mark.parametrize(
+    ("run_name", "outcome"), [("busy", "passed"), ("throttled", "inconclusive"), ("stalled", "inconclusive")]
+)
+def test_a_clients_lag_does_not_include_the_delay_of_a_write(run_name: str, outcome: str):
+    run = replace(RUNS[run_name], plan=Plan(workload=CLIENT_WORKLOAD, rate=100, duration_s=2))
+    assert judge_condition(parse_condition("p99_ms > 5000"), run).outcome == outcome
 
 
 @pytest.mark.parametrize("expression", ["p99_ms > +25%", "p99_ms < 1", "p99_ms == 1", "throughput < 1"])

@@ -534,7 +534,8 @@ class Stored:
             self._views = {}
         value = encode_value(obj, is_custom=not self.value.startswith(_BUILTIN_START))
         # Versions of a custom resource are usually equal; then they share this object. None avoids a reference cycle.
-        view = self._views[key] = None if value == self.value else Stored(self.key, value, self.revision, self)
+        is_equal = self.value in (value, escape_like_go(value))
+        view = self._views[key] = None if is_equal else Stored(self.key, value, self.revision, self)
         return view or self
 
     def has_view(self, key: Hashable) -> bool:

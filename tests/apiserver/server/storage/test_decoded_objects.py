@@ -7,7 +7,7 @@ import pytest
 
 from apiserver.objects.meta import Object
 from apiserver.server.storage import stored as stored_module
-from apiserver.server.storage.stored import MIN_SKIPPED_BYTES, Stored, decoding, encode_value
+from apiserver.server.storage.stored import MIN_SKIPPED_BYTES, Stored, decoding, encode_value, escape_like_go
 
 PADDING = "x" * MIN_SKIPPED_BYTES
 MANAGED_FIELDS = [{"manager": PADDING, "fieldsV1": {"f:spec": {}}}]
@@ -75,3 +75,9 @@ def test_labels_are_read_without_decoding_the_managed_fields():
     before_bytes = decoding.total_bytes
     assert stored.labels == {"app": "web"}
     assert decoding.total_bytes - before_bytes < len(PADDING)
+
+
+def test_an_equal_version_shares_a_custom_resource_that_is_stored_with_the_escapes_of_go():
+    site = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "a"}, "page": "<p>" * 100_000}
+    stored = Stored(b"key", escape_like_go(encode_value(site, is_custom=True)), 7)
+    assert stored.set_view("v1", site) is stored

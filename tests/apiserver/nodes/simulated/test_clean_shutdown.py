@@ -80,3 +80,14 @@ def test_a_server_that_stops_without_a_deletion_fails(kube: LocalCluster):
     kube.advance(5)
     assert read_ending(kube, "late") == ("Failed", [143])
     assert read_ending(kube, "evicted") == ("Failed", [137])  # The kubelet removes an evicted container.
+
+
+def test_a_deletion_during_an_eviction_does_not_let_the_server_succeed(kube: LocalCluster):
+    slow_server = {**NGINX, "lifecycle": {"preStop": {"sleep": {"seconds": 5}}}}
+    kube.create(kept_pod("evicted", containers=[slow_server]))
+    kube.advance(3)
+    kube.pods(name="evicted").evict(grace_period_s=20)
+    kube.advance(2)
+    kube.delete("pod/evicted", wait=False)  # before the hook ends, and thus before SIGTERM
+    kube.advance(10)
+    assert read_ending(kube, "evicted") == ("Failed", [137])

@@ -65,6 +65,7 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
         parse_gate_condition,
         read_sides,
         read_sweep,
+        reject_same_file,
     )
 
     if html is not None and (html.suffix == ".json" or html.resolve() in (a.resolve(), b.resolve())):
@@ -74,6 +75,7 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
     if sweep_a is not None and sweep_b is not None:
         if conditions or html is not None:
             raise ConfigError("--fail-if and --html need the results of --runs; for two sweeps, leave these flags out")
+        reject_same_file(a, b)
         echo(compare_sweeps_text(str(a), sweep_a, str(b), sweep_b), end="")
         return 0
     comparison = compare(*read_sides(a, b))

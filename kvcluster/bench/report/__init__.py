@@ -6,7 +6,7 @@ Upstream: etcd's pkg/report.
 """
 
 from kvcluster.bench.metrics import FailCondition, parse_condition
-from kvcluster.bench.report.compare import compare, compare_text, median_run, read_sides, spread_text
+from kvcluster.bench.report.compare import compare, compare_text, median_run, read_sides, reject_same_file, spread_text
 from kvcluster.bench.report.compare_page import compare_html
 from kvcluster.bench.report.compare_sweeps import compare_sweeps_text
 from kvcluster.bench.report.files import build_csv, encode_json, read_runs, read_sweep

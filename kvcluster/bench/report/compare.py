@@ -45,6 +45,12 @@ class Side(NamedTuple):
     runs: Runs
 
 
+def reject_same_file(a: Path, b: Path) -> None:
+    """Raises ConfigError if two existing paths name the same file or directory, whose comparison would show no change."""
+    if a.samefile(b):
+        raise ConfigError(f"both sides are {a}; give the results of two different tests")
+
+
 def read_sides(a: Path, b: Path) -> tuple[Side, Side]:
     """Reads two files or directories of results. Raises ConfigError, also if a run occurs twice.
 
@@ -52,8 +58,7 @@ def read_sides(a: Path, b: Path) -> tuple[Side, Side]:
     """
     name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
     sides = Side(name_a, read_runs(a)), Side(name_b, read_runs(b))
-    if a.samefile(b):
-        raise ConfigError(f"both sides are {a}; give the results of two different tests")
+    reject_same_file(a, b)
     first_seen_in: dict[tuple[str, float, float, str], str] = {}
     for side in sides:
         for run in side.runs:

@@ -56,6 +56,13 @@ def test_a_saved_sweep_is_read_back_as_it_was_written(tmp_path: Path):
     assert encode_json(read_sweep(path)) == path.read_text()
 
 
+def test_a_sweep_is_not_compared_with_itself(tmp_path: Path):
+    path = tmp_path / "sweep.json"
+    path.write_text(encode_json(sweep_server(200)))
+    result = CliRunner().invoke(compare_command, [str(path), str(path)], catch_exceptions=False)
+    assert result.exit_code == 2 and "both sides are" in result.output
+
+
 def test_what_cannot_be_compared_is_rejected(tmp_path: Path):
     sweep = sweep_server(200)
     for other, flags, message in [

@@ -63,6 +63,8 @@ async def describe_failure(cluster: LocalBackend, failure: Failure, *, was_env_u
             parts.insert(0, _format_list("Likely causes:", _list_causes(evidence, failure, expects_client)))
             if evidence.lost_writes:
                 unready = [_without_blame(finding) for finding in unready]
+    else:  # the values of Secrets are unknown, and an explanation may quote one, for example from a pod's log
+        unready = [finding.name if isinstance(finding, Problem) else finding for finding in unready]
     parts.append(describe_unready(unready, failure, () if evidence is None else evidence.hidden_values))
     parts.append(cluster.reports.describe_seen_states())
     parts.append(describe_assumptions(cluster.reports.read_assumptions().without_plain_servers()))

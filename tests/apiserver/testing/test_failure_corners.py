@@ -53,6 +53,15 @@ def post(url: str, body: bytes) -> None:
 # ---- Secrets ----
 
 
+def test_without_the_values_of_secrets_a_report_only_names_what_is_not_ready(kube, monkeypatch):
+    kube.apply(secret("horse-battery"))
+    kube.set_status("site/blog", {"conditions": [{"type": "Ready", "status": "False", "message": "horse-battery"}]})
+    assert "horse-battery" in kube.why()
+    monkeypatch.setattr(backend_of(kube), "collect_evidence", lambda: 1 / 0)
+    report = report_of(kube)
+    assert "site/blog" in report and "horse-battery" not in report
+
+
 @pytest.mark.parametrize("password", ['horse"battery\\', "horse  battery", "horse-battery " * 1000 + "end"], ids=len)
 async def test_a_value_that_is_escaped_or_cut_does_not_appear(kube, operator, password):
     kube.apply(secret(password))

@@ -55,7 +55,7 @@ def post(url: str, body: bytes) -> None:
 
 def test_without_the_values_of_secrets_a_report_only_names_what_is_not_ready(kube, monkeypatch):
     kube.apply(secret("horse-battery"))
-    kube.set_status("site/blog", {"conditions": [{"type": "Ready", "status": "False", "message": "horse-battery"}]})
+    kube.set_status("site/blog", {"state": "horse-battery"})
     assert "horse-battery" in kube.why()
     monkeypatch.setattr(backend_of(kube), "collect_evidence", lambda: 1 / 0)
     report = report_of(kube)

@@ -583,6 +583,7 @@ class LocalCluster(KubeCluster):
 
         After a client's watch was sent a change or has ended, the clock waits until the clients have been quiet for
         the cluster's `reaction_time_s`, by default 0.25 s of real time. Heartbeats, Leases, bookmarks and polls cause no wait.
+        A process of `run_operator` is not quiet while it runs or waits for a CPU.
 
         A client's watch whose timeout passes ends at the end of the call, after all its events and a bookmark.
 
@@ -611,6 +612,9 @@ class LocalCluster(KubeCluster):
         In "manual" mode, only brief steps such as a pod's start count as work, because only `advance` brings a deadline about.
         In "real" mode, this waits until the work is due. The exit of a container that runs for an hour or longer, such
         as `sleep 3600`, does not count as work.
+
+        After a client's watch was sent a change, this also waits until the clients have been quiet for the cluster's
+        `reaction_time_s`, as `advance` does.
 
         Args:
             timeout_s: How long to wait, in seconds of real time. The default of 30 s grows to at most 90 s while the

@@ -60,10 +60,13 @@ class ClusterTime:
             raise TimeoutError("\n".join([str(error), *causes])) from None
 
     async def settle_briefly(self) -> None:
-        """Waits until the components have processed the latest changes, but for at most SETTLE_S."""
+        """Waits until the components have processed the latest changes, but for at most SETTLE_S.
+
+        It does not wait for clients. The callers need only the built-in components, and would pay for every open watch.
+        """
         if self.virtual_clock is not None:
             with suppress(TimeoutError):
-                await self.virtual_clock.settle(timeout_s=SETTLE_S)
+                await self.virtual_clock.settle(timeout_s=SETTLE_S, waits_for_clients=False)
 
     async def skip_pod_delay(self) -> None:
         """Lets a new pod start and pass its first state. An advance also ends waits for the observer."""

@@ -85,10 +85,15 @@ class Observer:
             watched=frozenset(watched.difference(ROUTINE_RESOURCES)),
             silent_s=silent_s,
             cpu_waits_s={} if process is None else process.read_cpu_waits_s(),
-            is_runnable=process is not None and process.is_computing,
+            is_runnable=self.is_computing(),
             usage=usage,
             timer_s=self._find_timer_s(),
         )
+
+    def is_computing(self) -> bool:
+        """Returns whether the client runs or waits for a CPU at this moment. A paused or dead process does neither."""
+        process = self._supervisor.process
+        return process is not None and process.is_computing
 
     def _find_timer_s(self) -> float:
         clock = self._cluster.timers

@@ -134,6 +134,8 @@ class OperatorRunner:
         self._open_supervisor = await self._resources.enter_async_context(supervisor)
         self._resources.push_async_callback(supervisor.kill)  # it releases the Leases, for the next operator
         observer = self._resources.enter_context(closing(Observer(self._cluster, supervisor)))
+        if (clock := self._cluster.time.virtual_clock) is not None:
+            self._resources.enter_context(clock.sampling_client(observer.is_computing))
         self._history = ClientHistory(self._command.rate)
         self._known_exits = 0
         tasks = Tasks(on_failure=self._interrupt, expected=ORDINARY_ERRORS)  # later waits raise the error too

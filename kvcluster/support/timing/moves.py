@@ -88,6 +88,7 @@ class Situation:
         target_s: Where the running `advance` ends, or None if there is none.
         reached_s: Where the last `advance` or brief step was to end. The clock may be ROUNDING_S beyond it.
         is_parked: Whether an `advance` has ended, and nothing has asked for the pending brief steps since (parking.py).
+        is_settling: Whether a `settle` is running that gives clients their time to react.
         is_step_awaited: Whether a request cannot be served before a brief step ends. The request may come from a callee.
         awaits_observer: Whether work waits in real time for a client, as with `delays="observed"`.
         holds: The calls into users' code.
@@ -106,6 +107,7 @@ class Situation:
     target_s: float | None = None
     reached_s: float = -inf
     is_parked: bool = False
+    is_settling: bool = False
     is_step_awaited: bool = False
     awaits_observer: bool = False
     holds: Sequence[Hold] = ()
@@ -186,7 +188,12 @@ def choose_move(situation: Situation) -> Move:
 
     if goal_s == inf:
         is_work_pending = min(situation.brief_s, situation.deadline_s) < inf
-        return Stay.RESTING if situation.mode == "real" and is_work_pending else Stay.SETTLED
+        if situation.mode == "real" and is_work_pending:
+            return Stay.RESTING
+        # Promise 4: a client's reaction may bring new work, so `settle` waits for it as a jump does.
+        if situation.is_settling and situation.real_s < situation.reaction_real_s:
+            return Wait(Cause.REACTIONS, situation.reaction_real_s)
+        return Stay.SETTLED
     if is_brief:
         return Skip(goal_s, is_brief=True)
 

@@ -2,6 +2,9 @@
 
     a watch gets a change ──▶ brief steps go on ──▶ before any other jump, the clock waits until the clients are quiet
 
+`settle` waits in the same way. A client is quiet if it gets no change and sends no new request. If the clock knows the client's
+process, as with `run_operator`, that process must also neither run nor wait for a CPU.
+
 It reads no clock. All times are real seconds of the event loop.
 """
 
@@ -17,6 +20,11 @@ MAX_QUIET_PERIODS = 20
 """The longest wait, as a multiple of the quiet time, but at least MAX_HOLD_S. It suffices for a hundred reactions of 50 ms."""
 MAX_REQUESTS = 10_000
 """The different requests that can prolong one reaction. Further ones are ignored."""
+SAMPLE_INTERVAL_S = 0.025
+"""The least time between two samples of the clients' processes during a reaction: a tenth of the default quiet time.
+
+A sample reads a file of /proc for each thread, which is too costly for each idle turn of the event loop.
+"""
 
 
 @dataclass
@@ -26,12 +34,14 @@ class _Reaction:
     Attributes:
         quiet_at_s: The real time at which it ends, unless there is more activity.
         deadline_s: The real time at which it ends anyway; None until the clock begins to wait.
+        sampled_s: The real time of the last sample of the clients' processes.
         changed_s: The real time of the last change of each resource.
         requests: The requests that have prolonged it.
     """
 
     quiet_at_s: float
     deadline_s: float | None = None
+    sampled_s: float = -inf
     changed_s: dict[Hashable, float] = field(default_factory=dict)
     requests: set[Hashable] = field(default_factory=set)
 
@@ -69,6 +79,27 @@ class Reactions:
             reaction.requests.add(request)
             reaction.quiet_at_s = real_s + self._quiet_s
 
+    def is_sample_due(self, real_s: float) -> bool:
+        """Returns whether the clients' processes must be sampled before the clock's next move."""
+        reaction = self._current
+        if reaction is None:
+            return False
+        # On a starved host, the whole quiet time can pass between two samples. So a reaction never ends without a fresh one.
+        return real_s >= min(reaction.sampled_s + SAMPLE_INTERVAL_S, reaction.quiet_at_s)
+
+    def on_sample(self, real_s: float, *, is_computing: bool) -> None:
+        """Records whether any client's process runs or waits for a CPU. That prolongs a reaction, but begins none."""
+        reaction = self._current
+        if reaction is None:
+            return
+        reaction.sampled_s = real_s
+        # A thread that spins must not keep a reaction open beyond its deadline: later changes would join it, and get no time.
+        is_overdue = reaction.deadline_s is not None and reaction.deadline_s <= real_s
+        if is_computing and not is_overdue:
+            reaction.quiet_at_s = real_s + self._quiet_s
+        elif reaction.quiet_at_s <= real_s:
+            self._current = None
+
     @property
     def end_s(self) -> float:
         """The time until which the clients may still react; -inf if they have nothing to react to."""
@@ -82,8 +113,8 @@ class Reactions:
         if self._current is not None and self._current.deadline_s is None:
             self._current.deadline_s = real_s + max(MAX_QUIET_PERIODS * self._quiet_s, holds.MAX_HOLD_S)
 
-    def on_jump(self, real_s: float) -> None:
-        """Records that the clock has stopped waiting, and jumps."""
+    def on_wait_over(self, real_s: float) -> None:
+        """Records that the clock has stopped waiting: it jumps, or `settle` returns."""
         if self._current is not None and real_s < self._current.quiet_at_s:
             self._restless.update(self._current.changed_s)
         self._current = None

@@ -342,7 +342,8 @@ class VirtualClock(_Timers):
         self._followers: list[ClockFollower] = []
         self._advancing: _Advance | None = None
         self._reached_s = -math.inf  # where the last `advance` or brief step was to end
-        self._settling: list[asyncio.Future[None]] = []
+        self._settling: dict[asyncio.Future[None], bool] = {}  # with whether that `settle` waits for clients
+        self._client_processes: list[Callable[[], bool]] = []
         self._awaiting_rest: list[asyncio.Future[None]] = []
         self._awaiting_full_rest: list[asyncio.Future[None]] = []  # these also wait for users' code and for clients
         self._is_user_code_restless = False  # such a wait has given up, and the loop has not been at full rest since
@@ -421,6 +422,22 @@ class VirtualClock(_Timers):
 
     def remove_follower(self, follower: ClockFollower) -> None:
         self._followers.remove(follower)
+
+    @contextmanager
+    def sampling_client(self, is_computing: Callable[[], bool]) -> Iterator[None]:
+        """Within the block, a client does not count as quiet while its process computes (reactions.py).
+
+        The clock takes its samples when the loop becomes idle, and at the end of the quiet time. It sets no timer for the samples
+        in between, because whoever runs a process wakes the loop anyway to observe that process.
+
+        Args:
+            is_computing: Returns whether the process runs or waits for a CPU at this moment.
+        """
+        self._client_processes.append(is_computing)
+        try:
+            yield
+        finally:
+            self._client_processes.remove(is_computing)
 
     def _set_alarm(self) -> None:
         due_s = _earliest(self.next_due_s(), self.routine_timers.next_due_s())
@@ -571,7 +588,7 @@ class VirtualClock(_Timers):
         if self._advancing is not None and not self._advancing.outcome.done():
             self._advancing.outcome.set_exception(RuntimeError(message))
 
-    async def settle(self, *, timeout_s: float = SETTLE_TIMEOUT_S) -> None:
+    async def settle(self, *, timeout_s: float = SETTLE_TIMEOUT_S, waits_for_clients: bool = True) -> None:
         """Waits until the loop is idle: no callback is ready, no socket has data, and no work is waiting for a timer.
 
         In "manual" mode, only brief steps count as work, because only `advance` brings a deadline about.
@@ -580,12 +597,13 @@ class VirtualClock(_Timers):
 
         Args:
             timeout_s: How long to wait, in seconds of real time.
+            waits_for_clients: Whether a client that was sent a change gets its time to react, as in `advance`.
 
         Raises:
             TimeoutError: There is still work. The message says when it is due.
         """
         settled: asyncio.Future[None] = self.loop.create_future()
-        self._settling.append(settled)
+        self._settling[settled] = waits_for_clients
         limit = WaitLimit(timeout_s)
         try:
             async with limit.enforce():
@@ -594,8 +612,7 @@ class VirtualClock(_Timers):
             message = f"the cluster did not settle after {limit.describe()}: {self._describe_work()}"
             raise TimeoutError(message + limit.describe_activity()) from None
         finally:
-            if settled in self._settling:
-                self._settling.remove(settled)
+            self._settling.pop(settled, None)
 
     async def wait_at_rest(self, waits_for_users: bool = False) -> None:
         """Waits until the loop can do nothing more by itself, or until a running `advance` is between two timers.
@@ -650,6 +667,8 @@ class VirtualClock(_Timers):
             return "it is waiting for " + ", ".join(sorted(callees))
         due_s = self.next_due_s()
         if self.mode != "real" or due_s is None or due_s - self.monotonic_s() <= BRIEF_S:
+            if self.reactions is not None and self.loop.time() < self.reactions.end_s:
+                return "a client's watch was sent a change, and the clients have not been quiet for reaction_time_s"
             return "it keeps getting new work, for example from a controller that retries, or from a client"
         return (
             f"its next work, such as a retry or the exit of a container, is due in {due_s - self.monotonic_s():.0f} s; "
@@ -671,17 +690,24 @@ class VirtualClock(_Timers):
             routine_s=self.routine_timers._find_first_s(),
             reached_s=self._reached_s,
             is_parked=loop.clock_parking.is_parked,
+            is_settling=any(self._settling.values()),
             is_step_awaited=loop.clock_holds.awaited_steps > 0,
             awaits_observer=bool(self.real_waits),
             holds=loop.clock_holds.list_running(real_s),
             are_sockets_quiet=self._quiet_io_count == loop.io_count or self._quiet_checks >= MAX_QUIET_CHECKS,
         )
         if self.reactions is not None:
+            self._sample_clients(real_s)
             situation.reaction_real_s = self.reactions.end_s
         if self._advancing is not None and not self._advancing.outcome.done():
             situation.target_s = self._advancing.target_s
             situation.standstill = self._advancing.standstill
         return situation
+
+    def _sample_clients(self, real_s: float) -> None:
+        if self._client_processes and self.reactions is not None and self.reactions.is_sample_due(real_s):
+            is_any_computing = any(is_computing() for is_computing in self._client_processes)
+            self.reactions.on_sample(self.loop.time(), is_computing=is_any_computing)
 
     def _on_idle(self) -> bool:
         """Carries out the next move when the loop is idle. Returns True if it has scheduled something."""
@@ -692,7 +718,9 @@ class VirtualClock(_Timers):
         # The calls of other threads are served before each move of an `advance`, and during each wait: they may come from
         # the very code that the clock waits for.
         is_at_rest = is_advancing or not (isinstance(move, Skip) or move is Stay.RUN_DUE)
-        if is_at_rest and self._announce_rest(is_full=is_advancing or not isinstance(move, Wait)):
+        is_settling_for_clients = situation.is_settling and isinstance(move, Wait) and move.cause is Cause.REACTIONS
+        is_at_full_rest = is_advancing or is_settling_for_clients or not isinstance(move, Wait)
+        if is_at_rest and self._announce_rest(is_full=is_at_full_rest):
             return True
 
         if isinstance(move, Skip):
@@ -716,7 +744,9 @@ class VirtualClock(_Timers):
             return True
         self._quiet_checks = 0
         if move is Stay.SETTLED and self._settling:
-            settling, self._settling = self._settling, []
+            if situation.is_settling and self.reactions is not None:
+                self.reactions.on_wait_over(situation.real_s)
+            settling, self._settling = self._settling, {}
             for settled in settling:
                 _wake(settled)
             return True
@@ -727,7 +757,7 @@ class VirtualClock(_Timers):
         now_s = situation.now_s
         to_s = max(min(move.goal_s, situation.routine_s, *self._followers_due(now_s)), now_s)
         if not move.is_brief and self.reactions is not None:
-            self.reactions.on_jump(situation.real_s)
+            self.reactions.on_wait_over(situation.real_s)
         if to_s == move.goal_s:
             self._quiet_checks = 0
         if to_s == situation.brief_s:

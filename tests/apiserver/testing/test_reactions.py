@@ -7,17 +7,19 @@ import inspect
 import json
 import math
 import socket
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
 import pytest
 
 from apiserver import LocalCluster
-from kvcluster.support.timing import virtual_clock
+from kvcluster.support.timing import holds, virtual_clock
 from kvcluster.support.timing.reactions import Reactions
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.helpers.waiting import WAIT_S
@@ -33,6 +35,27 @@ kind: Pod
 metadata: {name: sleeper}
 spec: {restartPolicy: Never, containers: [{name: main, image: busybox, command: [sleep, "600"]}]}
 """
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+SOURCE = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "source"}}
+COMPUTING_OPERATOR = """
+import base64, os, pathlib, ssl, sys, time, urllib.request, yaml
+
+config = yaml.safe_load(open(sys.argv[1]))
+user, tls = config["users"][0]["user"], ssl._create_unverified_context()
+headers = {"Authorization": "Bearer " + user["token"]} if "token" in user else {}
+if "client-key-data" in user:
+    pem = pathlib.Path(os.environ["HOME"], "client.pem")
+    pem.write_bytes(base64.b64decode(user["client-certificate-data"]) + base64.b64decode(user["client-key-data"]))
+    tls.load_cert_chain(pem)
+
+url = config["clusters"][0]["cluster"]["server"] + "/api/v1/configmaps?watch=true&fieldSelector=metadata.name=source"
+for line in urllib.request.urlopen(urllib.request.Request(url, headers=headers), context=tls):
+    end_s = time.monotonic() + 0.3
+    while time.monotonic() < end_s:
+        pass
+    pathlib.Path(sys.argv[2]).touch()
+"""
+"""Computes for 0.3 s after each change of the ConfigMap, without any request, and then creates a file."""
 
 
 @pytest.fixture
@@ -166,3 +189,50 @@ def test_waiting_for_a_passive_client_extends_only_a_default_timeout(has_waited:
             wait(timeout_s=default_type(0.1))
         with pytest.raises(TimeoutError, match=r" 0\.01 s .*reaction_time_s"):
             wait(timeout_s=0.01)
+
+
+@pytest.mark.parametrize("mode", ["manual", "real"])
+async def test_settle_waits_for_a_client_although_no_deadline_is_pending(has_waited: threading.Event, mode: Any):
+    with LocalCluster(time=mode, nodes=0, reaction_time_s=FOREVER_S) as kube, watching(kube, CONFIG_MAPS):
+        kube.settle()  # the client has nothing to react to yet
+        kube.apply(SOURCE)
+        settling = asyncio.create_task(kube.aio.settle())
+        assert await asyncio.to_thread(has_waited.wait, WAIT_S)
+        assert not settling.done()
+        settling.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await settling
+
+
+@pytest.mark.parametrize("reaction_time_s", [0, 0.02])
+def test_settle_waits_at_most_once_for_a_passive_client(has_waited: threading.Event, reaction_time_s: float):
+    with LocalCluster(time="manual", nodes=0, reaction_time_s=reaction_time_s) as kube, watching(kube, CONFIG_MAPS):
+        kube.apply(SOURCE)
+        kube.settle()
+        if reaction_time_s:
+            has_waited.clear()
+        kube.settle()
+        kube.advance(1)
+    assert not has_waited.is_set()
+
+
+def test_an_installation_does_not_wait_for_clients(has_waited: threading.Event):
+    webhooks = {
+        "apiVersion": "admissionregistration.k8s.io/v1",
+        "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": "none"},
+    }
+    with LocalCluster(time="manual", nodes=0, reaction_time_s=FOREVER_S) as kube, watching(kube, CONFIG_MAPS):
+        kube.install([SOURCE, webhooks])
+    assert not has_waited.is_set()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux's /proc tells whether a process computes")
+def test_the_clock_waits_for_an_operator_that_computes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(holds, "MAX_HOLD_S", WAIT_S)  # a slow host may need more than the limit
+    result = tmp_path / "has-reacted"
+    command = [sys.executable, "-c", COMPUTING_OPERATOR, "{kubeconfig}", str(result)]
+    with LocalCluster(time="manual", nodes=0, reaction_time_s=0.1) as kube, kube.run_operator(command):
+        kube.apply(SOURCE)
+        kube.advance(1)
+        assert result.exists()

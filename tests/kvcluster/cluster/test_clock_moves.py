@@ -73,6 +73,17 @@ NOT_OUTRUN = [
     row("but not before a near deadline", "auto", Skip(101), deadline_s=101, are_sockets_quiet=False),
     row("nor in an advance", "auto", Skip(700), target_s=700, are_sockets_quiet=False),
 ]
+SETTLING = [
+    row("settle waits for a reaction", "manual", FOR_CLIENTS, is_settling=True, reaction_real_s=100.25),
+    row("also with auto", "auto", FOR_CLIENTS, is_settling=True, reaction_real_s=100.25),
+    row("and with a real clock", "real", FOR_CLIENTS, is_settling=True, reaction_real_s=100.25),
+    row("and beside a far deadline", "manual", FOR_CLIENTS, is_settling=True, deadline_s=700, reaction_real_s=100.25),
+    row("until the reaction ends", "manual", Stay.SETTLED, is_settling=True, reaction_real_s=100),
+    row("without a change it does not wait", "manual", Stay.SETTLED, is_settling=True),
+    row("brief steps come first", "manual", BRIEF, is_settling=True, brief_s=100.5, reaction_real_s=100.25),
+    row("and so does real work", "real", Stay.RESTING, is_settling=True, deadline_s=700, reaction_real_s=100.25),
+    row("without settle, nothing waits", "manual", Stay.SETTLED, reaction_real_s=100.25),
+]
 PROCESS_CHANGES = [
     row("a change of a process holds a deadline", "auto", FOR_PROCESS, deadline_s=700, holds=[PROCESS]),
     row("and an advance", "manual", FOR_PROCESS, target_s=1000, holds=[PROCESS]),
@@ -84,7 +95,7 @@ PROCESS_CHANGES = [
 ]
 
 
-@pytest.mark.parametrize(("situation", "move"), [*EXACT, *DUE, *ENDS, *NOT_OUTRUN, *PROCESS_CHANGES])
+@pytest.mark.parametrize(("situation", "move"), [*EXACT, *DUE, *ENDS, *NOT_OUTRUN, *SETTLING, *PROCESS_CHANGES])
 def test_the_next_move(situation: Situation, move: Move):
     chosen = choose_move(situation)
     assert (type(chosen), chosen) == (type(move), move)

@@ -154,9 +154,10 @@ class LocalBackend:
             runtime_config: The API versions and resources to enable or disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
                 waiting times. `AsyncLocalCluster` has only the real time of its caller's event loop.
-            reaction_time_s: After a client's watch was sent a change, `advance`, `settle` and "auto" wait until
-                the clients have been quiet for this many seconds of real time. A wait lasts at most 20 times as long, or 5 s
-                if that is more; a resource that still changes then is ignored until it pauses. 0 turns the waits off.
+            reaction_time_s: After a client's watch was sent a change, `advance` and "auto" do not move the clock until
+                the clients have been quiet for this many seconds of real time. `settle` waits for that too. A wait lasts
+                at most 20 times as long, or 5 s if that is more; a resource that still changes then is ignored until it
+                pauses. 0 turns the waits off.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
                 missing wait fails (docs/delays.md). With "observed", a pod also keeps each state until the client under
                 test, the observer, has seen it (docs/pod-states.md). A shorthand for `server`.

@@ -136,7 +136,8 @@ async def send_once(sent: aiohttp.ClientRequest, send: Callable[..., Awaitable[a
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[LocalCluster]:
-    with LocalCluster(nodes=1, time=CLOCK) as kube:
+    # The tests read their streams themselves, so no `settle` has a reaction to wait for.
+    with LocalCluster(nodes=1, time=CLOCK, reaction_time_s=0) as kube:
         yield kube
 
 

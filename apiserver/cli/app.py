@@ -320,7 +320,10 @@ def try_(**values: Any) -> None:
     nargs=-1,
     required=True,
     metavar="-- COMMAND...",
-    help="The operator. KUBECONFIG names its credentials; {kubeconfig} becomes that path, and {port} a free port.",
+    help=(
+        "The operator. In the place of its pod, it has in-cluster credentials; otherwise KUBECONFIG names them. "
+        "{kubeconfig} becomes the path of a kubeconfig, and {port} a free port."
+    ),
 )
 @option(
     "--sample",
@@ -459,7 +462,10 @@ def explore(
     nargs=-1,
     required=True,
     metavar="-- COMMAND...",
-    help="The client. KUBECONFIG names its credentials; {kubeconfig} becomes that path, and {port} a free port.",
+    help=(
+        "The client. In the place of its pod, it has in-cluster credentials; otherwise KUBECONFIG names them. "
+        "{kubeconfig} becomes the path of a kubeconfig, and {port} a free port."
+    ),
 )
 @option("--sample", type=PATH, required=True, metavar="FILE", help="The manifest of one object, which is copied.")
 @option(

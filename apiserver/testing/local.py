@@ -701,8 +701,9 @@ class LocalCluster(KubeCluster):
         Its process stops when its pod is terminated, and continues in the Deployment's next pod (docs/operator-lifecycle.md).
 
         Args:
-            command: The executable and its arguments, such as `["./bin/manager"]`. KUBECONFIG names its credentials.
-                `{kubeconfig}` in an argument becomes that path, and each `{port}` a free port.
+            command: The executable and its arguments, such as `["./bin/manager"]`. With a Deployment and user
+                namespaces, it has only in-cluster credentials; otherwise KUBECONFIG names them. `{kubeconfig}` in an
+                argument becomes the path of a kubeconfig, and each `{port}` a free port.
             env: Additional environment variables, with the same placeholders.
             deployment: The operator's Deployment, as "NAME" or "NAMESPACE/NAME"; or "none". By default, it is the only one
                 whose ServiceAccount is bound to a role.
@@ -765,8 +766,8 @@ class LocalCluster(KubeCluster):
             scenario: A function that takes a cluster, changes objects and waits for the outcome. It must use only the
                 cluster that it receives, and may be called in several threads at once. By default, it creates, changes and
                 deletes the samples, creates them again, and changes each integer and boolean and back.
-            operator: The command, such as `["python", "operator.py"]`. KUBECONFIG names its credentials. `{kubeconfig}`
-                in an argument becomes that path, and each `{port}` a free port.
+            operator: The command, such as `["python", "operator.py"]`. It gets its credentials as in `run_operator`.
+                `{kubeconfig}` in an argument becomes the path of a kubeconfig, and each `{port}` a free port.
             samples: Custom resources: a file, a directory, a kustomization, an object, or a list of these. Built-in objects
                 of the same source, and custom resources that a sample names, are applied before it.
             properties: The properties to check: "convergence", "restart", "path-independence", "drift", "cleanup",

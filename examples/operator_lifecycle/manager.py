@@ -40,20 +40,28 @@ SITES = "/apis/example.com/v1/namespaces/default/sites"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 OWN_DEPLOYMENT = "/apis/apps/v1/namespaces/default/deployments/operator"
+SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 FINALIZER = "example.com/cleanup"
 LEASE_S, RETRY_S = 15, 2
 """The defaults of controller-runtime's leader election."""
 
 
 class Api:
-    """Sends requests to the server in $KUBECONFIG, with the token of the ServiceAccount."""
+    """Sends requests as the pod's ServiceAccount. Outside a pod, it uses the token in $KUBECONFIG."""
 
     def __init__(self) -> None:
-        config = yaml.safe_load(Path(os.environ["KUBECONFIG"]).read_text())
-        cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
-        self._server = cluster["server"]
-        self._tls = ssl.create_default_context(cadata=b64decode(cluster["certificate-authority-data"]).decode())
-        self._headers = {"Authorization": f"Bearer {user['token']}", "Content-Type": "application/json"}
+        if "KUBERNETES_SERVICE_HOST" in os.environ:
+            self._server = "https://kubernetes.default.svc"
+            token = (SERVICE_ACCOUNT / "token").read_text()
+            ca = (SERVICE_ACCOUNT / "ca.crt").read_text()
+        else:
+            config = yaml.safe_load(Path(os.environ["KUBECONFIG"]).read_text())
+            cluster = config["clusters"][0]["cluster"]
+            self._server = cluster["server"]
+            token = config["users"][0]["user"]["token"]
+            ca = b64decode(cluster["certificate-authority-data"]).decode()
+        self._tls = ssl.create_default_context(cadata=ca)
+        self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
 
     def open(self, method: str, path: str, body: Object | None = None) -> HTTPResponse:
         data = None if body is None else json.dumps(body).encode()

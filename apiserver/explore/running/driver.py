@@ -131,6 +131,8 @@ class RunDriver:
                 return recording
 
             message = describe_recording(recording.error, recording)
+            if self._operator.pod.credentials_hint and not self._operator.own_requests:
+                message += f"\n\n{self._operator.pod.credentials_hint}"
             if last_action.may_be_due_to_pod and self._operator.pod.limitations:
                 message += f"\n\n{self._operator.pod.limitations}"
             raise InterferenceError(message) if last_action.may_be_interference else ExplorationError(message)

@@ -487,9 +487,11 @@ class RunMachine:
         """Returns a sentence on why the operator does not become ready; "" if it has connected and its webhooks respond."""
         run = self.situation
         if not run.sample.client.has_connected:
+            problem = f"the operator sent no request within {run.now_s:.0f} s"
+            if run.conditions.has_deployment:  # the driver adds which credentials its pod has
+                return problem
             return (
-                f"the operator sent no request within {run.now_s:.0f} s; it must use the kubeconfig that is "
-                "named by $KUBECONFIG, or by {kubeconfig} in its command"
+                problem + "; it must use the kubeconfig that is named by $KUBECONFIG, or by {kubeconfig} in its command"
             )
         return run.sample.webhook_problem
 

@@ -239,14 +239,18 @@ class ClientProcess:
             reason = "it has only listed them"
         elif self.machine.requests.counts:
             reason = f"its most frequent request is {self.machine.requests.counts.most_common(1)[0][0]}"
+        elif self._supervisor.pod.credentials_hint:
+            reason = "it sent no request"
         else:
-            reason = "it sent no request to the server that $KUBECONFIG names"
+            reason = "it sent no request to the server of its kubeconfig, which $KUBECONFIG or {kubeconfig} names"
         return f"the client did not watch {plural} within {waited_s:.0f} s: {reason}"
 
     async def _add_evidence(self, sentence: str) -> str:
-        """Appends the client's last line of output, without the values of Secrets."""
+        """Appends the client's last line of output, without the values of Secrets, and the way out if it lacks credentials."""
         lines = [line.strip() for line in self._supervisor.read_last_lines() if line.strip()]
-        if not lines:
-            return sentence
-        line = redact(lines[-1], await self._cluster.read_hidden_values())
-        return f"{sentence}; its last output is: {line[:MAX_LINE_CHARS]}"
+        if lines:
+            line = redact(lines[-1], await self._cluster.read_hidden_values())
+            sentence += f"; its last output is: {line[:MAX_LINE_CHARS]}"
+        if self._supervisor.pod.credentials_hint and self._first_request is None:
+            sentence += f"\n\n{self._supervisor.pod.credentials_hint}"
+        return sentence

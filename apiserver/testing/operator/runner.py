@@ -453,4 +453,7 @@ class OperatorRunner:
         return sanitize(redact("\n".join(lines).strip(), hidden_values))
 
     async def _add_evidence(self, message: str) -> str:
+        supervisor = self._open_supervisor
+        if supervisor is not None and supervisor.pod.credentials_hint and not supervisor.own_requests:
+            message += f"\n\n{supervisor.pod.credentials_hint}"
         return f"{message}\n\n{await self.describe()}"

@@ -9,7 +9,14 @@ import pytest
 
 from apiserver import ExplorationError, LocalCluster
 from apiserver.explore.rbac import format_roles
-from tests.apiserver.testing.installations import BLOG, MIRROR_OPERATOR, deployment, installation, mirror
+from tests.apiserver.testing.installations import (
+    BLOG,
+    MIRROR_OPERATOR,
+    WITH_KUBECONFIG,
+    deployment,
+    installation,
+    mirror,
+)
 
 EVENTS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [events], verbs: [create]}'
 PODS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [pods], verbs: [list]}'
@@ -39,7 +46,7 @@ def scenario(kube: LocalCluster) -> None:
 def test_a_denial_on_an_error_path_is_an_alarm_and_a_probe_is_a_warning(kube: LocalCluster):
     kube.apply([*installation(), deployment("unrelated")])
     operator, only = mirror("event-on-error", "probe"), ["500:create:secrets:blog-a:1", "kill:create:secrets:blog-a:1"]
-    result = kube.explore(scenario, operator=operator, only=only, check=False)
+    result = kube.explore(scenario, operator=operator, env=WITH_KUBECONFIG, only=only, check=False)
     assert {run.fault.kind: run.verdict for run in result.runs} == {"500": "permission denied", "kill": "passed"}
     assert [alarm.symptoms for alarm in result.alarms] == [[EVENTS]]
     assert [(warning.tolerance, warning.symptoms) for warning in result.warnings] == [("denied-read", [PODS])]
@@ -53,7 +60,12 @@ def test_a_denied_write_without_a_fault_is_an_alarm_and_denials_can_be_accepted(
     accepted = tmp_path / "accepted.yaml"
     accepted.write_text('[{symptoms: "*resources: [pods]*", reason: It is optional.}]')
     result = kube.explore(
-        lambda kube: kube.apply(BLOG), operator=mirror("probe"), faults=["down"], accepted=accepted, check=False
+        lambda kube: kube.apply(BLOG),
+        operator=mirror("probe"),
+        env=WITH_KUBECONFIG,
+        faults=["down"],
+        accepted=accepted,
+        check=False,
     )
     assert [alarm.symptoms for alarm in result.alarms] == [[EVENTS.replace("events", "secrets")]]
     assert ([alarm.symptoms for alarm in result.accepted], result.warnings) == ([[PODS]], [])
@@ -63,7 +75,7 @@ def test_a_denied_write_without_a_fault_is_an_alarm_and_denials_can_be_accepted(
 def test_an_operator_that_cannot_read_is_told_which_rule_it_lacks(kube: LocalCluster):
     kube.apply(installation(secret_verbs=("create",)))
     with pytest.raises(ExplorationError, match=r"wrote nothing.*resources: \[secrets\], verbs: \[get\]"):
-        kube.explore(lambda kube: kube.apply(BLOG), operator=mirror())
+        kube.explore(lambda kube: kube.apply(BLOG), operator=mirror(), env=WITH_KUBECONFIG)
 
 
 @pytest.mark.recorded
@@ -74,6 +86,7 @@ def test_a_denial_for_a_changed_sample_is_an_alarm_and_a_masked_dependent_does_n
     result = kube.explore(
         samples=EXAMPLES / "site.yaml", operator=[sys.executable, "-c", SITE_OPERATOR], masks=["secret/blog"],
         only=["path-independence:*:value:spec.image", "drift:*", "convergence:*"], patience_s=1, check=False,
+        env=WITH_KUBECONFIG,
     )  # fmt: skip
     assert [alarm.symptoms for alarm in result.alarms] == [[EVENTS.replace("events", "configmaps")]]
     assert [run.verdict for run in result.runs if run.check.kind == "drift"] == ["not checked"]
@@ -100,4 +113,4 @@ def test_a_scenario_that_only_returns_a_coroutine_is_an_error(kube: LocalCluster
 
     kube.apply(installation())
     with pytest.raises(ExplorationError, match="the scenario returned a coroutine"):
-        kube.explore(lambda cluster: create_site(cluster), operator=mirror())
+        kube.explore(lambda cluster: create_site(cluster), operator=mirror(), env=WITH_KUBECONFIG)

@@ -83,3 +83,9 @@ def test_without_a_deployment_a_webhook_must_respond_unless_the_scenario_routes_
 
     with nullcontext() if is_routed else pytest.raises(ExplorationError, match="^webhook hook.example.com does not"):
         assert [run.verdict for run in kube.explore(scenario, operator=mirror(), faults=["expired"]).runs] == ["passed"]
+
+
+def test_an_operator_that_can_only_read_a_kubeconfig_is_told_the_way_out(kube: LocalCluster, namespaces: None):
+    install(kube, has_webhook=False)
+    with pytest.raises(ExplorationError, match=r"(?s)before its first request.*write \{kubeconfig\} in an argument"):
+        kube.explore(lambda kube: kube.apply(BLOG), operator=mirror())

@@ -45,9 +45,14 @@ QUIRK = os.environ.get("QUIRK")
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 SITES = "/apis/example.com/v1/namespaces/default/sites"
 
-kubeconfig = yaml.safe_load(Path(os.environ["KUBECONFIG"]).read_text())
-cluster, user = kubeconfig["clusters"][0]["cluster"], kubeconfig["users"][0]["user"]
-context = ssl.create_default_context(cadata=base64.b64decode(cluster["certificate-authority-data"]).decode())
+if "KUBERNETES_SERVICE_HOST" in os.environ:
+    account = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+    cluster, user = {"server": "https://kubernetes.default.svc"}, {"token": (account / "token").read_text()}
+    context = ssl.create_default_context(cafile=account / "ca.crt")
+else:
+    kubeconfig = yaml.safe_load(Path(os.environ["KUBECONFIG"]).read_text())
+    cluster, user = kubeconfig["clusters"][0]["cluster"], kubeconfig["users"][0]["user"]
+    context = ssl.create_default_context(cadata=base64.b64decode(cluster["certificate-authority-data"]).decode())
 headers = {}
 if "token" in user:
     headers["Authorization"] = f"Bearer {user['token']}"

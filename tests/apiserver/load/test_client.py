@@ -25,6 +25,8 @@ from apiserver.testing.local_backend import LocalBackend
 from kvcluster.bench import CpuQuota, LoadError, PlanError, Sweep
 from kvcluster.bench.report import read_runs
 from tests.apiserver.load.recordings import CLIENT, CRD, EXAMPLES, SITE, SUBJECTS, build_load
+from tests.apiserver.testing.installations import installation
+from tests.apiserver.testing.operator_pods import namespaces as namespaces
 
 needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells what another process has read")
 
@@ -189,6 +191,14 @@ async def test_a_client_that_never_watches_gets_one_sentence(
 ) -> None:
     with pytest.raises(LoadError, match=sentence):
         await run_client_load(replace(build_load("reads"), command=command, timeout_s=timeout_s))
+
+
+@pytest.mark.integration
+async def test_a_client_in_a_pod_that_needs_a_kubeconfig_is_told_the_way_out(namespaces: None, tmp_path: Path) -> None:
+    (manifests := tmp_path / "operator.yaml").write_text(yaml.safe_dump_all(installation()))
+    load = replace(build_load("reads", setup=[CRD, manifests]), command=["sh", "-c", 'test -n "$KUBECONFIG"'])
+    with pytest.raises(LoadError, match=r"(?s)exited with code 1.*env KUBECONFIG=\{kubeconfig\}"):
+        await run_client_load(load)
 
 
 async def test_a_stop_while_the_copies_are_stored_starts_no_client() -> None:

@@ -15,7 +15,7 @@ from unittest.mock import patch
 from apiserver import Device, Fault, LocalCluster, Node, Pods, Requests, Rule, StatusError
 from apiserver.client import find_kubectl
 from apiserver.errors import ServerUnreachableError
-from tests.apiserver.testing.installations import installation, mirror
+from tests.apiserver.testing.installations import WITH_KUBECONFIG, installation, mirror
 from tests.evidence.cases_pods import POD_RULES
 from tests.helpers.builders import config_map, deployment, pod
 
@@ -130,7 +130,7 @@ def _read_store_url(kube: LocalCluster) -> None:
 def _run_operator(kube: LocalCluster) -> None:
     """With a Deployment, it also turns on RBAC and opens a TLS port."""
     kube.install(installation())
-    with kube.run_operator(mirror()):
+    with kube.run_operator(mirror(), env=WITH_KUBECONFIG):
         pass
 
 

@@ -172,11 +172,11 @@ def test_cause(kube):
 @pytest.mark.integration
 def test_the_report_of_a_failed_test_has_the_log_of_its_operator(tmp_path: Path):
     suite = """
-from tests.apiserver.testing.installations import installation, mirror
+from tests.apiserver.testing.installations import WITH_KUBECONFIG, installation, mirror
 
 def test_operator(kube):
     kube.apply(installation())
-    with kube.run_operator(["sh", "-c", 'echo started $((6 * 7)); exec "$@"', "sh", *mirror()]):
+    with kube.run_operator(["sh", "-c", 'echo started $((6 * 7)); exec "$@"', "sh", *mirror()], env=WITH_KUBECONFIG):
         assert False
 """
     output = run_pytest(tmp_path, suite)

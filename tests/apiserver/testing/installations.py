@@ -7,6 +7,8 @@ from pathlib import Path
 
 MIRROR_OPERATOR = Path(__file__).with_name("mirror_operator.py")
 BLOG = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "blog", "labels": {"mirror": "yes"}}}
+WITH_KUBECONFIG = {"KUBECONFIG": "{kubeconfig}"}
+"""The `env` that mirror_operator.py needs in the place of a pod, because it can only read a kubeconfig."""
 RBAC = "rbac.authorization.k8s.io"
 
 

@@ -26,9 +26,14 @@ FLAGS = dict(argument.partition("=")[::2] for argument in sys.argv[1:])
 POD, VERSION = os.environ.get("POD_NAME", "none"), os.environ.get("VERSION", "none")
 CORE = "/api/v1/namespaces/default"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
-CONFIG = json.loads(Path(os.environ["KUBECONFIG"]).read_text())
-CLUSTER, USER = CONFIG["clusters"][0]["cluster"], CONFIG["users"][0]["user"]
-TLS = ssl.create_default_context(cadata=base64.b64decode(CLUSTER["certificate-authority-data"]).decode())
+ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+if "KUBERNETES_SERVICE_HOST" in os.environ:
+    CLUSTER, USER = {"server": "https://kubernetes.default.svc"}, {"token": (ACCOUNT / "token").read_text()}
+    TLS = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+else:
+    CONFIG = json.loads(Path(os.environ["KUBECONFIG"]).read_text())
+    CLUSTER, USER = CONFIG["clusters"][0]["cluster"], CONFIG["users"][0]["user"]
+    TLS = ssl.create_default_context(cadata=base64.b64decode(CLUSTER["certificate-authority-data"]).decode())
 HEADERS = {"Content-Type": "application/json"}
 if "token" in USER:
     HEADERS["Authorization"] = f"Bearer {USER['token']}"

@@ -15,17 +15,17 @@ from tests.apiserver.nodes.sequences.graceful_deletion import RECORDING, build_m
 from tests.helpers.waiting import WAIT_S
 
 OPERATOR = """
-import os, signal, ssl, sys, urllib.request, yaml
+import signal, ssl, sys, urllib.request, yaml
 
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
-config = yaml.safe_load(open(os.environ["KUBECONFIG"]))
+config = yaml.safe_load(open(sys.argv[2]))
 url = config["clusters"][0]["cluster"]["server"] + "/api/v1/namespaces/default/secrets?watch=1"
 request = urllib.request.Request(url, headers={"Authorization": "Bearer " + config["users"][0]["user"]["token"]})
 urllib.request.urlopen(request, context=ssl._create_unverified_context()).readline()
 signal.sigwait([signal.SIGTERM])
 sys.exit(int(sys.argv[1]))
 """
-"""After SIGTERM, it exits with the code in its argument, but not before the test has created a Secret."""
+"""After SIGTERM, it exits with the code in its first argument, but not before the test has created a Secret."""
 BINDING = """
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -55,7 +55,9 @@ def kube() -> Iterator[LocalCluster]:
 @pytest.mark.parametrize(("case", "exit_code"), [("exits-with-0", 0), ("exits-with-1", 1), ("is-killed", None)])
 def test_the_pod_and_its_endpoint_have_the_recorded_states(kube: LocalCluster, case: str, exit_code: int | None):
     kube.apply([BINDING, *build_manifests(case, grace_s=2 if exit_code is None else 600)])
-    with kube.run_operator([sys.executable, "-c", OPERATOR, str(exit_code)], deployment=case) as operator:
+    with kube.run_operator(
+        [sys.executable, "-c", OPERATOR, str(exit_code), "{kubeconfig}"], deployment=case
+    ) as operator:
         pod = f"pod/{operator.pod}"
         kube.wait(f"deployment/{case}", "Available")
         kube.settle()

@@ -44,7 +44,7 @@ def wait_for_exit(process: OperatorProcess) -> int | None:
     return process.exit_code
 
 
-def test_home_has_the_kubeconfig_of_the_run_and_the_caches_of_the_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_home_has_the_caches_of_the_user_and_no_credentials(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     own, private = tmp_path / "own", tmp_path / "private"
     for directory in (own / ".kube", own / ".minikube", own / ".local" / "lib", private):
         directory.mkdir(parents=True)
@@ -52,13 +52,17 @@ def test_home_has_the_kubeconfig_of_the_run_and_the_caches_of_the_user(tmp_path:
     variables = {"HOME": str(own), "KUBE_FEATURE_WatchListClient": "true", **dict.fromkeys(naming_clusters, "own")}
     naming_certificates = {"REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"}
     monkeypatch.setattr(os, "environ", variables | dict.fromkeys(naming_certificates, "company.pem"))
-    env = build_environment(private, {"of": "the run"})
+    env = build_environment(private)
     assert naming_certificates.isdisjoint(env)
-    assert json.loads(Path(env["HOME"], ".kube", "config").read_text()) == {"of": "the run"}
-    assert sorted(os.listdir(env["HOME"])) == [".kube", ".local"]
+    assert sorted(os.listdir(env["HOME"])) == [".local"]
     assert Path(env["HOME"], ".local", "lib").samefile(own / ".local" / "lib")
     assert (env["GOPATH"], env["XDG_CACHE_HOME"]) == (str(own / "go"), str(own / ".cache"))
-    assert [name for name in env if name.startswith("K")] == ["KUBE_FEATURE_WatchListClient", "KUBECONFIG"]
+    assert [name for name in env if name.startswith("K")] == ["KUBE_FEATURE_WatchListClient"]
+
+
+def test_outside_a_pod_the_variable_and_home_lead_to_the_kubeconfig_of_the_run(start: Start, tmp_path: Path):
+    assert wait_for_exit(start("sh", "-c", 'cat "$KUBECONFIG"; echo; cat ~/.kube/config')) == 0
+    assert [json.loads(line) for line in (tmp_path / "log").read_text().splitlines()] == [{"of": "the run"}] * 2
 
 
 @on_linux

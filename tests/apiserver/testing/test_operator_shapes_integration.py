@@ -65,7 +65,7 @@ def test_a_token_from_a_secret_names_each_process(kube: LocalCluster, container:
         "volumes": [{"name": "token", **volume}],
     }
     kube.patch("deployment/operator", {"spec": {"template": {"spec": spec}}}, namespace="system")
-    with kube.run_operator([sys.executable, "-S", "-c", CLIENT]) as operator:
+    with kube.run_operator([sys.executable, "-S", "-c", CLIENT], env={"KUBECONFIG": "{kubeconfig}"}) as operator:
         operator.restart()
         first, second = backend_of(kube).operators.attached[0].supervisor.own_requests
     assert first.process != second.process  # a fence selects requests by this name

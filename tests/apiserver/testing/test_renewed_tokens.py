@@ -204,11 +204,11 @@ def test_the_tokens_in_the_pod_of_an_operator_are_renewed(kube, namespaces, mana
     reporting = script.read_text().replace("exec ", 'echo -n "$KUBECONFIG" > "$OUT/path"\n')
     script.write_text(f"{reporting}exec sleep 600\n")
 
-    with kube.run_operator(manager, env={"OUT": str(tmp_path)}):
+    with kube.run_operator(manager, env={"OUT": str(tmp_path), "KUBECONFIG": "{kubeconfig}"}):
         kubeconfig = Path((tmp_path / "path").read_text())
         first = read_token(kubeconfig)
         kube.advance(days=366)
-        token, pod = read_token(kubeconfig), kubeconfig.parents[2]
+        token, pod = read_token(kubeconfig), kubeconfig.parents[1]
         assert read_claims(token)["iat"] == int(kube.now_s())
         assert read_claims(token)["jti"] == read_claims(first)["jti"]  # which names the process
         assert (pod / "account/token").read_text() == (pod / "volumes/tokens/own").read_text() == token

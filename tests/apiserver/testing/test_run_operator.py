@@ -10,7 +10,7 @@ from contextlib import nullcontext, suppress
 import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
-from tests.apiserver.testing.installations import BLOG, deployment, installation, mirror
+from tests.apiserver.testing.installations import BLOG, WITH_KUBECONFIG, deployment, installation, mirror
 from tests.helpers.cancellations import PHASES, Phase, cancel_at_every_turn, list_children
 from tests.helpers.repetitions import integration_after, integration_after_rows
 from tests.helpers.waiting import WAIT_S
@@ -27,7 +27,7 @@ def kube() -> Iterator[LocalCluster]:
 @pytest.mark.integration
 def test_the_operator_is_watching_when_the_block_begins_and_can_be_restarted(kube: LocalCluster):
     kube.apply(installation())
-    with kube.run_operator(mirror("all-or-nothing")) as operator:
+    with kube.run_operator(mirror("all-or-nothing"), env=WITH_KUBECONFIG) as operator:
         assert kube.requests.count(verb="watch", user=ACCOUNT) == 1
         with kube.fence(process=operator.process, verb="create") as fence:
             kube.apply(BLOG)
@@ -79,7 +79,7 @@ def test_an_operator_that_never_connects_times_out(kube: LocalCluster):
 async def test_a_denied_request_is_a_warning_that_names_the_rule(kube: LocalCluster):
     await kube.aio.apply(installation())
     with pytest.warns(UserWarning, match=r"resources: \[pods\], verbs: \[list\]"):
-        async with kube.aio.run_operator(mirror("probe")) as operator:
+        async with kube.aio.run_operator(mirror("probe"), env=WITH_KUBECONFIG) as operator:
             await operator.kill()
 
 
@@ -96,7 +96,7 @@ def test_without_a_deployment_the_operator_is_an_administrator(kube: LocalCluste
 def test_a_reset_restarts_the_operator(kube: LocalCluster):
     kube.apply(installation())
     kube.set_baseline()
-    with kube.run_operator(mirror()):
+    with kube.run_operator(mirror(), env=WITH_KUBECONFIG):
         kube.reset()
         kube.apply(BLOG)
         kube.wait("secret/blog-a")
@@ -167,7 +167,7 @@ def test_waiting_for_idleness_includes_a_failed_list_that_is_not_the_last_reques
 async def test_a_cluster_in_the_callers_loop_runs_an_operator():
     async with AsyncLocalCluster() as cluster:
         await cluster.apply(installation())
-        async with cluster.run_operator(mirror("all-or-nothing"), timeout_s=WAIT_S):
+        async with cluster.run_operator(mirror("all-or-nothing"), env=WITH_KUBECONFIG, timeout_s=WAIT_S):
             await cluster.apply(BLOG)
             await cluster.wait("secret/blog-a", timeout_s=WAIT_S)
 

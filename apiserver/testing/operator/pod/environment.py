@@ -1,6 +1,6 @@
 """The operator's environment: that of this process, without anything that leads to another cluster.
 
-Many clients fall back to `~/.kube/config`, so the operator gets a private HOME in which that file is the run's.
+Many clients fall back to `~/.kube/config`, so the operator gets a private HOME, in which that file is the run's or is missing.
 """
 
 from __future__ import annotations
@@ -43,14 +43,19 @@ def list_caches() -> list[str]:
     return [*filter(os.path.isabs, named), *(os.path.expanduser(f"~/{shared}") for shared in SHARED_PATHS)]
 
 
-def build_environment(home: Path, kubeconfig: dict[str, Any], token: RenewedToken | None = None) -> dict[str, str]:
-    """Fills an empty private directory, and returns an environment in which it is HOME. `token` is that of the kubeconfig."""
-    path = home / ".kube" / "config"
-    path.parent.mkdir()
+def write_kubeconfig(directory: Path, kubeconfig: dict[str, Any], token: RenewedToken | None) -> str:
+    """Writes a kubeconfig into a private directory, and returns its path. `token` is its token, if that is renewed."""
+    directory.mkdir(exist_ok=True)
+    path = directory / "config"
     if token is None:
         write_private_file(path, json.dumps(kubeconfig))
     else:
         write_renewed_kubeconfig(path, kubeconfig, token)
+    return str(path)
+
+
+def build_environment(home: Path) -> dict[str, str]:
+    """Fills an empty private directory, and returns an environment in which it is HOME. Neither has any credentials."""
     own_home = Path(os.path.expanduser("~"))
     for shared in SHARED_PATHS:
         if os.path.exists(own_home / shared):
@@ -70,6 +75,5 @@ def build_environment(home: Path, kubeconfig: dict[str, Any], token: RenewedToke
         },
         **inherited,
         "HOME": str(home),
-        "KUBECONFIG": str(path),
         "PYTHONUNBUFFERED": "1",
     }

@@ -3,7 +3,7 @@
                     with namespaces                  without them                   without a Deployment
 variables, flags    the container's                  the container's                none
 volumes             at their mount paths             elsewhere; flags lead there    a certificate in TMPDIR
-credentials         in-cluster, and KUBECONFIG       KUBECONFIG                     KUBECONFIG
+credentials         in-cluster                       KUBECONFIG                     KUBECONFIG
 network             its own                          the host's                     the host's
 Services lead to    their target ports               their target ports             port 9443
 """
@@ -77,6 +77,11 @@ WEBHOOK_BACKOFF = 1.05
 
 A start is delayed by at most a twentieth, and failed handshakes do not push all else out of the operator's log.
 """
+NO_KUBECONFIG = (
+    "Like a real pod, the process has only in-cluster credentials: there is no $KUBECONFIG and no ~/.kube/config. If it needs "
+    'a kubeconfig, write {kubeconfig} in an argument or in `env`, as in env={"KUBECONFIG": "{kubeconfig}"}. '
+    "On a command line, write `-- env KUBECONFIG={kubeconfig} COMMAND`."
+)
 _LOCAL_URL = re.compile(r"[/@](?:localhost|127\.0\.0\.1):(\d{1,5})\b")
 _ABSOLUTE_PATH = re.compile(r"""(?<![\w./])/[^\s:,;'"]+""")
 
@@ -116,6 +121,7 @@ class OperatorPod:
         process: The process between `start` and `kill`, even if it has exited.
         webhook_problem: Why the webhooks of the process do not respond yet, as a sentence; "" once they have.
         has_webhooks: Whether the process serves webhooks. It is valid after the first `start`.
+        credentials_hint: Sentences with the way out for a process that has sent no request; "" if it has a kubeconfig.
     """
 
     def __init__(
@@ -130,6 +136,7 @@ class OperatorPod:
         self.process: OperatorProcess | None = None
         self.webhook_problem = ""
         self.has_webhooks = False
+        self.credentials_hint = ""
         self._cluster = cluster
         self._deployment = deployment
         self._executable = executable
@@ -206,6 +213,7 @@ class OperatorPod:
             container_env=variables,
             namespaces=self._namespaces,
         )
+        self.credentials_hint = "" if self.process.has_kubeconfig else NO_KUBECONFIG
         self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
         self._tasks.keep_running(partial(self._await_webhooks, services), "wait for the operator's webhooks")
         return self.process

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from apiserver.sandbox.host_token import ExposedTokenError, build_token_launcher
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import LEFTOVERS, FasterClock
-from apiserver.testing.operator.pod.environment import build_environment
+from apiserver.testing.operator.pod.environment import build_environment, write_kubeconfig
 from apiserver.testing.operator.pod.threads import ThreadSampler
 from apiserver.testing.operator.samples import ProcessUsage as ProcessUsage
 from apiserver.testing.renewed_tokens import RenewedToken
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 HOST_VARIABLES = ("HOME", "KUBECONFIG", "PATH")
 """The variables that a container cannot set. Its values would name paths in its image."""
+KUBECONFIG_PLACEHOLDER = "{kubeconfig}"
 LOG_BYTES = 16 * 1024
 """The number of bytes that are read from the end of the operator's output.
 
@@ -49,10 +50,12 @@ class OperatorProcess:
         clock: A faster clock for the process, or None.
         now_s: The time at which that clock starts, in seconds since the epoch.
         container_env: The variables of its container. They replace those of the host, and `env` replaces them.
-        namespaces: The namespaces in which it runs, or None for those of the host.
+        namespaces: The namespaces in which it runs, or None for those of the host. In namespaces, the process has the
+            in-cluster credentials of its pod, and gets a kubeconfig only through `{kubeconfig}`.
 
     Attributes:
         ports: The port that each `{port}` has become, in order.
+        has_kubeconfig: Whether the process has got a kubeconfig.
 
     Raises:
         OperatorStartError: The executable cannot be started, or would see the token of the pod that the tests run in.
@@ -72,12 +75,22 @@ class OperatorProcess:
         container_env: Mapping[str, str] = {},
         namespaces: HostPod | None = None,
     ) -> None:
-        variables = build_environment(Path(tempfile.mkdtemp(prefix="home-", dir=directory)), kubeconfig, token)
+        home = Path(tempfile.mkdtemp(prefix="home-", dir=directory))
+        variables = build_environment(home)
         variables["TMPDIR"] = str(directory)  # a killed process does not remove its temporary files
         if namespaces is not None:  # the host's proxies are out of reach, and clients would send API requests there
             variables = {name: value for name, value in variables.items() if not name.lower().endswith("_proxy")}
         variables |= {name: value for name, value in container_env.items() if name not in HOST_VARIABLES}
-        kubeconfig_path = variables["KUBECONFIG"]
+
+        kubeconfig_path = ""
+        if namespaces is None:
+            kubeconfig_path = variables["KUBECONFIG"] = write_kubeconfig(home / ".kube", kubeconfig, token)
+        elif any(KUBECONFIG_PLACEHOLDER in value for value in (*command, *env.values())):
+            # The file is not in HOME, so that only the client that is given its path finds it.
+            private = Path(tempfile.mkdtemp(prefix="kubeconfig-", dir=directory))
+            kubeconfig_path = write_kubeconfig(private, kubeconfig, token)
+        self.has_kubeconfig = bool(kubeconfig_path)
+
         self.ports: list[int] = []
         with ExitStack() as reserved:  # the ports stay reserved until all are chosen, so that they differ
 
@@ -86,7 +99,7 @@ class OperatorProcess:
                 return str(self.ports[-1])
 
             def fill(value: str) -> str:
-                return re.sub(r"\{port\}", choose_port, value).replace("{kubeconfig}", kubeconfig_path)
+                return re.sub(r"\{port\}", choose_port, value).replace(KUBECONFIG_PLACEHOLDER, kubeconfig_path)
 
             arguments = [fill(argument) for argument in command]
             variables |= {name: fill(value) for name, value in env.items()}

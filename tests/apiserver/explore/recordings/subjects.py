@@ -189,7 +189,15 @@ def _list_odd_operators() -> Iterator[Subject]:
 
     fault = "500:create:secrets:app:1"
     for name in ("denied_read", "denied_read_in_reconcile"):
-        subject = build(name, "only a role", samples=APP, faults=[], properties=["convergence"], patience_s=75)
+        subject = build(
+            name,
+            "only a role",
+            samples=APP,
+            faults=[],
+            properties=["convergence"],
+            patience_s=75,
+            env={"KUBECONFIG": "{kubeconfig}"},
+        )
         yield subject._replace(warnings=("denied-read",))
     yield build("autoscaler", "claims", scenario=create_app_and_wait, only=fault, strict=True, patience_s=30)
     yield build("provider", "claims", samples=build_claim(provider={"name": "maps"}), properties=[], faults=["early"])

@@ -24,7 +24,8 @@ from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.access import LocalCluster, backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
-from apiserver.testing.operator.pod.operator_pod import describe_limitations
+from apiserver.testing.operator.pod.container import describe_unapplied_fields
+from apiserver.testing.operator.pod.operator_pod import describe_limitations, find_address_warning
 from apiserver.testing.operator.supervisor import build_command
 from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.predicates import check_callback
@@ -112,8 +113,11 @@ def explore_cluster(
     notes.append(thread_of(kube).run(backend.ledger.describe_failures))  # a test also fails at its end
     if list_only and not is_interrupted:
         return conclude_plan(exploration._replace(notes=list(filter(None, notes))), check=check)
+    notes.append(describe_limitations(chosen.deployment, command.arguments[0]))
+    if chosen.deployment is not None:
+        notes.append(describe_unapplied_fields(chosen.deployment, calls_readiness_probe=False))
     notes += [
-        describe_limitations(chosen.deployment, command.arguments[0]),
+        thread_of(kube).run(find_address_warning, backend, chosen.deployment),
         *pool.list_notes(),
         *tolerances.list_notes(),
     ]

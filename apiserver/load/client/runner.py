@@ -21,6 +21,7 @@ from apiserver.load.client.settings import ClientLoad, parse_change
 from apiserver.testing.access import LocalBackend, SchedulerConfig
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.errors import OperatorStartError
+from apiserver.testing.operator.pod.operator_pod import find_address_warning
 from apiserver.testing.operator.redaction import redact
 from apiserver.testing.operator.supervisor import Supervisor, build_command
 from kvcluster.bench import (
@@ -140,6 +141,8 @@ async def _open_session(
             session = _Session(load, cluster, supervisor, sample, on_progress or (lambda _: None), stop)
             if chosen.note:
                 session.notes.append(chosen.note)
+            if warning := await find_address_warning(cluster, chosen.deployment):
+                session.notes.append(warning)
             try:
                 await session.store_copies()
                 yield session

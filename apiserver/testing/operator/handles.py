@@ -73,15 +73,17 @@ class AsyncOperator:
         """Kills the operator, as the end of the block does. See `Operator.stop`."""
         if self._is_cluster_running and self._runner.is_running:
             await finish(self._caller.call(self._runner.stop))
-            self._warn_of_missing_rules()
+            self._issue_warnings()
 
     @property
     def _is_cluster_running(self) -> bool:
         return self._caller.thread is None or self._caller.thread.is_running
 
-    def _warn_of_missing_rules(self) -> None:
+    def _issue_warnings(self) -> None:
         for missing in self._runner.list_missing_rules():
             warnings.warn(f"a request of the operator was denied: {missing}", stacklevel=find_user_level())
+        if self._runner.address_warning:
+            warnings.warn(self._runner.address_warning, stacklevel=find_user_level())
 
     @in_cluster_loop
     async def kill(self) -> None:
@@ -186,7 +188,7 @@ class Operator:
         runner = self._operator._runner
         if self._caller.thread.is_running and runner.is_running:
             self._caller.call(runner.stop)
-            self._operator._warn_of_missing_rules()  # in this thread, so that the warning names the test's line
+            self._operator._issue_warnings()  # in this thread, so that the warning names the test's line
 
     @checked
     def kill(self) -> None:

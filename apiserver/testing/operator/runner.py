@@ -28,6 +28,7 @@ from apiserver.testing.operator.idleness import (
 from apiserver.testing.operator.log_lines import find_last_error, shorten_log
 from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
+from apiserver.testing.operator.pod.operator_pod import find_address_warning
 from apiserver.testing.operator.redaction import LOG_LINES, redact
 from apiserver.testing.operator.replica import Replica
 from apiserver.testing.operator.samples import ProcessState
@@ -71,6 +72,7 @@ class OperatorRunner:
         interrupt: Callable[[Exception], bool],
     ) -> None:
         self.is_running = False
+        self.address_warning = ""  # for the end of the block
         self._cluster = cluster
         self._command = command
         self._deployment = deployment
@@ -148,6 +150,11 @@ class OperatorRunner:
         if supervisor.pod.limitations:
             self._notes.append(supervisor.pod.limitations)
             log.info("%s", supervisor.pod.limitations)
+        if supervisor.pod.unapplied_fields:
+            self._notes.append(supervisor.pod.unapplied_fields)
+        self.address_warning = await find_address_warning(self._cluster, chosen.deployment)
+        if self.address_warning:
+            self._notes.append(self.address_warning)
         self._resources.enter_context(explaining_timeouts(self._explain_downtime))
         if chosen.deployment is not None:
             self._replica = Replica(

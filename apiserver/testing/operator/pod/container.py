@@ -106,3 +106,27 @@ def list_omissions(deployment: Object) -> list[str]:
         if volume["name"] in mounted and volume.keys().isdisjoint(("emptyDir", *FILE_KINDS))
     ]
     return [*(f"container {name} does not run" for name in others), *(f"volume {name} is empty" for name in empty)]
+
+
+def describe_unapplied_fields(deployment: Object, *, calls_readiness_probe: bool) -> str:
+    """Returns a sentence on the probes, limits and security contexts that the Deployment has in vain; "" if it has none.
+
+    With `calls_readiness_probe`, an HTTP, TCP or gRPC readiness probe applies. A probe that executes a command never does.
+    """
+    template = deployment["spec"]["template"]
+    container = choose_container(template)
+    fields = []
+    if container.get("startupProbe"):
+        fields.append("startupProbe")
+    if container.get("livenessProbe"):
+        fields.append("livenessProbe")
+    readiness_probe = container.get("readinessProbe")
+    if readiness_probe and ("exec" in readiness_probe or not calls_readiness_probe):
+        fields.append("readinessProbe")
+    if (container.get("resources") or {}).get("limits") or (template["spec"].get("resources") or {}).get("limits"):
+        fields.append("resources.limits")
+    if container.get("securityContext") or template["spec"].get("securityContext"):
+        fields.append("securityContext")
+    if not fields:
+        return ""
+    return f"These fields of the operator's Deployment do not apply to its process: {', '.join(fields)}."

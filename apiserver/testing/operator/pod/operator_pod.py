@@ -42,6 +42,7 @@ from apiserver.testing.operator.pod.container import (
     automounts_token,
     choose_container,
     choose_pod,
+    describe_unapplied_fields,
     find_arguments,
     list_omissions,
     mounts_token,
@@ -106,6 +107,24 @@ def describe_limitations(deployment: Object | None, executable: str) -> str:
     return f"In the operator's pod, {', and '.join(omissions)}." if omissions else ""
 
 
+async def find_address_warning(cluster: LocalBackend, deployment: Object | None) -> str:
+    """Returns a warning if a real pod would find the API server at an IPv6 address; otherwise "".
+
+    Without a Deployment or without user namespaces, the process has no KUBERNETES_SERVICE_HOST, and there is no warning.
+    """
+    if deployment is None:
+        return ""
+    service = await cluster.api_server.registry.find_cached("services", "default", "kubernetes")
+    if service is None or ":" not in service["spec"]["clusterIP"]:
+        return ""
+    if await asyncio.to_thread(find_host_pod_obstacle):
+        return ""
+    return (
+        f"The cluster's Services are IPv6, but the operator's process gets an IPv4 address: KUBERNETES_SERVICE_HOST is "
+        f"{LOCALHOST} instead of {service['spec']['clusterIP']}. So this run does not show that the operator works with IPv6."
+    )
+
+
 class OperatorPod:
     """Runs one process of the operator at a time, in the cluster's event loop. It does not survive a restore.
 
@@ -160,6 +179,13 @@ class OperatorPod:
     def limitations(self) -> str:
         """One sentence on what the process lacks, compared with a pod; "" if nothing."""
         return describe_limitations(self._deployment, self._executable)
+
+    @property
+    def unapplied_fields(self) -> str:
+        """One sentence on the fields of the Deployment that do not apply under `run_operator`; "" if there are none."""
+        if self._deployment is None:
+            return ""
+        return describe_unapplied_fields(self._deployment, calls_readiness_probe=not find_host_pod_obstacle())
 
     @property
     def blocking_webhook(self) -> str:

@@ -17,12 +17,13 @@ class StandIn:
 
     Args:
         container: The name of the container.
-        on_change: Called when the node has sent SIGTERM, has rebooted, has failed or has recovered.
+        on_change: Called when the node has sent SIGTERM, or has rebooted.
 
     Attributes:
         is_down: Set by the process's owner while there is no process. The container is then not ready.
         grace_s: Once the node has sent SIGTERM: the shortest grace period that it has given, in seconds.
         has_rebooted: Set by the node. The owner clears it.
+        has_node_failed: Set by the node, so that the owner also sees a failure that has ended at once.
         exit_code: Set by `report_exit`.
     """
 
@@ -32,6 +33,7 @@ class StandIn:
         self.is_down = False
         self.grace_s: float | None = None
         self.has_rebooted = False
+        self.has_node_failed = False
         self.exit_code: int | None = None
         self._has_exited = asyncio.Event()
 
@@ -63,11 +65,13 @@ class StandIns:
     Attributes:
         by_uid: The stand-ins by the UID of their pod. One that has exited stays until its pod is gone.
         nodes: Set by the simulated nodes.
+        node_listeners: Called when a node fails or recovers.
     """
 
     def __init__(self) -> None:
         self.by_uid: dict[str, StandIn] = {}
         self.nodes: StandInNodes | None = None
+        self.node_listeners: list[Callable[[], object]] = []
 
     def find(self, pod: api.Pod) -> StandIn | None:
         return self.by_uid.get(pod["metadata"]["uid"])

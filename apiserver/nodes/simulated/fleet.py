@@ -451,13 +451,15 @@ class Fleet:
             self._requests.node_failed(name)
         else:
             self._requests.node_recovered(name)
-        for stand_in in self._stand_ins.by_uid.values():
-            stand_in.on_change()
+        for on_change in self._stand_ins.node_listeners:
+            on_change()
         with using_features(self._features):
             for pod in self._pods_on(name):
                 if node is None:
                     self._runs.stop(pod)
                     self._sources.certificates.forget(pod["metadata"]["uid"])
+                    if (stand_in := self._stand_ins.find(pod)) is not None:
+                        stand_in.has_node_failed = True
                 else:
                     self._pod_changed(pod)
                     if not is_finished(pod):

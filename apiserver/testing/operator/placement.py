@@ -106,17 +106,14 @@ def choose_departure(place: Place, view: View) -> Departure | None:
             return Departure("its Deployment was scaled to 0", place.grace_s)
         return None
 
+    if place.has_run and not view.is_node_working:
+        return Departure(f"the node {place.node} of its pod {place.name} has failed", None)
+
     pod = view.pod
     if pod is not None and not is_deleting(pod) and not is_finished(pod) and view.signaled_grace_s is None:
         return None
     is_deleted = pod is None or is_deleting(pod)
     reason = f"its pod {place.name} was {'deleted' if is_deleted else 'terminated by its node'}"
-
-    # A failed node is a stopped kubelet, which stops no container. The block has only one process, so that one must move.
-    if place.has_run and not view.is_node_working and view.signaled_grace_s is None:
-        if choose_candidate(view.candidates, must_run=True) is None:
-            return None
-        return Departure(f"its pod {place.name} was replaced, because the node {place.node} has failed", None)
 
     if pod is None and place.has_run:  # a forced deletion, after which a kubelet gives the minimum
         return Departure(reason, MIN_GRACE_S)

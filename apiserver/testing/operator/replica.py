@@ -116,6 +116,7 @@ class Replica:
         """Begins to follow the cluster. It starts no process before `start`."""
         self._registry.observe_changes(self._on_events, on_lost=self._has_changed.set)
         self._cluster.operators.replicas.append(self)
+        self._stand_ins.node_listeners.append(self._has_changed.set)
         self._tasks.start(self._follow(), "the operator's pod")
 
     async def close(self) -> None:
@@ -123,6 +124,7 @@ class Replica:
         self._is_wanted = False
         self._registry.stop_observing_changes(self._on_events, on_lost=self._has_changed.set)
         self._cluster.operators.replicas.remove(self)
+        self._stand_ins.node_listeners.remove(self._has_changed.set)
         try:
             await cancel_tasks([*self._tasks, *self._awaited_tasks])
             await self._supervisor.kill()
@@ -234,7 +236,7 @@ class Replica:
         elif departure is not None:
             self._stopping = self._tasks.start(self._depart(departure), "stop of the operator")
         elif self._stand_in is not None and self._stand_in.has_rebooted:
-            self._stand_in.has_rebooted = False
+            self._stand_in.has_rebooted = self._stand_in.has_node_failed = False
             if self._is_wanted:
                 self._stopping = self._tasks.start(self._restart_after_reboot(), "reboot of the operator's node")
         else:
@@ -256,9 +258,11 @@ class Replica:
                 place.node = pod["spec"].get("nodeName") or ""
                 place.has_run = place.has_run or self._is_pod_running(pod)
             place.had_replicas = place.had_replicas or (deployment is not None and deployment["spec"]["replicas"] > 0)
+            stand_in = self._stand_in
+            has_failed = stand_in is not None and stand_in.has_node_failed and not stand_in.has_rebooted
             view = view._replace(
                 pod=pod,
-                is_node_working=self._stand_ins.is_node_working(place.node),
+                is_node_working=self._stand_ins.is_node_working(place.node) and not has_failed,
                 signaled_grace_s=None if self._stand_in is None else self._stand_in.grace_s,
             )
         self._view = view
@@ -393,11 +397,7 @@ class Replica:
         with changing_process("the operator, which is stopping"):
             if self._starting is not None:
                 await cancel_tasks([self._starting])
-            exit_code = None
-            if departure.grace_s is not None:
-                exit_code = await self._supervisor.terminate(departure.grace_s)
-            elif self._supervisor.state is not ProcessState.STOPPED:
-                await self._supervisor.kill()
+            exit_code = await self._supervisor.terminate(departure.grace_s)
         self._departure_reason = departure.reason
         self._leave(KILLED if exit_code is None else exit_code)
 

@@ -170,8 +170,10 @@ class Supervisor:
             self.pod.kill()
             await self._forget_process()
 
-    async def terminate(self, grace_s: float) -> int | None:
+    async def terminate(self, grace_s: float | None) -> int | None:
         """Sends SIGTERM, and SIGKILL after `grace_s` seconds of real time or if it is cancelled. It stays down until `start`.
+
+        With None, it sends only SIGKILL. Unlike `kill`, it leaves the Leases as they are.
 
         Returns:
             The exit code, which is 128 + N after signal N. None if there was no process, or it had exited by itself.
@@ -185,8 +187,9 @@ class Supervisor:
 
         if self._kill_s is None:
             self._kill_s = inf
-            process.terminate()
-        self.shorten_grace(grace_s)
+            if grace_s is not None:
+                process.terminate()
+        self.shorten_grace(grace_s or 0.0)
         try:
             while process.exit_code is None and self._kill_s is not None and monotonic() < self._kill_s:  # noqa: ASYNC110
                 await sleep(EXIT_POLL_S)  # the deadline can change meanwhile

@@ -307,34 +307,44 @@ def test_the_process_of_another_block_serves_the_webhooks(kube: LocalCluster, na
 # ---- nodes and pod rules ----
 
 
-def test_a_failed_node_keeps_the_process_until_a_replacement_runs(start: Start):
+def test_a_failed_node_kills_the_process_and_its_lease_stays_until_a_replacement_runs(start: Start):
     kube = start(time="manual", nodes=2)  # no pod is evicted while all nodes are down
     kube.node("node-1").cordon()
     install(kube)
-    with kube.run_operator(command()) as operator:
+    with kube.run_operator(command("lead")) as operator:
         old = operator.pod
         find_node(kube, old).fail()
         kube.advance(minutes=7)
         assert "deletionTimestamp" in kube.get(f"pod/{old}")["metadata"]
-        assert create_site(kube)["pod"] == old
+        assert (operator.pod, read_holder(kube)) == (None, old)
 
         kube.node("node-1").uncordon()
         kube.advance(minutes=1)
         assert operator.logs() == f"started in {old}\nstarted in {operator.pod}\n"
-        assert create_site(kube, "shop")["pod"] == operator.pod != old
+        assert create_site(kube)["pod"] == read_holder(kube) == operator.pod != old
 
 
-def test_a_node_that_recovers_terminates_the_pod_that_was_deleted_meanwhile(kube: LocalCluster):
+def test_the_next_process_starts_in_the_same_pod_when_its_node_recovers(kube: LocalCluster):
+    install(kube)
+    with kube.run_operator(command()) as operator:
+        pod, node = operator.pod, find_node(kube, operator.pod)
+        node.fail()
+        node.recover()
+        kube.settle()
+        assert operator.logs() == f"started in {pod}\n" * 2
+        wait_for_readiness(kube, pod, is_ready=True)
+
+
+def test_a_node_that_recovers_removes_the_pod_that_was_deleted_meanwhile(kube: LocalCluster):
     install(kube)
     with kube.run_operator(command()) as operator:
         pod, node = operator.pod, find_node(kube, operator.pod)
         node.fail()
         kube.scale(DEPLOYMENT, 0)
         kube.wait(f"pod/{pod}", lambda found: "deletionTimestamp" in found["metadata"], timeout_s=WAIT_S)
-        assert create_site(kube)["pod"] == pod
         node.recover()
         wait_for_deletion(kube, pod)
-        assert f"stopped in {pod}" in operator.logs()
+        assert operator.logs() == f"started in {pod}\n"
 
 
 def test_a_reboot_restarts_the_process_in_its_pod(kube: LocalCluster):

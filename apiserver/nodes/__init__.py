@@ -5,6 +5,7 @@ pods           the pod lifecycle
 runtime        the interface of a container runtime, with the types in which the lifecycle sees containers
 registration   node registration and lease renewal
 reports        conditions, events and admission checks
+prober         the HTTP, TCP and gRPC requests of probes and hooks
 stand_ins      real processes in the place of simulated containers
 streaming      the kubelet's exec, attach and port-forward endpoints
 """

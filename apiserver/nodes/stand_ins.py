@@ -20,7 +20,9 @@ class StandIn:
         on_change: Called when the node has sent SIGTERM, or has rebooted.
 
     Attributes:
-        is_down: Set by the process's owner while there is no process. The container is then not ready.
+        unready_message: Set by the process's owner. None if the container is ready. Otherwise the message of the Event
+            Unhealthy, or "" if no probe has failed.
+        is_reported: Set by the node when it has recorded that Event. The owner clears it with each new message.
         grace_s: Once the node has sent SIGTERM: the shortest grace period that it has given, in seconds.
         has_rebooted: Set by the node. The owner clears it.
         has_node_failed: Set by the node, so that the owner also sees a failure that has ended at once.
@@ -30,7 +32,8 @@ class StandIn:
     def __init__(self, container: str, on_change: Callable[[], object]) -> None:
         self.container = container
         self.on_change = on_change
-        self.is_down = False
+        self.unready_message: str | None = None
+        self.is_reported = False
         self.grace_s: float | None = None
         self.has_rebooted = False
         self.has_node_failed = False
@@ -66,15 +69,27 @@ class StandIns:
         by_uid: The stand-ins by the UID of their pod. One that has exited stays until its pod is gone.
         nodes: Set by the simulated nodes.
         node_listeners: Called when a node fails or recovers.
+        reservations: Each gets a pod without a stand-in, and returns the name of a container that is about to get a process,
+            or "". That container is not ready.
     """
 
     def __init__(self) -> None:
         self.by_uid: dict[str, StandIn] = {}
         self.nodes: StandInNodes | None = None
         self.node_listeners: list[Callable[[], object]] = []
+        self.reservations: list[Callable[[api.Pod], str]] = []
 
     def find(self, pod: api.Pod) -> StandIn | None:
         return self.by_uid.get(pod["metadata"]["uid"])
+
+    def find_unready(self, pod: api.Pod) -> str:
+        """Returns the name of the container that is not ready because of a real process, or ""."""
+        if (stand_in := self.find(pod)) is not None:
+            return "" if stand_in.unready_message is None else stand_in.container
+        for reserve in self.reservations:
+            if container := reserve(pod):
+                return container
+        return ""
 
     def is_node_working(self, node: str) -> bool:
         """Returns whether a node is simulated, and has not failed."""

@@ -489,8 +489,9 @@ class Fleet:
 
     def _find_behaviors(self, pod: api.Pod, done: Container[object] = ()) -> dict[str, Behavior]:
         behaviors = self.rules.find_behaviors(pod, done, self._inputs.find(pod))
-        if (stand_in := self._stand_ins.find(pod)) is not None and stand_in.is_down:
-            return {**behaviors, stand_in.container: behaviors[stand_in.container]._replace(is_ready=False)}
+        name = self._stand_ins.find_unready(pod)
+        if name and behaviors[name].is_ready:  # otherwise a rule has made it unready, and that rule's Event stays
+            return {**behaviors, name: behaviors[name]._replace(is_ready=False, is_process_unready=True)}
         return behaviors
 
     def is_working(self, node: str) -> bool:

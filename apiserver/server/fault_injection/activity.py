@@ -51,11 +51,13 @@ class ClientActivity:
     Attributes:
         process: Its name, as in `Match.process`.
         requests: The number of requests that have arrived, including those for ROUTINE_RESOURCES.
+        read_leases: The namespace and the name of each Lease that it has asked for, as a candidate of an election does.
     """
 
     def __init__(self, process: str, registry: Registry, watches: WatchFaults) -> None:
         self.process = process
         self.requests = 0
+        self.read_leases: set[tuple[str, str]] = set()
         self._registry = registry
         self._watches = watches
         self._in_flight = 0
@@ -66,6 +68,8 @@ class ClientActivity:
         self.requests += 1
         info = request.info
         if info.resource in ROUTINE_RESOURCES:
+            if info.group == LEASE_GROUP and info.verb == "get":
+                self.read_leases.add((info.namespace, info.name))
             is_lease_write = info.group == LEASE_GROUP and info.verb in ("create", "update", "patch")
             return await (self._write_lease(request, serve) if is_lease_write else serve(request))
         self._in_flight += 1

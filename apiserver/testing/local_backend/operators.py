@@ -45,11 +45,13 @@ class Operators:
     Attributes:
         attached: The operators that have run since the start or the last restore.
         replicas: The blocks that follow the pods of a Deployment now. Those of one Deployment share the calls of its Services.
+        probed_deployments: The Deployments, as "NAMESPACE/NAME", of which a process has accepted the connection of a probe.
     """
 
     def __init__(self) -> None:
         self.attached: list[AttachedOperator] = []
         self.replicas: list[AttachedReplica] = []
+        self.probed_deployments: set[str] = set()
 
     def attach(self, operator: AttachedOperator) -> None:
         """Adds an operator that is starting. Idempotent."""
@@ -65,4 +67,5 @@ class Operators:
         for operator in self.attached:
             await operator.check_exit(is_once=True)
         await self.close()
+        self.probed_deployments.clear()
         self.attached[:] = [operator for operator in self.attached if operator.is_running]

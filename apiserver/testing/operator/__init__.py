@@ -2,7 +2,13 @@
 
 runner        `kube.run_operator`: one operator during a test, which fails if the operator exits
 handles       what `run_operator` returns, as an asynchronous and as a blocking object
-supervisor    starts and restarts the process
+waits         says when a start, a takeover and `wait_idle` are over
+replica       lets a block take the pods of its Deployment
+tenancy       starts, probes and stops the process in one of those pods
+views         reads the Deployment and its pods
+placement     says which pods a block takes, and when a process leaves its pod
+readiness     says whether a pod is ready, and which process gets the call of a webhook
+supervisor    starts and restarts the processes
 observer      takes samples of the process, of its requests and of the cluster
 samples       the type of those samples
 idleness      says from the samples alone whether the operator is idle, waiting to retry, polling or looping

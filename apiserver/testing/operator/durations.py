@@ -32,3 +32,7 @@ POLL_S = QUIET_S / 6
 """The sampling interval. The shortest idleness thus rests on several samples; each costs CPU time in every run."""
 MAX_DELAY_S = POLL_S / 2
 """A sample that comes later than this shows that the cluster waits for a CPU. The run's clock omits the rest."""
+PROBE_WAIT_S = 10.0
+"""How long a start waits for the readiness probe to pass, in real time. It is the default period of a probe."""
+TAKEOVER_S = 10.0
+"""How long a successor gets to win its elections and to watch, in real time. client-go tries every 2 to 4.4 s."""

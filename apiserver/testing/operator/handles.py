@@ -42,6 +42,7 @@ class AsyncOperator:
     def pod(self) -> str | None:
         """The name of the pod whose place the operator takes now; None between two pods, and without a Deployment.
 
+        During a rolling update, it is the old pod until its process has exited.
         If the Deployment had no pod for the operator, the name is invented, and no such Pod exists.
         """
         return self._runner.pod
@@ -80,10 +81,8 @@ class AsyncOperator:
         return self._caller.thread is None or self._caller.thread.is_running
 
     def _issue_warnings(self) -> None:
-        for missing in self._runner.list_missing_rules():
-            warnings.warn(f"a request of the operator was denied: {missing}", stacklevel=find_user_level())
-        if self._runner.address_warning:
-            warnings.warn(self._runner.address_warning, stacklevel=find_user_level())
+        for message in self._runner.list_warnings():
+            warnings.warn(message, stacklevel=find_user_level())
 
     @in_cluster_loop
     async def kill(self) -> None:
@@ -126,8 +125,9 @@ class AsyncOperator:
 class Operator:
     """An operator that runs as a process during a `with` block, as returned by `kube.run_operator`.
 
-    With a Deployment, the block is one replica: the process gets SIGTERM when its pod is terminated, and the next process starts
-    in the Deployment's next pod (docs/operator-lifecycle.md).
+    With a Deployment, the block is one replica, and its pod is Ready only when its process is. The process gets SIGTERM when
+    its pod is terminated, and is killed when its node fails. The next process starts in the Deployment's next pod, so the two
+    processes of a rolling update overlap (docs/operator-lifecycle.md).
 
     If it exits by itself, the call that the test is waiting for raises AssertionError with its log. So does the end of the
     block, unless the test has called `kill` or `restart` since. If RBAC has denied a request, the end of the block issues a
@@ -156,6 +156,7 @@ class Operator:
     def pod(self) -> str | None:
         """The name of the pod whose place the operator takes now; None between two pods, and without a Deployment.
 
+        During a rolling update, it is the old pod until its process has exited.
         If the Deployment had no pod for the operator, the name is invented, and no such Pod exists.
         """
         return self._operator.pod
@@ -241,6 +242,7 @@ class Operator:
 
         Raises:
             AssertionError: The operator has exited.
+            RuntimeError: The operator is down although its Deployment wants a replica, because no pod can take it.
             TimeoutError: Objects keep changing, or the operator stays busy.
         """
         self._caller.call(self._operator.wait_idle, timeout_s=timeout_s)

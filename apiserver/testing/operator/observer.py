@@ -6,7 +6,7 @@ from math import inf
 from time import thread_time
 from typing import TYPE_CHECKING
 
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.fault_injection import ClientActivity, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.testing.operator.samples import ClientSample, ProcessUsage
 from apiserver.testing.operator.supervisor import Supervisor
@@ -55,8 +55,9 @@ class Observer:
         """
         supervisor = self._supervisor
         silent_s = inf
-        if supervisor.activity is not None:
-            silent_s = await supervisor.activity.idle_s()
+        for slot in list(supervisor.slots):
+            if slot.activity is not None:
+                silent_s = min(silent_s, await slot.activity.idle_s())
 
         # Nothing below waits, so all other fields describe the same moment. The process may be a new one by now.
         activity, process = supervisor.activity, supervisor.process
@@ -65,9 +66,9 @@ class Observer:
         self._known_exits += len(exit_codes)
         cluster_cpu_s = thread_time() - self._cluster_cpu_s
         self._cluster_cpu_s += cluster_cpu_s
-        watched: set[str] = set()
-        if activity is not None:
-            watched = {watch.request.info.resource for watch in activity.watches}
+        older = [
+            slot.activity for slot in supervisor.slots if slot.activity is not None and slot.activity is not activity
+        ]
         usage: ProcessUsage | None = None
         if measures_usage and process is not None:
             usage = process.read_usage()
@@ -82,7 +83,9 @@ class Observer:
             exit_codes=exit_codes,
             has_connected=activity is not None and activity.requests > 0,
             awaits_webhooks=process is not None and bool(supervisor.pod.webhook_problem),
-            watched=frozenset(watched.difference(ROUTINE_RESOURCES)),
+            watched=_find_watched([] if activity is None else [activity]),
+            watched_by_older=_find_watched(older),
+            is_standby=bool(older and activity is not None and activity.read_leases),
             silent_s=silent_s,
             cpu_waits_s={} if process is None else process.read_cpu_waits_s(),
             is_runnable=self.is_computing(),
@@ -92,8 +95,7 @@ class Observer:
 
     def is_computing(self) -> bool:
         """Returns whether the client runs or waits for a CPU at this moment. A paused or dead process does neither."""
-        process = self._supervisor.process
-        return process is not None and process.is_computing
+        return any(slot.process is not None and slot.process.is_computing for slot in self._supervisor.slots)
 
     def _find_timer_s(self) -> float:
         clock = self._cluster.timers
@@ -103,3 +105,9 @@ class Observer:
         if clock.mode == "manual" or due_s is None:
             return inf
         return due_s - clock.monotonic_s()
+
+
+def _find_watched(activities: list[ClientActivity]) -> frozenset[str]:
+    """Returns the resources that these processes watch, without Events and Leases."""
+    resources = {watch.request.info.resource for activity in activities for watch in activity.watches}
+    return frozenset(resources.difference(ROUTINE_RESOURCES))

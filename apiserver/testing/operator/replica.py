@@ -1,11 +1,7 @@
-"""One block of `run_operator` is one replica: its process stops with its pod, and continues in the Deployment's next pod.
+"""One block of `run_operator` is one replica: it takes the pods of a Deployment, one after the other.
 
-    no pod ──a free pod runs──▶ starting ──▶ running ──the node sends SIGTERM──▶ stopping ──the process exits──▶ no pod
-                                   ▲            │ kill, terminate, or an exit by itself
-                                   └─restart── down, in a pod that is not ready
-
-placement.py decides, and the Supervisor runs the processes. One task follows the cluster, and never waits for a process: each
-stop and each start is a task of its own, so that a pod can be terminated while its process is still starting.
+During a rolling update the block has two pods, each with a process. placement.py decides which pods it takes, and a Tenancy
+runs the process in each of them. One task follows the cluster, and never waits for a process.
 """
 
 from __future__ import annotations
@@ -14,31 +10,28 @@ import asyncio
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING
+from contextlib import suppress
+from typing import TYPE_CHECKING, cast
 
-from apiserver.client import Object, controller_of, is_deleting, is_finished
+from apiserver.client import Object
 from apiserver.errors import ORDINARY_ERRORS
-from apiserver.nodes.simulated.pods.pod_runs import MAX_JITTER_S
-from apiserver.nodes.stand_ins import StandIn
+from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
+from apiserver.testing.operator import placement
+from apiserver.testing.operator.durations import TAKEOVER_S
 from apiserver.testing.operator.errors import OperatorStartError
-from apiserver.testing.operator.placement import (
-    Candidate,
-    Departure,
-    Place,
-    View,
-    choose_candidate,
-    choose_departure,
-    explain_missing_pod,
-)
+from apiserver.testing.operator.placement import Candidate, Departure, Place, Tenant, View
 from apiserver.testing.operator.pod.container import choose_container, with_template
-from apiserver.testing.operator.samples import ProcessState
+from apiserver.testing.operator.readiness import Endpoint, Verdict, rank_endpoints
 from apiserver.testing.operator.supervisor import KILLED, Supervisor
+from apiserver.testing.operator.tenancy import Block, Tenancy
+from apiserver.testing.operator.views import POLL_S, ViewReader
+from apiserver.testing.operator.waits import are_elections_over
 from kvcluster.client import Event
+from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.concurrency.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing import unpatched
-from kvcluster.support.timing.holds import list_holding_callees, waiting_for_clock
-from kvcluster.support.timing.parking import find_parking
+from kvcluster.support.timing.holds import waiting_for_clock
 from kvcluster.support.timing.process_changes import changing_process
 
 if TYPE_CHECKING:
@@ -46,9 +39,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-POLL_S = 0.01
-"""How often a start looks whether the cluster's brief steps are over, and a webhook's call whether the next process listens."""
-REVISION = "deployment.kubernetes.io/revision"
 _START_ERRORS = (*ORDINARY_ERRORS, OperatorStartError, TimeoutError, AssertionError)
 
 
@@ -62,9 +52,7 @@ class Replica:
         timeout_s: How long a start may wait for the cluster's brief steps.
         wait_started: Waits until a new process watches and serves. It gets whether the test is waiting for that start.
         on_failure: Gets the error of a start for which the test is not waiting.
-
-    Attributes:
-        place: The pod that the block has taken, or None.
+        is_isolated: Whether the processes run in user namespaces.
     """
 
     def __init__(
@@ -75,61 +63,88 @@ class Replica:
         timeout_s: float,
         wait_started: Callable[[bool], Awaitable[None]],
         on_failure: Callable[[Exception], object],
+        *,
+        is_isolated: bool,
     ) -> None:
-        self.place: Place | None = None
         self._cluster = cluster
         self._supervisor = supervisor
         self._timeout_s = timeout_s
-        self._wait_started = wait_started
         self._registry = cluster.api_server.registry
         self._stand_ins = cluster.planes.current.builtin.stand_ins
-        self._namespace: str = deployment["metadata"]["namespace"]
-        self._name: str = deployment["metadata"]["name"]
-        self._prefixes = tuple(
-            f"/registry/{plural}/{self._namespace}/".encode() for plural in ("pods", "replicasets", "deployments")
-        )
+        self._views = ViewReader(cluster, deployment)
 
-        self._view = View(deployment)
-        self._stand_in: StandIn | None = None
-        self._move: tuple[Object, Object] | None = None
-        """Until the supervisor has moved to a new pod: the Deployment with that pod's template, and the pod."""
+        self._tenancies: list[Tenancy] = []  # oldest first
+        self._reserved: dict[
+            str, Object
+        ] = {}  # by UID: the free pods that are not ready, because the block may take them
+        self._last_departure: tuple[Place, Departure] | None = None
+        self._ignored_failure = (
+            ""  # of the last readiness probe that has counted as passed, in a pod that the block has left
+        )
+        self._prefixes = self._views.list_key_prefixes(None)
         self._is_wanted = False  # whether the block should have a process
-        self._must_run = True  # whether the next pod must be running
-        self._departure_reason = ""
         self._has_changed = asyncio.Event()
         self._tasks = Tasks(on_failure, expected=_START_ERRORS)
         self._awaited_tasks = Tasks(lambda error: None, expected=_START_ERRORS)  # the test's call raises their errors
-        self._starting: asyncio.Task[None] | None = None
-        self._stopping: asyncio.Task[None] | None = None
+        self._takeovers = Tasks(on_failure, expected=_START_ERRORS)
+        self._block = Block(
+            self.deployment_name,
+            self._views,
+            self._stand_ins,
+            is_isolated,
+            cluster.operators.probed_deployments,
+            self._tasks,
+            wait_started,
+            self._has_changed.set,
+            self._on_departure,
+        )
 
     @property
     def deployment_name(self) -> str:
         """The Deployment, as "NAMESPACE/NAME"."""
-        return f"{self._namespace}/{self._name}"
+        return f"{self._views.namespace}/{self._views.name}"
+
+    @property
+    def place(self) -> Place | None:
+        """The oldest pod that the block has, or None."""
+        return self._tenancies[0].place if self._tenancies else None
 
     @property
     def is_changing(self) -> bool:
-        """Whether a process is stopping or starting, or a change of the cluster has not been looked at yet."""
-        return _is_running(self._starting) or _is_running(self._stopping) or self._has_changed.is_set()
+        """Whether a process is stopping, starting or taking over, or a change of the cluster has not been looked at yet."""
+        if self._takeovers or self._has_changed.is_set():
+            return True
+        return any(tenancy.is_changing for tenancy in self._tenancies)
+
+    @property
+    def is_stranded(self) -> bool:
+        """Whether the test and the Deployment want a process, but no pod can take one."""
+        return self._is_wanted and placement.is_stranded(self._list_tenants(), self._views.latest)
 
     def open(self) -> None:
         """Begins to follow the cluster. It starts no process before `start`."""
+        self._supervisor.slots[0].is_retired = True  # each pod gets a slot of its own
         self._registry.observe_changes(self._on_events, on_lost=self._has_changed.set)
         self._cluster.operators.replicas.append(self)
         self._stand_ins.node_listeners.append(self._has_changed.set)
+        self._stand_ins.reservations.append(self._reserve)
         self._tasks.start(self._follow(), "the operator's pod")
 
     async def close(self) -> None:
-        """Kills the process, and returns its pod to the simulation."""
+        """Kills the processes, and returns their pods to the simulation."""
         self._is_wanted = False
         self._registry.stop_observing_changes(self._on_events, on_lost=self._has_changed.set)
         self._cluster.operators.replicas.remove(self)
         self._stand_ins.node_listeners.remove(self._has_changed.set)
         try:
-            await cancel_tasks([*self._tasks, *self._awaited_tasks])
+            await cancel_tasks([*self._tasks, *self._awaited_tasks, *self._takeovers])
             await self._supervisor.kill()
         finally:
-            self._leave(KILLED)
+            self._stand_ins.reservations.remove(self._reserve)
+            for tenancy in list(self._tenancies):
+                tenancy.leave(KILLED)
+                self._forget(tenancy)
+            self._review_reservations()
 
     # ---- the calls of the test ----
 
@@ -140,26 +155,33 @@ class Replica:
             RuntimeError: The Deployment is gone.
         """
         await self._registry.catch_up()
-        view = await self._look()
-        if self.place is not None and choose_departure(self.place, view) is not None:
-            self._leave(KILLED)
-        if self.place is None:
-            view = await self._wait_for_pods()
+        view = await self._views.look()
+        for tenancy in list(self._tenancies):
+            if tenancy.find_departure() is not None:
+                tenancy.leave(KILLED)
+                self._forget(tenancy)
+        if not self._tenancies:
+            view = await self._views.wait_for_pods(self._timeout_s)
         deployment = self._require_deployment(view)
 
-        if self.place is None:
-            candidate = choose_candidate(view.candidates, must_run=False)
+        if not self._tenancies:
+            candidate = placement.choose_candidate(view.candidates, must_run=False)
             self._take(deployment, candidate)
             if candidate is None or not candidate.is_running:
                 kind = "an invented pod" if candidate is None else "a pod that is not running"
-                log.warning("the operator starts in %s. %s", kind, explain_missing_pod(self.deployment_name, view))
+                explanation = placement.explain_missing_pod(self.deployment_name, view)
+                log.warning("the operator starts in %s. %s", kind, explanation)
         self._is_wanted = True
-        starting = self._begin_start(self._awaited_tasks)
+        oldest, *successors = self._tenancies
+        starting = oldest.begin_start(self._awaited_tasks, is_awaited=True)
         try:
             await asyncio.wait([starting])
         except asyncio.CancelledError:
             await cancel_tasks([starting])
             raise
+        for successor in successors:  # a rolling update goes on
+            successor.needs_start = not successor.is_changing and successor.slot.process is None
+            self._has_changed.set()
         if not starting.cancelled():
             starting.result()
         while self.is_changing and starting.cancelled():  # noqa: ASYNC110 - the pod was terminated during the start
@@ -168,7 +190,7 @@ class Replica:
     async def check_deployment(self) -> None:
         """Raises RuntimeError if the Deployment is gone."""
         await self._registry.catch_up()
-        self._require_deployment(await self._look())
+        self._require_deployment(await self._views.look())
 
     def _require_deployment(self, view: View) -> Object:
         if view.deployment is None:
@@ -176,160 +198,146 @@ class Replica:
         return view.deployment
 
     async def stay_down(self) -> None:
-        """Keeps further processes from starting until `start`. The caller then kills or terminates the present one."""
+        """Keeps further processes from starting until `start`. The caller then kills or terminates the present ones."""
         self._is_wanted = False
-        if self._starting is not None:
-            await cancel_tasks([self._starting])
+        self._has_changed.set()
+        await self._takeovers.stop()
+        for tenancy in list(self._tenancies):
+            await tenancy.cancel_start()
 
     async def report_down(self) -> None:
         """Waits until the cluster shows that the block has no process."""
-        if self._stopping is not None:
-            await asyncio.wait([self._stopping])
-        self._update_readiness()
+        for tenancy in list(self._tenancies):
+            await tenancy.wait_stopped()
+            tenancy.report_if_down()
         if (clock := self._cluster.time.virtual_clock) is not None:
             await clock.wait_at_rest()
 
     def note_exit(self) -> None:
         """Keeps the operator down, because it has exited by itself."""
         self._is_wanted = False
+        self._takeovers.cancel()
         self._has_changed.set()
+
+    # ---- messages ----
 
     def explain_absence(self) -> str:
         """Returns why the block has lost its pod, and what the next one is waiting for; "" if it is not waiting for a pod."""
-        if self.place is not None or not self._is_wanted:
+        if self._tenancies or not self._is_wanted or self._last_departure is None:
             return ""
-        return f"{self._departure_reason}. {explain_missing_pod(self.deployment_name, self._view)}"
+        return placement.explain_absence(self.deployment_name, self._views.latest, *self._last_departure)
+
+    def explain_unreadiness(self) -> str:
+        """Returns a sentence for each process that fails its readiness probe."""
+        sentences = []
+        for tenancy in self._tenancies:
+            readiness = tenancy.readiness
+            if readiness.verdict is Verdict.FAILING and readiness.failure:
+                name = tenancy.place.name
+                sentences.append(f"The operator in the pod {name} fails its readiness probe: {readiness.failure}.")
+        return " ".join(sentences)
+
+    def find_ignored_failure(self) -> str:
+        """Returns the failure of a readiness probe that has counted as passed, if its port has never opened; or ""."""
+        if self.deployment_name in self._block.probed_deployments:
+            return ""
+        for tenancy in self._tenancies:
+            if tenancy.ignored_failure:
+                return tenancy.ignored_failure
+        return self._ignored_failure
+
+    async def is_missed(self) -> bool:
+        """Returns whether the block is stranded even after the cluster's brief steps, and no other block has a pod."""
+        if not self.is_stranded or any(peer.place is not None for peer in self._list_peers()):
+            return False
+        await self._views.wait_for_pods(self._timeout_s)
+        return self.is_stranded
 
     # ---- following the cluster ----
 
+    def _list_tenants(self) -> list[Tenant]:
+        return [tenancy.describe() for tenancy in self._tenancies]
+
     def _on_events(self, events: Sequence[Event]) -> None:
-        prefixes = self._prefixes
-        pod = self._view.pod
-        if self.place is not None and pod is not None and not is_deleting(pod):
-            # Only the pod itself matters now. The namespace may have thousands of others.
-            prefixes = (self._prefixes[0] + self.place.name.encode(),)
-        if any(event.kv.key.startswith(prefixes) for event in events):
+        if any(event.kv.key.startswith(self._prefixes) for event in events):
             self._has_changed.set()
 
     async def _follow(self) -> None:
         while True:
             await self._has_changed.wait()
             self._has_changed.clear()
-            view = await self._look()
-            if self.place is not None:
-                self._follow_own_pod(self.place, view)
-            elif self._is_wanted and view.deployment is not None:
-                if not self._must_run and view.candidates:
-                    view = await self._wait_for_pods()  # a Pending pod may be about to run
-                candidate = choose_candidate(view.candidates, must_run=self._must_run)
-                if candidate is not None and view.deployment is not None and self._is_wanted and self.place is None:
-                    self._take(view.deployment, candidate)
-                    self._begin_start(self._tasks)
+            view = await self._views.look()
+            must_run = self._last_departure is None or self._last_departure[0].has_run
+            if self._is_wanted and not self._tenancies and not must_run and view.candidates:
+                view = await self._views.wait_for_pods(self._timeout_s)  # a Pending pod may be about to run
 
-    def _follow_own_pod(self, place: Place, view: View) -> None:
-        departure = choose_departure(place, view)
-        if _is_running(self._stopping):
-            if self._stand_in is not None and self._stand_in.has_rebooted:
-                self._supervisor.shorten_grace(0.0)
-            elif departure is not None:
-                self._supervisor.shorten_grace(departure.grace_s or 0.0)
-        elif departure is not None:
-            self._stopping = self._tasks.start(self._depart(departure), "stop of the operator")
-        elif self._stand_in is not None and self._stand_in.has_rebooted:
-            self._stand_in.has_rebooted = self._stand_in.has_node_failed = False
-            if self._is_wanted:
-                self._stopping = self._tasks.start(self._restart_after_reboot(), "reboot of the operator's node")
-        else:
-            self._update_readiness()
-
-    async def _look(self) -> View:
-        """Reads the cluster, and notes in `place` what must be remembered when the pod is gone."""
-        deployment = await self._registry.find_cached("deployments.apps", self._namespace, self._name)
-        replica_sets = await self._registry.list_cached("replicasets.apps", self._namespace)
-        pods = await self._registry.list_cached("pods", self._namespace)
-
-        # Nothing below waits, so no other block can take one of the candidates before the caller does.
-        if deployment is not None and is_deleting(deployment):
-            deployment = None
-        view = View(deployment, [] if deployment is None else self._list_candidates(deployment, replica_sets, pods))
-        if (place := self.place) is not None:
-            pod = next((pod for pod in pods if pod["metadata"]["uid"] == place.uid), None)
-            if pod is not None:
-                place.node = pod["spec"].get("nodeName") or ""
-                place.has_run = place.has_run or self._is_pod_running(pod)
-            place.had_replicas = place.had_replicas or (deployment is not None and deployment["spec"]["replicas"] > 0)
-            stand_in = self._stand_in
-            has_failed = stand_in is not None and stand_in.has_node_failed and not stand_in.has_rebooted
-            view = view._replace(
-                pod=pod,
-                is_node_working=self._stand_ins.is_node_working(place.node) and not has_failed,
-                signaled_grace_s=None if self._stand_in is None else self._stand_in.grace_s,
+            move = placement.choose_move(
+                self._list_tenants(), view, must_run=must_run, may_overlap=self._block.is_isolated
             )
-        self._view = view
-        return view
+            if move is not None and self._is_wanted:
+                if not move.must_stop_first:
+                    self._take(self._require_deployment(view), move.candidate)
+                elif not (oldest := self._tenancies[0]).describe().is_leaving:
+                    oldest.begin_departure(Departure(f"its pod {oldest.place.name} was replaced", oldest.place.grace_s))
+            for tenancy in self._tenancies:
+                tenancy.follow(is_wanted=self._is_wanted)
+            self._review_reservations()
+            self._choose_prefixes()
 
-    def _list_candidates(self, deployment: Object, replica_sets: list[Object], pods: list[Object]) -> list[Candidate]:
-        owned = {
-            replica_set["metadata"]["uid"]: replica_set
-            for replica_set in replica_sets
-            if _find_controller_uid(replica_set) == deployment["metadata"]["uid"]
-        }
-        is_observed = (deployment.get("status") or {}).get("observedGeneration") == deployment["metadata"]["generation"]
-        candidates = []
-        for pod in pods:
-            replica_set = owned.get(_find_controller_uid(pod))
-            is_taken = pod["metadata"]["uid"] in self._stand_ins.by_uid
-            if replica_set is None or is_taken or is_deleting(pod) or is_finished(pod):
-                continue
-            is_current = is_observed and _read_revision(replica_set) == _read_revision(deployment)
-            candidates.append(Candidate(pod, replica_set["spec"]["template"], self._is_pod_running(pod), is_current))
-        return candidates
-
-    def _is_pod_running(self, pod: Object) -> bool:
-        is_running = (pod.get("status") or {}).get("phase") == "Running"
-        return is_running and self._stand_ins.is_node_working(pod["spec"].get("nodeName") or "")
-
-    async def _wait_for_pods(self) -> View:
-        """Waits until a free pod with the present template runs, or the cluster has no brief step left that could start one."""
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + self._timeout_s
-        is_at_rest = False
-        with find_parking(loop).waiting():
-            while True:
-                view = await self._look()
-                has_best_pod = any(candidate.is_running and candidate.is_current for candidate in view.candidates)
-                if has_best_pod or is_at_rest or view.deployment is None or loop.time() >= deadline_s:
-                    return view
-                is_at_rest = await self._wait_for_step()
-
-    async def _wait_for_step(self) -> bool:
-        """Lets the cluster work for a moment. Returns whether it has no brief step left."""
-        clock = self._cluster.time.virtual_clock
-        if clock is None:
-            # A real clock does not know its timers. A pod starts within the jitter after the write that has bound it.
-            revision = self._registry.observed_revision
-            await unpatched.sleep(MAX_JITTER_S + POLL_S)
-            return self._registry.observed_revision == revision
-        await clock.wait_at_rest()
-        if clock.brief_timers.next_due_s() is None and not list_holding_callees(clock.loop, only_calls=True):
-            return True
-        await unpatched.sleep(POLL_S)
-        return False
+    def _choose_prefixes(self) -> None:
+        """Chooses the keys whose changes matter. Mostly, these are of a few pods, and the namespace may have thousands."""
+        view, tenants = self._views.latest, self._list_tenants()
+        names = None
+        if tenants and not any(tenant.is_leaving or tenant.template_hash in view.outdated_hashes for tenant in tenants):
+            names = [tenancy.place.name for tenancy in self._tenancies]
+            names += [pod["metadata"]["name"] for pod in self._reserved.values()]
+        prefixes = self._views.list_key_prefixes(names)
+        if prefixes != self._prefixes:
+            self._prefixes = prefixes
+            self._has_changed.set()  # one of the new keys may have changed since the last look
 
     # ---- taking and leaving pods ----
+
+    def _must_reserve(self, pod: Object) -> bool:
+        if not self._is_wanted or pod["metadata"]["namespace"] != self._views.namespace:
+            return False
+        tenants = self._list_tenants()
+        return placement.must_reserve(pod, tenants, self._views.latest, has_lost_process=self._has_lost_process(pod))
+
+    def _has_lost_process(self, pod: Object) -> bool:
+        """Returns whether the block's last process was in this pod when its node failed."""
+        if self._last_departure is None:
+            return False
+        place, departure = self._last_departure
+        return departure.grace_s is None and place.uid == pod["metadata"]["uid"]
+
+    def _reserve(self, typed_pod: api.Pod) -> str:
+        """Keeps a pod from becoming ready before the block has taken it. Returns the operator's container, or ""."""
+        pod = cast("Object", typed_pod)
+        if not self._must_reserve(pod):
+            return ""
+        if pod["metadata"]["uid"] not in self._reserved:
+            self._reserved[pod["metadata"]["uid"]] = pod
+            self._has_changed.set()
+        return choose_container(typed_pod)["name"]
+
+    def _review_reservations(self) -> None:
+        """Returns the reserved pods that the block no longer needs to the simulation."""
+        for uid, pod in list(self._reserved.items()):
+            if not self._must_reserve(self._views.latest.pods.get(uid, pod)):
+                del self._reserved[uid]
+                self._stand_ins.resync(self._views.namespace, pod["metadata"]["name"])
 
     def _take(self, deployment: Object, candidate: Candidate | None) -> None:
         """Makes a pod the block's own. Without a candidate, it invents one."""
         metadata = deployment["metadata"]
         if candidate is None:
             template = deployment["spec"]["template"]
-            identity = {"name": self._invent_name(), "namespace": self._namespace, "uid": metadata["uid"]}
+            identity = {"name": self._invent_name(), "namespace": metadata["namespace"], "uid": metadata["uid"]}
             pod = {"metadata": {**template["metadata"], **identity}, "spec": {}}
         else:
             template, pod = candidate.template, candidate.pod
-            self._stand_in = StandIn(choose_container(with_template(pod, template))["name"], self._has_changed.set)
-            self._stand_ins.by_uid[pod["metadata"]["uid"]] = self._stand_in
-        self.place = Place(
+        place = Place(
             name=pod["metadata"]["name"],
             uid=None if candidate is None else pod["metadata"]["uid"],
             deployment_uid=metadata["uid"],
@@ -338,36 +346,53 @@ class Replica:
             has_run=candidate is not None and candidate.is_running,
             had_replicas=deployment["spec"]["replicas"] > 0,
         )
-        self._move = {**deployment, "spec": {**deployment["spec"], "template": template}}, pod
+        deployment = {**deployment, "spec": {**deployment["spec"], "template": template}}
+        slot = self._supervisor.add_slot(deployment, pod, self._dial)
+        container = choose_container(with_template(pod, template))
+        was_ready = is_condition_true(pod, "Ready") and not self._has_lost_process(pod)
+        self._tenancies.append(Tenancy(self._block, place, slot, container, was_ready=was_ready))
         self._has_changed.set()
 
     def _invent_name(self) -> str:
         taken = {replica.place.name for replica in self._list_peers() if replica.place is not None}
         number = 0
-        while f"{self._name}-{number}" in taken:
+        while f"{self._views.name}-{number}" in taken:
             number += 1
-        return f"{self._name}-{number}"
+        return f"{self._views.name}-{number}"
 
-    def _leave(self, exit_code: int) -> None:
-        """Returns the pod to its node, which removes it if it has been waiting for the exit."""
-        place, stand_in = self.place, self._stand_in
-        self.place = self._stand_in = None
-        if place is None:
-            return
-        self._must_run = place.has_run
-        if stand_in is not None and place.uid is not None:
-            if stand_in.grace_s is None:
-                self._stand_ins.by_uid.pop(place.uid, None)
-            stand_in.report_exit(exit_code)
-            self._stand_ins.resync(self._namespace, place.name)
+    def _forget(self, tenancy: Tenancy) -> None:
+        if tenancy in self._tenancies:
+            self._tenancies.remove(tenancy)
+        self._ignored_failure = tenancy.ignored_failure or self._ignored_failure
         for replica in self._list_peers():  # another block may be waiting for this pod
             replica._has_changed.set()
 
-    def _update_readiness(self) -> None:
-        is_down = self._supervisor.state is ProcessState.STOPPED and not _is_running(self._starting)
-        if self.place is not None and self._stand_in is not None and self._stand_in.is_down != is_down:
-            self._stand_in.is_down = is_down
-            self._stand_ins.resync(self._namespace, self.place.name)
+    def _on_departure(self, tenancy: Tenancy, departure: Departure) -> None:
+        self._last_departure = tenancy.place, departure
+        self._forget(tenancy)
+        self._takeovers.cancel()
+        if self._tenancies and self._is_wanted:
+            self._takeovers.start(self._take_over(self._tenancies[-1]), "takeover by the operator's next process")
+
+    async def _take_over(self, successor: Tenancy) -> None:
+        """Releases the Leases of the process that has gone, and waits until its successor has won them and watches."""
+        with changing_process("the operator, which is taking over"):
+            await finish(self._supervisor.release_leases())
+            await self._supervisor.remove_retired_slots()
+            with suppress(TimeoutError):  # the successor may well stay a standby, for example beside another block
+                async with asyncio.timeout(TAKEOVER_S):
+                    while not await self._are_elections_over(successor):  # noqa: ASYNC110 - it reads several Leases
+                        await unpatched.sleep(POLL_S)
+                    if successor.slot.process is not None:
+                        await self._block.wait_started(False)
+
+    async def _are_elections_over(self, successor: Tenancy) -> bool:
+        await self._registry.catch_up()  # the cache must show the release
+        activity = successor.slot.activity
+        keys = [] if activity is None else sorted(activity.read_leases)
+        return are_elections_over(
+            [await self._registry.find_cached("leases.coordination.k8s.io", *key) for key in keys]
+        )
 
     def _list_peers(self) -> list[Replica]:
         """Returns the blocks of this Deployment, including this one unless it is closed."""
@@ -377,46 +402,17 @@ class Replica:
             if isinstance(replica, Replica) and replica.deployment_name == self.deployment_name
         ]
 
-    # ---- stopping and starting processes ----
-
-    def _begin_start(self, owner: Tasks) -> asyncio.Task[None]:
-        starting = self._starting = owner.start(self._start(owner is self._awaited_tasks), "start of the operator")
-        starting.add_done_callback(lambda _: self._has_changed.set())
-        self._update_readiness()
-        return starting
-
-    async def _start(self, is_awaited: bool) -> None:
-        with changing_process("the operator, which is starting"):
-            if self._move is not None:
-                await self._supervisor.move_to(*self._move, self._dial)
-                self._move = None
-            await self._supervisor.start()
-            await self._wait_started(is_awaited)
-
-    async def _depart(self, departure: Departure) -> None:
-        with changing_process("the operator, which is stopping"):
-            if self._starting is not None:
-                await cancel_tasks([self._starting])
-            exit_code = await self._supervisor.terminate(departure.grace_s)
-        self._departure_reason = departure.reason
-        self._leave(KILLED if exit_code is None else exit_code)
-
-    async def _restart_after_reboot(self) -> None:
-        if self._starting is not None:
-            await cancel_tasks([self._starting])
-        await self._supervisor.kill()
-        if self._is_wanted:
-            self._begin_start(self._tasks)
-
     # ---- the calls of webhooks ----
 
     async def _dial(self, port: int) -> socket.socket:
         """Connects to a process of the Deployment, as a Service would. The caller's own timeout ends the wait."""
         while True:
             dial_error: OSError = ConnectionRefusedError("connection refused")
-            for replica in self._list_peers():
+            tenancies = [tenancy for replica in self._list_peers() for tenancy in replica._tenancies]
+            endpoints = [Endpoint(tenancy.readiness, tenancy.describe().is_leaving) for tenancy in tenancies]
+            for index in rank_endpoints(endpoints):
                 try:
-                    return await replica._supervisor.pod.dial(port)
+                    return await tenancies[index].slot.pod.dial(port)
                 except OSError as error:
                     dial_error = error
             if not any([await replica._expects_process() for replica in self._list_peers()]):
@@ -425,27 +421,5 @@ class Replica:
                 await unpatched.sleep(POLL_S)
 
     async def _expects_process(self) -> bool:
-        """Returns whether a ready pod is about to get this block's next process. In Kubernetes, that pod would serve now."""
-        if not self._is_wanted:
-            return False
-        view = await self._look()
-        if self.place is None or choose_departure(self.place, view) is not None:
-            return any(
-                is_condition_true(candidate.pod, "Ready") for candidate in view.candidates if candidate.is_running
-            )
-        is_successor = _is_running(self._starting) and self._starting in list(self._tasks)
-        return is_successor and view.pod is not None and is_condition_true(view.pod, "Ready")
-
-
-def _is_running(task: asyncio.Task[None] | None) -> bool:
-    return task is not None and not task.done()
-
-
-def _find_controller_uid(obj: Object) -> str:
-    owner = controller_of(obj)
-    return "" if owner is None else owner["uid"]
-
-
-def _read_revision(obj: Object) -> str | None:
-    revision: str | None = (obj["metadata"].get("annotations") or {}).get(REVISION)
-    return revision
+        view = await self._views.look()
+        return self._is_wanted and placement.expects_process(self._list_tenants(), view)

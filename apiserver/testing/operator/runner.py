@@ -1,7 +1,7 @@
 """`kube.run_operator`: runs an operator during a test, in place of its pod and with the rights of its ServiceAccount.
 
 OperatorRunner lives in the cluster's event loop, and handles.py has its handles. The Supervisor starts the process, the Observer
-samples it, and `judge_client` says when it is idle. An operator that exits by itself is not restarted, as it would be in
+samples it, and waits.py says when it has started or is idle. An operator that exits by itself is not restarted, as it would be in
 `explore`: the test fails. With a Deployment, a Replica stops and starts the processes together with their pods.
 """
 
@@ -14,16 +14,13 @@ from contextlib import AsyncExitStack, closing
 from typing import TYPE_CHECKING
 
 from apiserver.errors import ORDINARY_ERRORS
+from apiserver.sandbox.host_pod import find_host_pod_obstacle
 from apiserver.testing.operator.deployment import choose_deployment
-from apiserver.testing.operator.durations import BACKOFF_S, MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
+from apiserver.testing.operator.durations import MAX_DELAY_S, POLL_S
 from apiserver.testing.operator.idleness import (
     ClientHistory,
-    ClientState,
-    IdleCriteria,
-    Judgment,
     find_disturbed_watches,
     find_frequent_request,
-    judge_client,
 )
 from apiserver.testing.operator.log_lines import find_last_error, shorten_log
 from apiserver.testing.operator.observer import Observer
@@ -33,6 +30,7 @@ from apiserver.testing.operator.redaction import LOG_LINES, redact
 from apiserver.testing.operator.replica import Replica
 from apiserver.testing.operator.samples import ProcessState
 from apiserver.testing.operator.supervisor import Command, Supervisor
+from apiserver.testing.operator.waits import IdleWait, StartWait, has_started, is_idle
 from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.terminal import sanitize
@@ -89,6 +87,7 @@ class OperatorRunner:
         self._last_rules: list[MissingRule] = []  # at the end of the block, for the failure report
         self._lines_before_restore = 0
         self._notes: list[str] = []
+        self._pod_warnings: list[str] = []
         self._known_exits = 0
         self._is_exit_reported = False
         self._exit_message = ""
@@ -122,10 +121,29 @@ class OperatorRunner:
                 raised it, because the test may have caught that error.
         """
         self.is_running = False
+        self._pod_warnings = []
         try:
             await self.check_exit()
+            if self._replica is not None:
+                await self._collect_pod_warnings(self._replica)
         finally:
             await finish(self.close())
+
+    async def _collect_pod_warnings(self, replica: Replica) -> None:
+        if failure := replica.find_ignored_failure():
+            self._pod_warnings.append(
+                f"the operator's readiness probe counted as passed, because its port never opened: {failure}. "
+                "Let the operator listen on that port at all addresses, or remove the probe from the Deployment."
+            )
+        if await replica.is_missed():
+            self._pod_warnings.append(f"the block ended without an operator. {self._explain_downtime()}")
+
+    def list_warnings(self) -> list[str]:
+        """Returns the warnings for the end of the block. Call it after `stop`."""
+        messages = [f"a request of the operator was denied: {missing}" for missing in self.list_missing_rules()]
+        if self.address_warning:
+            messages.append(self.address_warning)
+        return [*messages, *self._pod_warnings]
 
     async def open(self) -> None:
         """Starts the operator on the present control plane."""
@@ -164,6 +182,7 @@ class OperatorRunner:
                 self._timeout_s,
                 self._wait_started,
                 self._on_change_failed,
+                is_isolated=not find_host_pod_obstacle(),  # the pod's limitations have filled its cache
             )
             self._replica.open()
             self._resources.push_async_callback(self._replica.close)
@@ -206,33 +225,14 @@ class OperatorRunner:
         Unless the start `is_awaited` by the test, an exit only ends the wait: `_observe` reports it to the test's own call.
         """
         supervisor, history = self.supervisor, self._history
-        watched: frozenset[str] = frozenset()
-        watched_since_s = history.now_s
+        wait = StartWait(supervisor.starts, history.now_s)
 
-        def has_started() -> bool:
-            """An operator has started if it is idle, or if it has opened no further watch for BACKOFF_S.
+        def is_over() -> bool:
+            nonlocal wait
+            is_started, wait = has_started(wait, history)
+            return is_started or bool(self._exit_message)
 
-            The second condition is for an operator that finds work at once. The test need not wait until that is done.
-            """
-            nonlocal watched, watched_since_s
-            if self._exit_message:
-                return True
-            if history.latest.starts < supervisor.starts:
-                return False  # the last sample shows the previous process
-            if history.latest.watched != watched:
-                watched, watched_since_s = history.latest.watched, history.now_s
-            judgment = self._judge(2 * QUIET_S)
-            if not judgment.is_ready:
-                return False
-            if watched and history.now_s - watched_since_s >= BACKOFF_S:
-                return True
-            if not watched and judgment.state is ClientState.AWAITING_RETRY:
-                return False  # kopf retries a denied list of namespaces for a minute, and only then begins to watch
-            if watched and history.has_pending_list:
-                return False  # with realistic delays, the first list of a custom resource gets 429
-            return judgment.idle_s >= 2 * QUIET_S
-
-        if await self._wait(has_started, self._timeout_s, raises_exit=is_awaited):
+        if await self._wait(is_over, self._timeout_s, raises_exit=is_awaited):
             return
         if not history.latest.has_connected:
             problem = "it sent no request"
@@ -244,9 +244,6 @@ class OperatorRunner:
             problem = "it watches nothing"
         message = f"the operator did not start within {self._timeout_s:g} s: {problem}"
         raise TimeoutError(await self._add_evidence(message))
-
-    def _judge(self, quiet_s: float) -> Judgment:
-        return judge_client(self._history, IdleCriteria.assume(self._history.latest.watched, quiet_s))
 
     async def _observe(self, observer: Observer) -> None:
         """Samples the operator's activity. If the operator exits, it fails the call that the test is waiting for."""
@@ -350,10 +347,10 @@ class OperatorRunner:
         return None if place is None else place.name
 
     def _explain_downtime(self) -> str:
-        """Returns sentences on since when and why there is no process; "" if there is one, or it is just starting."""
+        """Returns sentences on since when and why there is no process, or on the processes that are unready; otherwise ""."""
         supervisor = self._open_supervisor
         if supervisor is None or supervisor.state is not ProcessState.STOPPED:
-            return ""
+            return "" if self._replica is None else self._replica.explain_unreadiness()
         cause = ("" if self._replica is None else self._replica.explain_absence()) or self._why_down
         if not cause:
             return ""
@@ -384,27 +381,18 @@ class OperatorRunner:
         supervisor, history = self.supervisor, self._history
         history.note_change()  # the test may have done something that leaves no trace, such as ending a fault
 
-        # A test may well assert what the operator does not achieve while a fault lasts, so retries never cause the timeout.
-        retries_until_s = history.now_s + min(SLEEP_S, timeout_s / 2, timeout_s - 2 * SETTLED_S)
-        # A refused connection or a broken watch is no failed request in the log, but the operator backs off all the same.
-        disturbed = find_disturbed_watches(supervisor.own_requests)
-        retrying_s = history.now_s
+        wait = IdleWait.begin(history.now_s, timeout_s, find_disturbed_watches(supervisor.own_requests))
 
-        def is_idle() -> bool:
-            nonlocal retrying_s
-            if self._replica is not None and self._replica.is_changing:
-                retrying_s = history.now_s
-            judgment = self._judge(SETTLED_S)
-            lacks_watch = history.has_pending_list or not disturbed <= history.latest.watched
-            may_retry = lacks_watch or judgment.state is ClientState.AWAITING_RETRY
-            if may_retry and supervisor.process is not None and history.now_s < retries_until_s:
-                retrying_s = history.now_s
-            # Several retries look like polling, which counts as idleness. But the work only begins after the last one.
-            return min(judgment.idle_s, history.now_s - retrying_s) >= SETTLED_S
+        def is_over() -> bool:
+            nonlocal wait
+            is_changing = self._replica is not None and self._replica.is_changing
+            has_process = supervisor.process is not None
+            has_become_idle, wait = is_idle(wait, history, is_changing=is_changing, has_process=has_process)
+            return has_become_idle
 
         with find_parking(asyncio.get_running_loop()).waiting():
             has_become_idle = await self._wait(
-                is_idle, timeout_s, excuses_changes=isinstance(timeout_s, DefaultTimeout)
+                is_over, timeout_s, excuses_changes=isinstance(timeout_s, DefaultTimeout)
             )
         if not has_become_idle:
             reason = f"its most frequent request is: {find_frequent_request(supervisor.own_requests)}"
@@ -412,6 +400,8 @@ class OperatorRunner:
                 reason = "it is stopping, or starting in its next pod"
             message = f"the operator is not idle after {timeout_s:g} s; {reason}"
             raise TimeoutError(f"{message}\n{self._explain_downtime()}".rstrip())
+        if self._replica is not None and self._replica.is_stranded:
+            raise RuntimeError(f"there is no operator that could be idle. {self._explain_downtime()}")
 
     def logs(self) -> str:
         """Reads the standard output and standard error of all processes of the operator. It also works after the block.

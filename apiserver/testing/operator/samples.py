@@ -51,6 +51,8 @@ class ClientSample(NamedTuple):
         has_connected: Whether the present process has sent a request.
         awaits_webhooks: Whether that process serves webhooks, and they have not responded yet.
         watched: The resources that it watches, without Events and Leases.
+        watched_by_older: The resources that older processes watch. Such processes run during a rolling update.
+        is_standby: Whether an older process runs, and the present one has read a Lease, as a candidate of an election does.
         silent_s: The seconds since its last request or watch event; 0 while a request is in flight.
         is_runnable: Whether one of its threads runs, or waits for a CPU.
         cpu_waits_s: For each thread, how long it has waited for a CPU since the previous sample.
@@ -74,6 +76,8 @@ class ClientSample(NamedTuple):
     cpu_waits_s: Mapping[str, float] = MappingProxyType({})
     usage: ProcessUsage | None = None
     timer_s: float = inf
+    watched_by_older: frozenset[str] = frozenset()
+    is_standby: bool = False
 
     def is_own(self, request: LoggedRequest) -> bool:
         """Returns whether a request comes from the client under test."""

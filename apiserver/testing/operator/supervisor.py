@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import os
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -20,6 +20,7 @@ from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lin
 from apiserver.testing.operator.pod.services import Dial
 from apiserver.testing.operator.samples import ProcessState
 from kvcluster.support.concurrency.lifecycle import finish
+from kvcluster.support.concurrency.tasks import finish_all
 from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.security.pki import PrivateKey, reuse_kubeconfig_key
 from kvcluster.support.terminal import sanitize
@@ -85,15 +86,14 @@ class Supervisor:
 
     Attributes:
         processes: A pattern that matches the names of all these processes.
-        pod: The pod in which they run. `move_to` replaces it.
+        slots: One for each pod in which they run, oldest first. There is at least one, and more during a rolling update.
         stopped_s: The monotonic real time at which the last process ended.
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
         exit_codes: The codes with which the operator has exited by itself.
         process_prefix: How each of their names begins.
         starts: How many processes have been started.
-        process: The present process; None if it has been killed.
-        activity: The requests and watches of that process.
+        terminated: The processes that have ended in `terminate`, and whose Leases have not been released yet.
     """
 
     def __init__(self, cluster: LocalBackend, command: Command) -> None:
@@ -105,20 +105,14 @@ class Supervisor:
         self._cluster = cluster
         self._command = command
         self.starts = 0
-        self.process: OperatorProcess | None = None
-        self._name = ""
-        self.activity: ClientActivity | None = None
-        self._restart_s: float | None = None
-        self._switching = asyncio.Lock()  # the scenario's task kills, while the run's task restarts
         self.stopped_s = monotonic()
-        self._kill_s: float | None = None  # from SIGTERM until the exit: when SIGKILL follows
-        self._terminated: ClientActivity | None = (
-            None  # the process whose Leases are released before the next one starts
-        )
+        self.terminated: list[ClientActivity] = []
+        self._process_numbers = itertools.count(1)
         self._files = ExitStack()
         self._log = Path(self._files.enter_context(PrivateDir())) / "log"
         self._log.touch()
-        self.pod = OperatorPod(cluster, command.deployment, command.arguments[0], self._log)
+        pod = OperatorPod(cluster, command.deployment, command.arguments[0], self._log)
+        self.slots = [Slot(self, cluster, command, pod)]
         cluster.fault_injector.requests.listeners.append(self._record)
 
     async def __aenter__(self) -> Supervisor:
@@ -128,7 +122,7 @@ class Supervisor:
         """Kills the operator and removes its files."""
         self._cluster.fault_injector.requests.listeners.remove(self._record)
         with self._files:
-            await self.pod.close()
+            await _close_pods(self.slots)
 
     def is_operator(self, request: LoggedRequest) -> bool:
         """Returns whether a request comes from the operator."""
@@ -138,6 +132,133 @@ class Supervisor:
         self.requests.append(request)
         if self.is_operator(request):
             self.own_requests.append(request)
+
+    @property
+    def _newest(self) -> Slot:
+        """The newest slot that is not stopped, or else the newest slot."""
+        for slot in reversed(self.slots):
+            if slot.state is not ProcessState.STOPPED:
+                return slot
+        return self.slots[-1]
+
+    @property
+    def pod(self) -> OperatorPod:
+        """The pod of the newest process."""
+        return self._newest.pod
+
+    @property
+    def process(self) -> OperatorProcess | None:
+        """The newest process; None if it has been killed."""
+        return self._newest.process
+
+    @property
+    def activity(self) -> ClientActivity | None:
+        """The requests and watches of the newest process."""
+        return self._newest.activity
+
+    @property
+    def state(self) -> ProcessState:
+        return self._newest.state
+
+    async def start(self) -> None:
+        """Starts a new process of the operator, unless one is running. Raises OperatorStartError."""
+        await self._newest.start()
+
+    async def stand_by(self) -> None:
+        """See `Slot.stand_by`."""
+        await self._newest.stand_by()
+
+    async def kill(self) -> None:
+        """Kills all processes, and releases their Leases. The operator stays down until `start`."""
+        for slot in self.slots[::-1]:  # the newest first, so that a standby does not take a released Lease
+            await slot.kill()
+
+    async def terminate(self, grace_s: float) -> int | None:
+        """Calls `Slot.terminate` for all processes. Returns the exit code of the oldest, or None if there was no process."""
+        exit_codes = await finish_all(*(slot.terminate(grace_s) for slot in self.slots))
+        return next((code for code in exit_codes if code is not None), None)
+
+    async def restart_if_exited(self) -> None:
+        """Restarts each process that has exited, with a backoff."""
+        for slot in list(self.slots):
+            await slot.restart_if_exited()
+
+    async def release_leases(self) -> None:
+        """Releases the Leases that the `terminated` processes have left."""
+        while self.terminated:
+            await self.terminated.pop().release_leases()
+
+    def name_process(self) -> str:
+        """Returns the name of the next process."""
+        return f"{self.process_prefix}{next(self._process_numbers)}"
+
+    def add_slot(self, deployment: Object, pod: Object, route: Dial) -> Slot:
+        """Adds a slot for the processes of another pod.
+
+        Args:
+            deployment: The Deployment, with the template of that pod.
+            pod: The pod, which may be invented.
+            route: Connects the calls of the Services that select the pod.
+        """
+        operator_pod = OperatorPod(self._cluster, deployment, self._command.arguments[0], self._log, pod, route)
+        slot = Slot(self, self._cluster, self._command._replace(deployment=deployment), operator_pod)
+        self.slots.append(slot)
+        return slot
+
+    async def remove_retired_slots(self) -> None:
+        """Removes the retired slots if another slot is open. Until then, they keep the operator's Services."""
+        if not any(slot.is_open and not slot.is_retired for slot in self.slots):
+            return
+        retired = [slot for slot in self.slots if slot.is_retired]
+        self.slots = [slot for slot in self.slots if not slot.is_retired]
+        await finish(_close_pods(retired))
+
+    def read_last_lines(self) -> list[str]:
+        """Returns the last lines of the output of all processes."""
+        return [sanitize(line) for line in read_last_lines(self._log)]
+
+    def read_whole_log(self) -> list[str]:
+        """Returns the output of all processes."""
+        return read_all_lines(self._log)
+
+
+async def _close_pods(slots: Sequence[Slot]) -> None:
+    async with AsyncExitStack() as pods:
+        for slot in slots:
+            pods.push_async_callback(slot.pod.close)
+
+
+class Slot:
+    """The processes that run in one pod, one after the other.
+
+    Attributes:
+        pod: The pod.
+        process: The present process; None if it has been killed.
+        activity: The requests and watches of that process.
+        is_open: Whether `open` has been called.
+        is_retired: Set by the slot's user when no further process will run in the pod.
+    """
+
+    def __init__(self, supervisor: Supervisor, cluster: LocalBackend, command: Command, pod: OperatorPod) -> None:
+        self.pod = pod
+        self.process: OperatorProcess | None = None
+        self.activity: ClientActivity | None = None
+        self.is_open = False
+        self.is_retired = False
+        self._supervisor = supervisor
+        self._cluster = cluster
+        self._command = command
+        self._name = ""
+        self._restart_s: float | None = None
+        self._switching = asyncio.Lock()  # the scenario's task kills, while the run's task restarts
+        self._kill_s: float | None = None  # from SIGTERM until the exit: when SIGKILL follows
+
+    async def open(self) -> None:
+        """Takes over the pod's Services from the retired slots. This method is idempotent."""
+        if not self.is_open:
+            await self.pod.open()
+            self.is_open = True
+            await self._supervisor.remove_retired_slots()
 
     @property
     def state(self) -> ProcessState:
@@ -152,17 +273,15 @@ class Supervisor:
         async with self._switching:
             if self.process is not None:
                 return
-            if self._terminated is not None:  # only now, so that a test sees the Leases as that process has left them
-                await self._terminated.release_leases()
-                self._terminated = None
-            name = f"{self.process_prefix}{self.starts + 1}"
+            await self._supervisor.release_leases()  # only now, so that a test sees them as their process has left them
+            name = self._supervisor.name_process()
             arguments, env, key, clock, deployment = self._command
             kubeconfig = await self._cluster.endpoint.admit_process(name, find_service_account(deployment), key)
             activity = self._cluster.fault_injector.track(name)
             self.pod.kill()  # the process that `stand_by` has left
             self.process = await self.pod.start(name, arguments, env, kubeconfig, clock)
             self._name, self.activity, self._restart_s = name, activity, None
-            self.starts += 1
+            self._supervisor.starts += 1
 
     async def kill(self) -> None:
         """Kills the operator, and releases its Leases. It stays down until `start`."""
@@ -196,32 +315,16 @@ class Supervisor:
         finally:
             if self.process is process:
                 self.pod.kill()
-                self._terminated = self.activity
+                if self.activity is not None:
+                    self._supervisor.terminated.append(self.activity)
                 self.process = self.activity = self._kill_s = None
-                self.stopped_s = monotonic()
+                self._supervisor.stopped_s = monotonic()
         return process.exit_code
 
     def shorten_grace(self, grace_s: float) -> None:
         """Makes SIGKILL follow within `grace_s` seconds from now, if the process has got SIGTERM."""
         if self._kill_s is not None:
             self._kill_s = min(self._kill_s, monotonic() + grace_s)
-
-    async def move_to(self, deployment: Object, pod: Object, route: Dial) -> None:
-        """Lets the next process run in another pod. There must be no process now.
-
-        Args:
-            deployment: The Deployment, with the template of that pod.
-            pod: The pod, which may be invented.
-            route: Connects the calls of the Services that select the pod.
-        """
-        async with self._switching:
-            previous = self.pod
-            self._command = self._command._replace(deployment=deployment)
-            self.pod = OperatorPod(self._cluster, deployment, self._command.arguments[0], self._log, pod, route)
-            try:
-                await self.pod.open()  # first, so that the Services always lead to one of the two
-            finally:
-                await finish(previous.close())
 
     async def stand_by(self) -> None:
         """Works like `kill`, but a process with webhooks keeps serving them until `start`.
@@ -242,7 +345,7 @@ class Supervisor:
         activity = self.activity
         self.process = self.activity = self._restart_s = self._kill_s = None
         if activity is not None:
-            self.stopped_s = monotonic()
+            self._supervisor.stopped_s = monotonic()
             await activity.release_leases()
 
     async def restart_if_exited(self) -> None:
@@ -253,16 +356,8 @@ class Supervisor:
         if process is None or self._kill_s is not None or (code := process.exit_code) is None:
             return
         await self.kill()
-        backoff_s = min(0.1 * (2 ** min(len(self.exit_codes), 10) - 1), MAX_BACKOFF_S)
+        backoff_s = min(0.1 * (2 ** min(len(self._supervisor.exit_codes), 10) - 1), MAX_BACKOFF_S)
         self._restart_s = monotonic() + backoff_s / self._command.rate
         # An operator that has written its own certificate may exit, to get the files sooner than from a kubelet.
         if not process.has_lost_port and not (code == 0 and self.pod.has_new_files):
-            self.exit_codes.append(code)
-
-    def read_last_lines(self) -> list[str]:
-        """Returns the last lines of the output of all processes."""
-        return [sanitize(line) for line in read_last_lines(self._log)]
-
-    def read_whole_log(self) -> list[str]:
-        """Returns the output of all processes."""
-        return read_all_lines(self._log)
+            self._supervisor.exit_codes.append(code)

@@ -53,6 +53,7 @@ def kube() -> Iterator[LocalCluster]:
 
 
 @pytest.mark.parametrize(("case", "exit_code"), [("exits-with-0", 0), ("exits-with-1", 1), ("is-killed", None)])
+@pytest.mark.filterwarnings("ignore:.*its port never opened")  # the recorded pod has a probe, and this process no port
 def test_the_pod_and_its_endpoint_have_the_recorded_states(kube: LocalCluster, case: str, exit_code: int | None):
     kube.apply([BINDING, *build_manifests(case, grace_s=2 if exit_code is None else 600)])
     with kube.run_operator(

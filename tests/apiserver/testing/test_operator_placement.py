@@ -10,12 +10,23 @@ import pytest
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S
 from apiserver.testing.operator.placement import (
     DRAIN_ADVICE,
+    NODE_ADVICE,
+    REVISION,
     Candidate,
     Place,
+    Step,
+    Tenant,
     View,
+    build_view,
     choose_candidate,
     choose_departure,
+    choose_move,
+    choose_step,
+    expects_process,
+    explain_absence,
     explain_missing_pod,
+    is_stranded,
+    must_reserve,
 )
 from tests.helpers.builders import pod
 
@@ -121,3 +132,163 @@ PULLING = {"name": "proxy", "state": {"waiting": {"reason": "ErrImagePull", "mes
 )
 def test_what_the_next_pod_is_waiting_for(view: View, ending: str):
     assert explain_missing_pod("ops/web", view).endswith(ending)
+
+
+# ---- further pods ----
+
+
+def build_owned_pod(template_hash: str, *, owner: str = "web", is_ready: bool = False, **metadata: Any) -> Any:
+    reference = {"name": f"{owner}-{template_hash}", "uid": template_hash, "controller": True}
+    metadata = {
+        "uid": f"pod-{template_hash}",
+        "namespace": "ops",
+        "creationTimestamp": "2025-01-01T00:00:00Z",
+        "labels": {"pod-template-hash": template_hash},
+        "ownerReferences": [reference],
+        **metadata,
+    }
+    conditions = [{"type": "Ready", "status": str(is_ready)}]
+    return pod(template_hash, metadata=metadata, status={"phase": "Running", "conditions": conditions})
+
+
+OLD, NEW = Candidate(build_owned_pod("old"), {}, True, False), Candidate(build_owned_pod("new"), {}, True, True)
+LEAVING = Tenant("new", is_leaving=True)
+
+
+@pytest.mark.parametrize(
+    ("tenants", "candidates", "name"),
+    [
+        pytest.param([], [OLD], "old", id="a block without a pod takes any"),
+        pytest.param([Tenant("new")], [OLD, NEW], None, id="a current pod is not replaced"),
+        pytest.param([Tenant("old")], [OLD, NEW], "new", id="an older template is"),
+        pytest.param([Tenant("older")], [OLD], None, id="but only by the present one"),
+        pytest.param([Tenant("old")], [NEW._replace(is_running=False)], None, id="and only by a running pod"),
+        pytest.param([Tenant("old"), Tenant("new")], [NEW], None, id="one successor is enough"),
+        pytest.param([LEAVING], [OLD], "old", id="any template replaces a deleted pod"),
+        pytest.param([Tenant(None)], [NEW], None, id="an invented pod is not replaced"),
+    ],
+)
+@pytest.mark.parametrize("may_overlap", [True, False])
+def test_the_further_pod_of_a_block(
+    tenants: list[Tenant], candidates: list[Candidate], name: str | None, may_overlap: bool
+):
+    move = choose_move(tenants, View(DEPLOYMENT, candidates), must_run=False, may_overlap=may_overlap)
+    assert (move and move.candidate.pod["metadata"]["name"]) == name
+    assert move is None or move.must_stop_first == (bool(tenants) and not may_overlap)
+
+
+@pytest.mark.parametrize(
+    ("free_pod", "tenants", "has_lost_process", "expected"),
+    [
+        pytest.param(NEW.pod, [Tenant("old")], False, True, id="the new pod of a rollout"),
+        pytest.param(NEW.pod, [LEAVING], False, True, id="the replacement of a deleted pod"),
+        pytest.param(NEW.pod, [Tenant("new")], False, False, id="a second replica"),
+        pytest.param(OLD.pod, [Tenant("new")], False, False, id="an outdated pod, which the block would never take"),
+        pytest.param(build_owned_pod("new", is_ready=True), [], False, False, id="a pod that is ready already"),
+        pytest.param(build_owned_pod("new", is_ready=True), [], True, True, id="unless its process was lost"),
+        pytest.param(build_owned_pod("new", owner="db"), [], False, False, id="another Deployment"),
+        pytest.param(build_owned_pod("new", namespace="other"), [], False, False, id="another namespace"),
+        pytest.param(
+            build_owned_pod("new", deletionTimestamp="2025-01-01T00:00:00Z"), [], False, False, id="a deleted pod"
+        ),
+    ],
+)
+def test_which_free_pods_do_not_become_ready(
+    free_pod: Any, tenants: list[Tenant], has_lost_process: bool, expected: bool
+):
+    view = View({"metadata": {"namespace": "ops", "name": "web"}}, outdated_hashes=frozenset(["old"]))
+    assert must_reserve(free_pod, tenants, view, has_lost_process=has_lost_process) == expected
+
+
+@pytest.mark.parametrize(("observed_generation", "current", "outdated"), [(2, ["new"], {"old"}), (1, [], set())])
+def test_no_template_is_current_or_outdated_until_the_controller_has_seen_the_change(
+    observed_generation: int, current: list[str], outdated: set[str]
+):
+    def build_replica_set(template_hash: str, revision: str) -> Any:
+        metadata = {
+            "uid": template_hash,
+            "labels": {"pod-template-hash": template_hash},
+            "annotations": {REVISION: revision},
+        }
+        return {
+            "metadata": metadata | {"ownerReferences": [{"uid": "first", "controller": True}]},
+            "spec": {"template": {}},
+        }
+
+    deployment = build_deployment(observedGeneration=observed_generation)
+    deployment["metadata"] |= {"generation": 2, "annotations": {REVISION: "2"}}
+    replica_sets = [build_replica_set("old", "1"), build_replica_set("new", "2")]
+    view = build_view(
+        deployment, replica_sets, [OLD.pod, NEW.pod], is_taken=lambda uid: False, is_node_working=lambda node: True
+    )
+    assert [candidate.pod["metadata"]["name"] for candidate in view.candidates if candidate.is_current] == current
+    assert view.outdated_hashes == outdated
+
+
+@pytest.mark.parametrize(
+    ("facts", "step"),
+    [
+        ("", Step.STAY),
+        ("needs_start", Step.START),
+        ("needs_start must_depart", Step.DEPART),
+        ("has_rebooted", Step.REBOOT),
+        ("has_rebooted must_depart", Step.DEPART),
+        ("is_stopping needs_start", Step.STAY),
+        ("is_stopping must_depart", Step.HURRY),
+        ("is_stopping must_depart has_rebooted", Step.KILL),
+    ],
+)
+def test_the_next_step_in_one_pod(facts: str, step: Step):
+    names = ("must_depart", "is_stopping", "has_rebooted", "needs_start")
+    assert choose_step(**{name: name in facts.split() for name in names}) is step
+
+
+READY = NEW._replace(pod=build_owned_pod("new", is_ready=True))
+
+
+@pytest.mark.parametrize(
+    ("tenants", "candidates", "expected"),
+    [
+        ([], [READY], True),
+        ([], [NEW], False),
+        ([LEAVING], [READY], True),
+        ([Tenant("new")], [READY], False),
+        ([Tenant("new", is_moving_in=True, is_ready=True)], [], True),
+        ([Tenant("new", is_moving_in=True)], [], False),
+    ],
+)
+def test_a_webhook_call_waits_only_if_a_ready_pod_is_about_to_get_the_process(
+    tenants: list[Tenant], candidates: list[Candidate], expected: bool
+):
+    assert expects_process(tenants, View(DEPLOYMENT, candidates)) == expected
+
+
+@pytest.mark.parametrize(
+    ("tenants", "view", "expected"),
+    [
+        ([], View(DEPLOYMENT, [PENDING]), True),
+        ([], View(DEPLOYMENT), True),
+        ([], View(DEPLOYMENT, [FREE]), False),
+        ([], View(build_deployment(0)), False),
+        ([], View(None), False),
+        ([Tenant("new")], View(DEPLOYMENT), False),
+    ],
+)
+def test_when_a_block_is_stranded(tenants: list[Tenant], view: View, expected: bool):
+    assert is_stranded(tenants, view) == expected
+
+
+@pytest.mark.parametrize(
+    ("own", "view", "advice"),
+    [
+        ({"pod": LIVE}, waiting_for("node-0", phase="Running"), NODE_ADVICE),
+        ({"pod": LIVE}, waiting_for(), NODE_ADVICE),
+        ({"is_node_working": True}, waiting_for(conditions=[CORDONED]), DRAIN_ADVICE),
+    ],
+)
+def test_the_message_of_a_stranded_block_names_the_node_and_the_way_out(own: dict[str, Any], view: View, advice: str):
+    departure = choose_departure(RUNNING, View(DEPLOYMENT, **own))
+    assert departure is not None
+    message = explain_absence("ops/web", view, RUNNING, departure)
+    assert "the node node-0" in message
+    assert message.endswith(advice)

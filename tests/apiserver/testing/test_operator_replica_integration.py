@@ -161,10 +161,11 @@ def test_a_kill_ends_a_graceful_stop_and_no_process_follows(kube: LocalCluster):
     install(kube, **LONG_GRACE)
     with kube.run_operator(command("linger")) as operator:
         old = operator.pod
-        kube.delete(f"pod/{old}", wait=False)
+        kube.scale(DEPLOYMENT, 0)
         wait_for_sigterm(kube)
         operator.kill()
         wait_for_deletion(kube, old)
+        kube.scale(DEPLOYMENT, 1)
         kube.settle()
         assert (operator.pod, operator.logs()) == (None, f"started in {old}\n")
         operator.restart()
@@ -330,7 +331,7 @@ def test_the_next_process_starts_in_the_same_pod_when_its_node_recovers(kube: Lo
         pod, node = operator.pod, find_node(kube, operator.pod)
         node.fail()
         node.recover()
-        kube.settle()
+        operator.wait_idle()
         assert operator.logs() == f"started in {pod}\n" * 2
         wait_for_readiness(kube, pod, is_ready=True)
 

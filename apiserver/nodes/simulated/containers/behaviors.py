@@ -75,6 +75,7 @@ class Behavior(NamedTuple):
         eviction: When the kubelet evicts its pod; None for never.
         setup_failure: Why its pod gets no volumes (FAILED_MOUNT) or no sandbox (FAILED_SANDBOX). The message is the cause.
         set_by: The keys of the rules that have set each field, oldest first. The last one hides the others.
+        is_process_unready: Whether it is unready only because of the real process that takes its place.
     """
 
     end: Exit
@@ -90,6 +91,7 @@ class Behavior(NamedTuple):
     eviction: Eviction | None = None
     setup_failure: ActionFailure | None = None
     set_by: Mapping[str, tuple[Hashable, ...]] = MappingProxyType({})
+    is_process_unready: bool = False
 
     @property
     def abandoned_s(self) -> float:

@@ -165,6 +165,9 @@ class PodRuntime:
                 tracker.set_probe_results(is_started=is_started, is_ready=is_ready and not stages)
                 if not is_ready and find_certain_failure(tracker.spec, predictions, "readiness") is None:
                     self._pod.context.on_effect(Effect.IS_UNREADY, self._pod.behaviors[name])
+                if self._pod.behaviors[name].is_process_unready:
+                    self._report_failed_probe_of_process(name)
+                    continue
                 if not is_ready and name not in self._unready:
                     failure = find_exec_failure(tracker.spec, predictions, "readiness")
                     if failure is not None and now_s < self._first_probe_s(
@@ -174,6 +177,13 @@ class PodRuntime:
                     message = UNHEALTHY if failure is None else f"Readiness probe failed: {failure.message}"
                     self._pod.record_event("Warning", "Unhealthy", message, name)
                 (self._unready.discard if is_ready else self._unready.add)(name)
+
+    def _report_failed_probe_of_process(self, name: str) -> None:
+        """Records the Event of a real process that fails its probe. A process that is starting or down causes none."""
+        stand_in = self._pod.find_stand_in(name)
+        if stand_in is not None and stand_in.unready_message and not stand_in.is_reported:
+            stand_in.is_reported = True  # not in `_unready`, which a steady pod loses with its PodRun
+            self._pod.record_event("Warning", "Unhealthy", stand_in.unready_message, name)
 
     def on_behavior_change(self, name: str, before: Behavior, after: Behavior) -> None:
         """Updates the postStart hook of a container, and ends its backoff if the cause of its last exit is gone."""

@@ -26,9 +26,11 @@ from urllib.parse import urlsplit
 
 from apiserver.client import Object
 from apiserver.errors import ORDINARY_ERRORS
-from apiserver.nodes.pods import DownwardApiSource, File, build_environment
+from apiserver.features import using_features
+from apiserver.nodes.pods import PROBE_ERROR, DownwardApiSource, File, build_environment
 from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.nodes.pods.hosts import ClusterDns, hostname_of, hosts_file
+from apiserver.nodes.prober import ProbeTarget, send_probe
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.objects import api
 from apiserver.protocols.forwarding import forward, new_local_socket
@@ -55,6 +57,7 @@ from apiserver.testing.operator.pod.process import OperatorProcess
 from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, Dial, PodServices
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
+from apiserver.testing.operator.readiness import ProbeResult
 from apiserver.testing.renewed_tokens import RenewedToken
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.files.private_dir import PrivateDir
@@ -459,6 +462,27 @@ class OperatorPod:
             with suppress(ConnectionRefusedError):
                 return await self._connect(self._address, port)
         return await self._connect(LOCALHOST, port)
+
+    async def probe(self, container: api.Container) -> ProbeResult:
+        """Calls the container's HTTP, TCP or gRPC readiness probe. Unlike `dial`, it does not try localhost."""
+        has_connected = False
+
+        async def connect(port: int, host: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+            nonlocal has_connected
+            try:
+                connection = await self._connect(host or self._address, port)
+            except ConnectionRefusedError:
+                raise ConnectionRefusedError("connection refused") from None  # a kubelet's words, and not asyncio's
+            has_connected = True
+            return await asyncio.open_connection(sock=connection)
+
+        probe = container["readinessProbe"]
+        with using_features(self._cluster.api_server.registry.features):
+            failure = await send_probe(ProbeTarget(connect, self._address, container), probe, probe["timeoutSeconds"])
+        if failure is None:
+            return ProbeResult()
+        is_port_closed = not has_connected and failure.reason != PROBE_ERROR
+        return ProbeResult(failure.message, has_connected, is_port_closed)
 
     async def _connect(self, address: str, port: int) -> socket.socket:
         if self.process is None:  # whoever has the port on the host is not the operator

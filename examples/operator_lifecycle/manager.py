@@ -1,6 +1,6 @@
 """A small operator for the recipes of docs/operator-lifecycle.md. It gives each Site a ConfigMap, which a finalizer removes.
 
-    python manager.py [--bug NAME]
+    python manager.py [--bug NAME] [--lease-duration SECONDS]
 
 Without `--bug`, it passes all recipes. It uses no client library, so that it starts quickly, and it exits at an unexpected error.
 """
@@ -18,6 +18,7 @@ import time
 from base64 import b64decode
 from datetime import UTC, datetime
 from http.client import HTTPResponse
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -32,9 +33,12 @@ BUGS = {
     "leaves-finalizers": "leaves its finalizers behind when it is uninstalled",
     "cleans-up-at-each-stop": "takes each SIGTERM for an uninstallation",
     "skips-old-sites": "does not update what an earlier version has created",
+    "only-the-leader-is-ready": "fails its readiness probe until it is the leader",
+    "version-2-crashes": "exits at its start if $VERSION is 2",
     "keeps-the-lease": "exits without releasing its Lease",
     "standby-works": "reconciles although it is not the leader",
     "standby-gives-up": "tries to become the leader only once",
+    "ignores-expiry": "takes the Lease only if it was released, and not if it has expired",
 }
 SITES = "/apis/example.com/v1/namespaces/default/sites"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -44,6 +48,7 @@ SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 FINALIZER = "example.com/cleanup"
 LEASE_S, RETRY_S = 15, 2
 """The defaults of controller-runtime's leader election."""
+PROBE_PORT = 8081
 
 
 class Api:
@@ -81,15 +86,24 @@ class Api:
 class Manager:
     """Holds the election, and reconciles all Sites after each change while it is the leader."""
 
-    def __init__(self, bug: str | None) -> None:
+    def __init__(self, bug: str | None, lease_s: int) -> None:
         self._api = Api()
         self._bug = bug
+        self._lease_s = lease_s
+        self._retry_s = min(RETRY_S, lease_s / 4)  # a short Lease must also be renewed several times before it expires
         self._identity = os.environ["POD_NAME"]
         self._is_leader = False
         self._wakeups: queue.SimpleQueue[str] = queue.SimpleQueue()
 
     def run(self) -> None:
+        if self._bug == "version-2-crashes" and os.environ["VERSION"] == "2":
+            raise SystemExit("version 2 cannot read its configuration")
+
         signal.signal(signal.SIGTERM, lambda number, frame: self._wakeups.put("stop"))
+        if (
+            "KUBERNETES_SERVICE_HOST" in os.environ
+        ):  # outside a pod, nothing probes, and two replicas would share the port
+            self._start_probe_server()
         self._is_leader = self._hold_lease()
         threading.Thread(target=self._watch_sites, daemon=True).start()
         threading.Thread(target=self._tick, daemon=True).start()
@@ -106,6 +120,24 @@ class Manager:
         if self._is_leader:
             self._shut_down()
 
+    def _is_ready(self) -> bool:
+        # A standby must be ready too: a rolling update stops the old leader only when the new pod is ready.
+        return self._is_leader or self._bug != "only-the-leader-is-ready"
+
+    def _start_probe_server(self) -> None:
+        is_ready = self._is_ready
+
+        class ProbeHandler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                self.send_response(200 if is_ready() else 503)
+                self.end_headers()
+
+            def log_message(self, format: str, *args: object) -> None:
+                """Keeps the probes out of the operator's log."""
+
+        server = HTTPServer(("", PROBE_PORT), ProbeHandler)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+
     def _watch_sites(self) -> None:
         while True:
             try:
@@ -119,7 +151,7 @@ class Manager:
 
     def _tick(self) -> None:
         while True:
-            time.sleep(RETRY_S)
+            time.sleep(self._retry_s)
             self._wakeups.put("tick")
 
     def _list_sites(self) -> list[Object]:
@@ -156,13 +188,14 @@ class Manager:
         """Acquires or renews the Lease. Returns whether this process is the leader."""
         now = datetime.now(UTC)
         renew_time = f"{now:%Y-%m-%dT%H:%M:%S.%fZ}"
-        spec = {"holderIdentity": self._identity, "leaseDurationSeconds": LEASE_S, "renewTime": renew_time}
+        spec = {"holderIdentity": self._identity, "leaseDurationSeconds": self._lease_s, "renewTime": renew_time}
         lease = self._api.call("GET", f"{LEASES}/operator")
         if lease is None:
             return self._api.call("POST", LEASES, {"metadata": {"name": "operator"}, "spec": spec}) is not None
-        is_taken = lease["spec"].get("holderIdentity", "") not in ("", self._identity)
-        if is_taken and (now - datetime.fromisoformat(lease["spec"]["renewTime"])).total_seconds() < LEASE_S:
-            return False
+        if lease["spec"].get("holderIdentity", "") not in ("", self._identity):
+            age_s = (now - datetime.fromisoformat(lease["spec"]["renewTime"])).total_seconds()
+            if age_s < lease["spec"]["leaseDurationSeconds"] or self._bug == "ignores-expiry":
+                return False
         return self._api.call("PUT", f"{LEASES}/operator", lease | {"spec": spec}) is not None
 
     def _shut_down(self) -> None:
@@ -182,4 +215,6 @@ class Manager:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Gives each Site a ConfigMap.")
     parser.add_argument("--bug", choices=BUGS, help="; ".join(f"{name}: {effect}" for name, effect in BUGS.items()))
-    Manager(parser.parse_args().bug).run()
+    parser.add_argument("--lease-duration", type=int, default=LEASE_S, metavar="SECONDS", help="default: %(default)s")
+    arguments = parser.parse_args()
+    Manager(arguments.bug, arguments.lease_duration).run()

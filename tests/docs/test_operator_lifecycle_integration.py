@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from apiserver import LocalCluster
+from apiserver.sandbox.host_pod import find_host_pod_obstacle
 from tests.docs.test_snippets import LIFECYCLE_PAGE, ROOT, SNIPPET
 
 TEXT = LIFECYCLE_PAGE.read_text()
@@ -15,39 +16,70 @@ CODE = "\n".join(code for language, code in SNIPPET.findall(TEXT) if language ==
 FAILURES = [
     ("test_uninstall_the_sites_first", "leaks-config-maps", "the ConfigMap was left behind"),
     ("test_uninstall_the_operator_first", "leaves-finalizers", "a finalizer blocks the uninstallation"),
+    ("test_upgrade", "only-the-leader-is-ready", "(?s)readiness probe.*503"),
+    ("test_upgrade", "version-2-crashes", "version 2 cannot read its configuration"),
     ("test_upgrade", "skips-old-sites", "the existing Site was not upgraded"),
     ("test_upgrade", "cleans-up-at-each-stop", "the ConfigMap was deleted during the upgrade"),
     ("test_a_graceful_stop_releases_the_lease", "keeps-the-lease", "the Lease is still held"),
     ("test_a_standby_takes_over", "standby-works", "the standby works too"),
     ("test_a_standby_takes_over", "standby-gives-up", "example.com/cleanup"),
+    ("test_a_standby_takes_over_from_a_lost_node", "ignores-expiry", "leases?/operator"),
 ]
+PRECAUTIONS = [
+    ("test_another_node_fails", 'kube.node("node-1").cordon()', 'kube.node("node-0").cordon()', "node-1"),
+    ("test_the_only_node_fails", 'kube.scale("deployment/operator", 0)', "", "node-0"),
+]
+"""The recipes that keep the operator off a node: the line that does so, a replacement that does not, and the node."""
 RECIPES = re.findall(r"^def (test_\w+)", CODE, re.M)
 
 
-@pytest.fixture
-def page(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
-    """The names that the page's snippets define."""
-    monkeypatch.chdir(ROOT)
+def load(code: str) -> dict[str, Any]:
+    """Returns the names that the snippets define."""
     names: dict[str, Any] = {}
-    exec(compile(CODE, LIFECYCLE_PAGE.name, "exec"), names)
+    exec(compile(code, LIFECYCLE_PAGE.name, "exec"), names)
     return names
 
 
+def case(recipe: str, *values: str) -> Any:
+    """Returns parameters that carry the recipe's markers, so that `kube` is the cluster that the page asks for."""
+    return pytest.param(recipe, *values, marks=getattr(load(CODE)[recipe], "pytestmark", []))
+
+
+@pytest.fixture(autouse=True)
+def in_the_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(ROOT)
+
+
 def test_each_recipe_and_each_bug_of_the_page_is_tested():
-    assert {recipe for recipe, _, _ in FAILURES} == set(RECIPES)
+    assert {row[0] for row in [*FAILURES, *PRECAUTIONS]} == set(RECIPES)
     assert {bug for _, bug, _ in FAILURES} == set(re.findall(r"--bug=([\w-]+)", TEXT))
 
 
-@pytest.mark.parametrize("recipe", RECIPES)
-def test_a_recipe_passes_for_the_correct_operator(kube: LocalCluster, page: dict[str, Any], recipe: str):
-    page[recipe](kube)
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("recipe", [case(recipe) for recipe in RECIPES])
+def test_a_recipe_passes_for_the_correct_operator(kube: LocalCluster, recipe: str):
+    load(CODE)[recipe](kube)
 
 
-@pytest.mark.parametrize(("recipe", "bug", "message"), FAILURES)
-def test_a_recipe_fails_for_an_operator_with_the_bug(
-    kube: LocalCluster, page: dict[str, Any], recipe: str, bug: str, message: str
-):
+@pytest.mark.parametrize(("recipe", "bug", "message"), [case(*row) for row in FAILURES])
+def test_a_recipe_fails_for_an_operator_with_the_bug(kube: LocalCluster, recipe: str, bug: str, message: str):
+    page = load(CODE)
     page["OPERATOR"].append(f"--bug={bug}")
     page["TAKEOVER_S"] = 3  # still more than the 2 s after which a correct standby tries again
+    page["EXPIRY_S"] = 3  # a correct standby needs the 2 s of the Lease, and up to 0.5 s until it tries again
+    if bug == "only-the-leader-is-ready":
+        if obstacle := find_host_pod_obstacle():
+            pytest.skip(f"probes need user namespaces: {obstacle}")
+        page["ROLLOUT_S"] = 8  # a correct rollout takes about 1 s
     with pytest.raises((AssertionError, TimeoutError), match=message):
+        page[recipe](kube)
+
+
+@pytest.mark.filterwarnings("ignore:.*without an operator")
+@pytest.mark.parametrize(("recipe", "precaution", "replacement", "node"), [case(*row) for row in PRECAUTIONS])
+def test_without_its_precaution_a_recipe_loses_the_operator(
+    kube: LocalCluster, recipe: str, precaution: str, replacement: str, node: str
+):
+    page = load(CODE.replace(precaution, replacement))
+    with pytest.raises(RuntimeError, match=f"{node} .*failed"):
         page[recipe](kube)

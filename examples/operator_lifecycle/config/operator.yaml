@@ -29,9 +29,16 @@ spec:
     spec:
       serviceAccountName: operator
       terminationGracePeriodSeconds: 10
+      topologySpreadConstraints:  # a standby on the leader's node would be lost together with the leader
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector: {matchLabels: {app: operator}}
       containers:
         - name: manager
           image: example.com/site-operator
+          readinessProbe:
+            httpGet: {path: /readyz, port: 8081}
           env:
             - {name: VERSION, value: "1"}
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -40,7 +40,9 @@ async def test_a_late_subscriber_gets_the_recent_changes(kube: LocalCluster):
         assert [each.revision for each in changes.past] == sorted(each.revision for each in changes.past)
 
         adding = asyncio.create_task(kube.aio.apply(pod("late")))
-        batch = await anext(aiter(changes))
+        batches, received = aiter(changes), []
+        while not ends(received, "late"):  # a controller may publish its ConfigMap first
+            received += await anext(batches)
         await adding
-        assert ends(batch, "late")[0] == (False, True)
-        assert ends(batch, "stays") == []
+        assert ends(received, "late")[0] == (False, True)
+        assert ends(received, "stays") == ends(received, "goes") == []

@@ -513,7 +513,12 @@ def explore(
     metavar="NAME",
     help="The Deployment whose pod the command replaces, or none. Default: the only one that has RBAC rules.",
 )
-@option("--env", multiple=True, metavar="NAME=VALUE", help="Environment variable for the client. Can be repeated.")
+@option(
+    "--env",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Environment variable for the client; it may contain {kubeconfig}. Can be repeated.",
+)
 @option(
     "--timeout",
     default="2m",

@@ -67,7 +67,7 @@ class ClientLoad:
             "{port}" stands for the first "{port}" of the command.
         timeout_s: The longest wait for the client to watch, to become idle, and to catch up. The wait for a client
             that does nothing ends after a quarter of this time.
-        env: Additional environment variables of the client.
+        env: Additional environment variables of the client. In their values, `{kubeconfig}` becomes the path of a kubeconfig.
         log: A file to which the client's output is written in the end, without the values of Secrets.
         deployment: The Deployment whose pod the client replaces, as for `kube.run_operator`.
         controllers: The built-in controllers to run, such as ["*"]. By default, none runs.

@@ -196,9 +196,12 @@ async def test_a_client_that_never_watches_gets_one_sentence(
 @pytest.mark.integration
 async def test_a_client_in_a_pod_that_needs_a_kubeconfig_is_told_the_way_out(namespaces: None, tmp_path: Path) -> None:
     (manifests := tmp_path / "operator.yaml").write_text(yaml.safe_dump_all(installation()))
-    load = replace(build_load("reads", setup=[CRD, manifests]), command=["sh", "-c", 'test -n "$KUBECONFIG"'])
-    with pytest.raises(LoadError, match=r"(?s)exited with code 1.*env KUBECONFIG=\{kubeconfig\}"):
+    command = ["sh", "-c", 'test -s "$KUBECONFIG" && exit 3']
+    load = replace(build_load("reads", setup=[CRD, manifests]), command=command)
+    with pytest.raises(LoadError, match=r"(?s)exited with code 1.*`--env KUBECONFIG=\{kubeconfig\}`"):
         await run_client_load(load)
+    with pytest.raises(LoadError, match="exited with code 3"):
+        await run_client_load(replace(load, env={"KUBECONFIG": "{kubeconfig}"}))
 
 
 async def test_a_stop_while_the_copies_are_stored_starts_no_client() -> None:

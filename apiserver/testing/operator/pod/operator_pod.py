@@ -84,7 +84,7 @@ A start is delayed by at most a twentieth, and failed handshakes do not push all
 NO_KUBECONFIG = (
     "Like a real pod, the process has only in-cluster credentials: there is no $KUBECONFIG and no ~/.kube/config. If it needs "
     'a kubeconfig, write {kubeconfig} in an argument or in `env`, as in env={"KUBECONFIG": "{kubeconfig}"}. '
-    "On a command line, write `-- env KUBECONFIG={kubeconfig} COMMAND`."
+    "On a command line, write `--env KUBECONFIG={kubeconfig}`."
 )
 _LOCAL_URL = re.compile(r"[/@](?:localhost|127\.0\.0\.1):(\d{1,5})\b")
 _ABSOLUTE_PATH = re.compile(r"""(?<![\w./])/[^\s:,;'"]+""")

@@ -8,15 +8,16 @@ from typing import Any
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.sandbox.host_pod import find_host_pod_obstacle
+from apiserver.testing.operator import tenancy
+from tests.apiserver.testing.operator_pods import namespaces as namespaces
 from tests.docs.test_snippets import LIFECYCLE_PAGE, ROOT, SNIPPET
+from tests.helpers.waiting import WAIT_S
 
 TEXT = LIFECYCLE_PAGE.read_text()
 CODE = "\n".join(code for language, code in SNIPPET.findall(TEXT) if language == "python")
 FAILURES = [
     ("test_uninstall_the_sites_first", "leaks-config-maps", "the ConfigMap was left behind"),
     ("test_uninstall_the_operator_first", "leaves-finalizers", "a finalizer blocks the uninstallation"),
-    ("test_upgrade", "only-the-leader-is-ready", "(?s)readiness probe.*503"),
     ("test_upgrade", "version-2-crashes", "version 2 cannot read its configuration"),
     ("test_upgrade", "skips-old-sites", "the existing Site was not upgraded"),
     ("test_upgrade", "cleans-up-at-each-stop", "the ConfigMap was deleted during the upgrade"),
@@ -30,6 +31,7 @@ PRECAUTIONS = [
     ("test_the_only_node_fails", 'kube.scale("deployment/operator", 0)', "", "node-0"),
 ]
 """The recipes that keep the operator off a node: the line that does so, a replacement that does not, and the node."""
+HANGING_ROLLOUT_BUG = "only-the-leader-is-ready"
 RECIPES = re.findall(r"^def (test_\w+)", CODE, re.M)
 
 
@@ -52,7 +54,7 @@ def in_the_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_each_recipe_and_each_bug_of_the_page_is_tested():
     assert {row[0] for row in [*FAILURES, *PRECAUTIONS]} == set(RECIPES)
-    assert {bug for _, bug, _ in FAILURES} == set(re.findall(r"--bug=([\w-]+)", TEXT))
+    assert {HANGING_ROLLOUT_BUG, *(bug for _, bug, _ in FAILURES)} == set(re.findall(r"--bug=([\w-]+)", TEXT))
 
 
 @pytest.mark.filterwarnings("error::UserWarning")
@@ -67,12 +69,24 @@ def test_a_recipe_fails_for_an_operator_with_the_bug(kube: LocalCluster, recipe:
     page["OPERATOR"].append(f"--bug={bug}")
     page["TAKEOVER_S"] = 3  # still more than the 2 s after which a correct standby tries again
     page["EXPIRY_S"] = 3  # a correct standby needs the 2 s of the Lease, and up to 0.5 s until it tries again
-    if bug == "only-the-leader-is-ready":
-        if obstacle := find_host_pod_obstacle():
-            pytest.skip(f"probes need user namespaces: {obstacle}")
-        page["ROLLOUT_S"] = 8  # a correct rollout takes about 1 s
     with pytest.raises((AssertionError, TimeoutError), match=message):
         page[recipe](kube)
+
+
+@pytest.mark.kube(time="manual")  # so that `settle` does not wait for the deadline of the rollout
+def test_the_upgrade_recipe_fails_if_only_the_leader_is_ready(
+    kube: LocalCluster, namespaces: None, monkeypatch: pytest.MonkeyPatch
+):
+    # `settle` returns when the new process has been probed, or when a correct rollout is complete. So the recipe's own wait
+    # can be short on any machine.
+    monkeypatch.setattr(tenancy, "PROBE_WAIT_S", 0.0)
+    wait = 'kube.wait(f"pod/{old_pod}", "deleted", timeout_s=ROLLOUT_S)'
+    assert wait in CODE
+    page = load(CODE.replace(wait, f"kube.settle(timeout_s={WAIT_S}); {wait}"))
+    page["OPERATOR"].append(f"--bug={HANGING_ROLLOUT_BUG}")
+    page["ROLLOUT_S"] = 0.1
+    with pytest.raises(TimeoutError, match=r"(?s)readiness probe.*503"):
+        page["test_upgrade"](kube)
 
 
 @pytest.mark.filterwarnings("ignore:.*without an operator")

@@ -224,7 +224,7 @@ class Operator:
 
         Raises:
             AssertionError: The operator has exited by itself.
-            RuntimeError: The operator's Deployment is gone.
+            RuntimeError: The operator's Deployment is gone, or its pod is on a failed node and no free pod runs.
             TimeoutError: The new process has not started in time.
         """
         self._caller.call(self._operator.restart)

@@ -263,6 +263,14 @@ def is_stranded(tenants: Sequence[Tenant], view: View) -> bool:
     return not any(candidate.is_running for candidate in view.candidates)
 
 
+def is_stuck_on_failed_node(place: Place, view: View, *, is_node_working: bool) -> bool:
+    """Returns whether the block's pod is still on a node that has failed, and no free pod runs elsewhere."""
+    pod = view.pods.get(place.uid or "")
+    if pod is None or is_deleting(pod) or not place.has_run or is_node_working:
+        return False
+    return is_stranded((), view)
+
+
 def choose_candidate(candidates: Sequence[Candidate], *, must_run: bool) -> Candidate | None:
     """Returns the best free pod: one that runs, then one that a rollout will not replace, then the newest."""
 

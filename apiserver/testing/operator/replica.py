@@ -187,10 +187,21 @@ class Replica:
         while self.is_changing and starting.cancelled():  # noqa: ASYNC110 - the pod was terminated during the start
             await unpatched.sleep(POLL_S)
 
-    async def check_deployment(self) -> None:
-        """Raises RuntimeError if the Deployment is gone."""
+    async def check_restart(self) -> None:
+        """Raises RuntimeError if the Deployment is gone, or if the next process would start on a node that has failed."""
         await self._registry.catch_up()
-        self._require_deployment(await self._views.look())
+        view = await self._views.look()
+        self._require_deployment(view)
+
+        places = [tenancy.place for tenancy in self._tenancies]
+        if not places and self._last_departure is not None:
+            places = [self._last_departure[0]]
+        if places and all(
+            placement.is_stuck_on_failed_node(place, view, is_node_working=self._stand_ins.is_node_working(place.node))
+            for place in places
+        ):
+            reason = f"the node {places[0].node} of its pod {places[0].name} has failed"
+            raise RuntimeError(f"the operator cannot start, because {reason}. {placement.NODE_ADVICE}")
 
     def _require_deployment(self, view: View) -> Object:
         if view.deployment is None:

@@ -369,7 +369,7 @@ class OperatorRunner:
         """
         await self.check_exit(is_once=True)
         if self._replica is not None:
-            await self._replica.check_deployment()  # before the kill, which would keep the operator down
+            await self._replica.check_restart()  # before the kill, which would keep the operator down
         await self.kill()
         await self._start_process()
 

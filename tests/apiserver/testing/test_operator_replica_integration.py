@@ -336,6 +336,19 @@ def test_the_next_process_starts_in_the_same_pod_when_its_node_recovers(kube: Lo
         wait_for_readiness(kube, pod, is_ready=True)
 
 
+def test_a_restart_starts_no_process_on_a_failed_node(kube: LocalCluster):
+    install(kube)
+    with kube.run_operator(command()) as operator:
+        pod, node = operator.pod, find_node(kube, operator.pod)
+        node.fail()
+        with pytest.raises(RuntimeError, match=f"the node node-0 of its pod {pod} has failed.*recover"):
+            operator.restart()
+
+        node.recover()
+        operator.wait_idle()
+        assert operator.logs() == f"started in {pod}\n" * 2
+
+
 def test_a_node_that_recovers_removes_the_pod_that_was_deleted_meanwhile(kube: LocalCluster):
     install(kube)
     with kube.run_operator(command()) as operator:

@@ -1,4 +1,5 @@
 """A small operator for the recipes of docs/operator-lifecycle.md. It gives each Site a ConfigMap, which a finalizer removes.
+A Site with `spec.image` also gets a Deployment, which the garbage collector removes.
 
     python manager.py [--bug NAME] [--lease-duration SECONDS]
 
@@ -33,6 +34,7 @@ BUGS = {
     "leaves-finalizers": "leaves its finalizers behind when it is uninstalled",
     "cleans-up-at-each-stop": "takes each SIGTERM for an uninstallation",
     "skips-old-sites": "does not update what an earlier version has created",
+    "version-in-pod-template": "writes its own version into the pod template of a Site's Deployment",
     "only-the-leader-is-ready": "fails its readiness probe until it is the leader",
     "version-2-crashes": "exits at its start if $VERSION is 2",
     "keeps-the-lease": "exits without releasing its Lease",
@@ -43,7 +45,8 @@ BUGS = {
 SITES = "/apis/example.com/v1/namespaces/default/sites"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
-OWN_DEPLOYMENT = "/apis/apps/v1/namespaces/default/deployments/operator"
+DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
+OWN_DEPLOYMENT = f"{DEPLOYMENTS}/operator"
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 FINALIZER = "example.com/cleanup"
 LEASE_S, RETRY_S = 15, 2
@@ -66,11 +69,13 @@ class Api:
             token = config["users"][0]["user"]["token"]
             ca = b64decode(cluster["certificate-authority-data"]).decode()
         self._tls = ssl.create_default_context(cadata=ca)
-        self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        self._authorization = f"Bearer {token}"
 
     def open(self, method: str, path: str, body: Object | None = None) -> HTTPResponse:
         data = None if body is None else json.dumps(body).encode()
-        return urlopen(Request(self._server + path, data, self._headers, method=method), context=self._tls)
+        media_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Authorization": self._authorization, "Content-Type": media_type}
+        return urlopen(Request(self._server + path, data, headers, method=method), context=self._tls)
 
     def call(self, method: str, path: str, body: Object | None = None) -> Object | None:
         """Returns the response, or None if the object does not exist or another client has written it first."""
@@ -168,12 +173,32 @@ class Manager:
             self._api.call("PUT", f"{SITES}/{metadata['name']}", site)
             return  # that write causes the next reconcile
 
+        if "image" in site.get("spec", {}):
+            self._reconcile_deployment(site)
+
         path, data = f"{CONFIG_MAPS}/{metadata['name']}", {"version": os.environ["VERSION"]}
         config_map = self._api.call("GET", path)
         if config_map is None:
             self._api.call("POST", CONFIG_MAPS, {"metadata": {"name": metadata["name"]}, "data": data})
         elif config_map["data"] != data and self._bug != "skips-old-sites":
             self._api.call("PUT", path, config_map | {"data": data})
+
+    def _reconcile_deployment(self, site: Object) -> None:
+        name = site["metadata"]["name"]
+        labels = {"site": name}
+        if self._bug == "version-in-pod-template":
+            labels["app.kubernetes.io/version"] = os.environ["VERSION"]
+        container = {"name": "web", "image": site["spec"]["image"]}
+        owner = {"apiVersion": site["apiVersion"], "kind": site["kind"], "name": name, "uid": site["metadata"]["uid"]}
+        deployment = {
+            "metadata": {"name": name, "ownerReferences": [owner]},
+            "spec": {
+                "selector": {"matchLabels": {"site": name}},
+                "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
+            },
+        }
+        if self._api.call("PATCH", f"{DEPLOYMENTS}/{name}", deployment) is None:
+            self._api.call("POST", DEPLOYMENTS, deployment)
 
     def _clean_up(self, site: Object) -> None:
         metadata = site["metadata"]

@@ -21,6 +21,7 @@ FAILURES = [
     ("test_upgrade", "version-2-crashes", "version 2 cannot read its configuration"),
     ("test_upgrade", "skips-old-sites", "the existing Site was not upgraded"),
     ("test_upgrade", "cleans-up-at-each-stop", "the ConfigMap was deleted during the upgrade"),
+    ("test_an_upgrade_restarts_no_managed_pod", "version-in-pod-template", "the upgrade restarted the Site's pods"),
     ("test_a_graceful_stop_releases_the_lease", "keeps-the-lease", "the Lease is still held"),
     ("test_a_standby_takes_over", "standby-works", "the standby works too"),
     ("test_a_standby_takes_over", "standby-gives-up", "example.com/cleanup"),

@@ -11,4 +11,10 @@ spec:
       served: true
       storage: true
       schema:
-        openAPIV3Schema: {type: object}
+        openAPIV3Schema:
+          type: object
+          properties:
+            spec:
+              type: object
+              properties:
+                image: {type: string}

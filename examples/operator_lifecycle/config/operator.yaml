@@ -10,6 +10,7 @@ rules:
   - {apiGroups: [""], resources: [configmaps], verbs: [get, create, update, delete]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
   - {apiGroups: [apps], resources: [deployments], resourceNames: [operator], verbs: [get]}
+  - {apiGroups: [apps], resources: [deployments], verbs: [create, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

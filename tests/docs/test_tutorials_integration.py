@@ -151,6 +151,20 @@ def test_the_load_test_of_an_operator_that_writes(tmp_path: Path):
     assert "reaction_p50_ms" in run(tmp_path, "sh", "-ec", f"{smaller} || [ $? = 3 ]")
 
 
+@pytest.mark.parametrize(
+    ("form", "outcome", "exit_codes"), [("faulty", "failed", [1]), ("corrected", "passed", [0, 3])]
+)
+def test_foreign_objects_in_the_setup_expose_a_client_that_caches_them(
+    tmp_path: Path, form: str, outcome: str, exit_codes: list[int]
+):
+    """A busy host may make the run inconclusive (exit code 3), but the claim about the memory is still decided."""
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    recipe = snippets("load-reference.md", 'sh title="foreign Secrets"').replace(".py faulty", f".py {form}")
+    output = run(tmp_path, "sh", "-c", f"{recipe}echo $?")
+    assert f"{outcome}: kb_per_object > 50 is false" in output
+    assert int(output.splitlines()[-1]) in exit_codes, output
+
+
 def test_the_compatibility_page_has_the_tested_versions_of_third_party_software():
     page = (ROOT / "docs/compatibility.md").read_text().partition("## Third-party software")[2].partition("\n## ")[0]
     tested = (ROOT / "tests/acceptance/operator_constraints.txt").read_text().splitlines()

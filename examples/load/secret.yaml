@@ -1,0 +1,8 @@
+apiVersion: v1
+kind: Secret
+metadata:
+  name: site
+  labels:
+    app.kubernetes.io/managed-by: site-operator
+stringData:
+  password: example

@@ -1,4 +1,4 @@
-"""Which store `snapshot save` and `bench` mean, decided from values. test_targets_integration.py runs the commands."""
+"""Which store `snapshot save` and `bench` mean, decided from values. test_targets.py runs the commands."""
 
 from __future__ import annotations
 

@@ -36,6 +36,7 @@ from apiserver.explore.running.references import (
     REFERENCES,
     ReferenceFailedError,
     describe_pending_pods,
+    describe_stack_traces,
     merge_profiles,
     record_reference,
     record_references,
@@ -45,6 +46,7 @@ from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.running.verdicts import VERDICTS, describe_recording, summarize
 from apiserver.explore.steps import build_scenario
 from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED, UNCONFIRMED, Tolerance
+from apiserver.testing.operator.network_errors import explain_network_errors
 from kvcluster.support.concurrency.tasks import Nursery, run_all
 from kvcluster.support.wording import pluralize
 
@@ -95,6 +97,8 @@ class Explorer:
         self._notes: list[str] = []
         self._obstacle = ""  # why no fault can be tried
         self._error = ""  # why the faults and checks have ended early
+        self._network_note = ""
+        pool.observers.append(self._note_network_errors)
 
     async def run(self, say: Callable[[str], None]) -> None:
         """Executes all runs. The budget begins after the references.
@@ -149,6 +153,10 @@ class Explorer:
         if self._inputs.list_only or not can_go_on:
             raise error
         self._obstacle = f"no fault could be tried: {error}"
+
+    def _note_network_errors(self, recording: Recording) -> None:
+        if not self._network_note:
+            self._network_note = explain_network_errors(recording.log, has_own_network=recording.has_own_network)
 
     def _warn(self, tolerance: Tolerance, symptom: str) -> None:
         warning = Alarm("not checked", [symptom], tolerance=tolerance.id)
@@ -380,6 +388,8 @@ class Explorer:
             interrupted=is_interrupted,
             error=self._error,
             obstacle=self._obstacle,
+            stack_traces=describe_stack_traces(self._references),
+            network_note=self._network_note,
         )
         if self._inputs.list_only and not is_interrupted:
             return exploration._replace(planned=self.planned, notes=[*self._list_warnings(), *exploration.notes])

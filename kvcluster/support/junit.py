@@ -27,8 +27,11 @@ class Case(NamedTuple):
     skipped: str = ""
 
 
-def format_suite(name: str, cases: Sequence[Case]) -> str:
-    """Returns a `testsuite` element. All strings are sanitized, because XML cannot contain control characters."""
+def format_suite(name: str, cases: Sequence[Case], output: str = "") -> str:
+    """Returns a `testsuite` element. `output` holds the notes that belong to no case.
+
+    All strings are sanitized, because XML cannot contain control characters.
+    """
     failed = sum(1 for case in cases if case.failure is not None)
     suite = ElementTree.Element("testsuite", name=name, tests=str(len(cases)), failures=str(failed), errors="0")
     if skipped := sum(1 for case in cases if case.skipped):
@@ -44,5 +47,7 @@ def format_suite(name: str, cases: Sequence[Case]) -> str:
             ElementTree.SubElement(element, "skipped", message=sanitize(case.skipped))
         for line in case.output:
             ElementTree.SubElement(element, "system-out").text = sanitize(line)
+    if output:
+        ElementTree.SubElement(suite, "system-out").text = sanitize(output)
     ElementTree.indent(suite)
     return ElementTree.tostring(suite, "unicode", xml_declaration=False)

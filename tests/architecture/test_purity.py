@@ -52,6 +52,7 @@ DECIDING = [
     "apiserver/load/client/results.py",
     "apiserver/load/client/samples.py",
     "apiserver/testing/operator/idleness.py",
+    "apiserver/testing/operator/network_errors.py",
     "apiserver/testing/operator/placement.py",
     "apiserver/testing/operator/readiness.py",
     "apiserver/testing/operator/samples.py",

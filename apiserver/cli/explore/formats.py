@@ -12,6 +12,7 @@ from apiserver.explore.reporting.report import (
     format_alarm,
     format_plan,
     format_report,
+    list_log_notes,
     replay_in_shell,
     summarize,
 )
@@ -26,8 +27,10 @@ def format_junit(exploration: Exploration) -> str:
     """Returns JUnit XML with a test case for each check and fault. `classname` is its kind, and `name` the id.
 
     Only a run that has recovered from its fault passes. A fault without a result, a warning and an accepted alarm are skipped.
+    The notes on the operator's log are the output of the suite.
     """
-    return format_suite("apiserver explore", list(_build_cases(exploration)))
+    notes = "\n\n".join(f"Note: {note}" for note in list_log_notes(exploration))
+    return format_suite("apiserver explore", list(_build_cases(exploration)), notes)
 
 
 def _build_cases(exploration: Exploration) -> Iterator[Case]:

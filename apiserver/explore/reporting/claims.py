@@ -175,7 +175,10 @@ def _claim_references(exploration: Exploration) -> Claim:
     wrong = sum(1 for alarm in exploration.alarms if not alarm.runs)
     crashes = [warning for warning in exploration.warnings if not warning.runs and warning.tolerance == UNCONFIRMED.id]
     gap = f"a failure could not be confirmed: {crashes[0].symptoms[0]}" if crashes else ""
-    return ExploreStatement.WORKS.claim(right=max(passed - wrong, 0), wrong=wrong, undecided=len(crashes), gap=gap)
+    detail = "the runs logged a stack trace" if exploration.stack_traces else ""
+    return ExploreStatement.WORKS.claim(
+        right=max(passed - wrong, 0), wrong=wrong, undecided=len(crashes), gap=gap, detail=detail
+    )
 
 
 def _is_about(subject: str, trial: PlannedFault | Check | None) -> bool:

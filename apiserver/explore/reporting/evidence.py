@@ -47,7 +47,11 @@ def format_evidence(run: Run) -> list[str]:
 
 
 def format_log(run: Run) -> list[str]:
-    return [line if len(line) <= MAX_LOG_CHARS else f"{line[:MAX_LOG_CHARS]}…" for line in run.log]
+    return [shorten_log_line(line) for line in run.log]
+
+
+def shorten_log_line(line: str) -> str:
+    return line if len(line) <= MAX_LOG_CHARS else f"{line[:MAX_LOG_CHARS]}…"
 
 
 def format_requests(run: Run) -> list[str]:

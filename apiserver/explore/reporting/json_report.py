@@ -7,7 +7,7 @@ from typing import Any
 
 from apiserver.explore.reporting.claims import explain_outcome, find_unclaimed, list_claims
 from apiserver.explore.reporting.evidence import format_requests
-from apiserver.explore.reporting.report import name_outcome
+from apiserver.explore.reporting.report import list_notes, name_outcome
 from apiserver.explore.results import Alarm, Check, Exploration, PlannedFault, Run
 
 
@@ -28,7 +28,8 @@ def format_json(exploration: Exploration) -> str:
         ],
         "coverage": [entry._asdict() for entry in exploration.coverage],
         "tolerances": exploration.tolerances,
-        "notes": exploration.notes,
+        "stack_traces": exploration.stack_traces,
+        "notes": list_notes(exploration),
         "clock_rate": exploration.clock_rate,
         "seconds": round(exploration.duration_s, 3),
     }
@@ -38,7 +39,7 @@ def format_json(exploration: Exploration) -> str:
 def format_plan_json(exploration: Exploration) -> str:
     """Returns the faults that would be tried, and those that would not."""
     planned = [_describe_fault(fault) for fault in exploration.planned]
-    document = {"planned": planned, "left_out": _describe_left_out(exploration), "notes": exploration.notes}
+    document = {"planned": planned, "left_out": _describe_left_out(exploration), "notes": list_notes(exploration)}
     return json.dumps(document, indent=2)
 
 

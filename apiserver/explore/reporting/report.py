@@ -1,7 +1,7 @@
 """The report of an exploration as text. It is written for a reader who has nothing but the log of a CI job.
 
-In order: alarms, warnings, accepted alarms, what was not compared, the tolerances, what was left out, the matrix,
-the coverage, the claims, notes and a summary.
+In order: the notes on the operator's log, alarms, warnings, accepted alarms, what was not compared, the tolerances,
+what was left out, the matrix, the coverage, the claims, notes and a summary.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from apiserver.explore.reporting.accepted import suggest_entry
 from apiserver.explore.reporting.claims import explain_outcome, find_outcome, find_unclaimed, list_claims
 from apiserver.explore.reporting.coverage import count_verdicts, format_coverage
-from apiserver.explore.reporting.evidence import format_evidence
+from apiserver.explore.reporting.evidence import format_evidence, shorten_log_line
 from apiserver.explore.reporting.layout import indent, limit, section, wrap
 from apiserver.explore.reporting.matrix import format_matrix
 from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
@@ -58,7 +58,9 @@ def replay_in_shell(run_id: str, is_warning: bool) -> str:
 
 def format_report(exploration: Exploration, replay: Replay = replay_in_python) -> str:
     """Returns the whole report."""
-    blocks = [
+    # A crash in every run, or the lack of a network, can be the cause of all alarms, so these notes come first.
+    blocks = [f"Note: {note}" for note in list_log_notes(exploration)]
+    blocks += [
         f"{title} {number} of {len(alarms)}: {format_alarm(alarm, replay)}"
         for title, alarms in (("ALARM", exploration.alarms), ("WARNING", exploration.warnings))
         for number, alarm in enumerate(alarms, 1)
@@ -83,8 +85,30 @@ def format_plan(exploration: Exploration) -> str:
     """Returns the faults that would be tried, each with its id, and those that would not."""
     lines = align([(fault.id, str(fault)) for fault in exploration.planned])
     total = f"{_count(exploration.planned)} would be tried, in this order. None was injected."
-    notes = [line for note in exploration.notes for line in ("", f"Note: {note}")]
+    notes = [line for note in list_notes(exploration) for line in ("", f"Note: {note}")]
     return sanitize("\n".join([*lines, *_format_left_out(exploration), *notes, "", total]).lstrip("\n"))
+
+
+def list_notes(exploration: Exploration) -> list[str]:
+    """Returns all notes, beginning with those on the operator's log."""
+    return [*list_log_notes(exploration), *exploration.notes]
+
+
+def list_log_notes(exploration: Exploration) -> list[str]:
+    """Returns the notes on what the operator's log shows: stack traces in the references, and the lack of a network."""
+    return [note for note in (_note_stack_traces(exploration), exploration.network_note) if note]
+
+
+def _note_stack_traces(exploration: Exploration) -> str:
+    if not exploration.stack_traces:
+        return ""
+    lines = [
+        f"The runs without a fault logged {pluralize(len(exploration.stack_traces), 'stack trace')}:",
+        *indent(limit([shorten_log_line(trace) for trace in exploration.stack_traces], MAX_LISTED)),
+        "These runs define the right state. If a reconcile crashed in them, that state may be incomplete, and alarms may",
+        "have the same cause. To read the whole log, keep the artifacts (--artifacts).",
+    ]
+    return "\n".join(lines)
 
 
 def format_alarm(alarm: Alarm, replay: Replay) -> str:

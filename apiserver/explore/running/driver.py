@@ -239,6 +239,7 @@ class RunDriver:
             has_exec_handlers=self._cluster.has_exec_handlers,
             assumptions=self._cluster.backend.reports.read_assumptions(),
             duration_s=monotonic() - self._began_s,
+            has_own_network=self._operator.pod.has_own_network,
         )
 
     def _save_artifacts(self, recording: Recording, *, is_cancelled: bool = False) -> None:

@@ -272,6 +272,7 @@ class Recording(NamedTuple):
         duration_s: The duration, in seconds of real time.
         exception: The error that the scenario has raised.
         assumptions: What the simulated nodes have assumed about containers.
+        has_own_network: Whether the operator has run in a network namespace of its own.
     """
 
     experiment: Experiment
@@ -291,6 +292,7 @@ class Recording(NamedTuple):
     duration_s: float
     exception: BaseException | None
     assumptions: Assumptions = Assumptions()
+    has_own_network: bool = False
 
     def __repr__(self) -> str:
         """Describes the recording without its log, which may contain Secrets. pytest prints the arguments of failed calls."""

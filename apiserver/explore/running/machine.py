@@ -48,7 +48,7 @@ from apiserver.explore.running.pods import list_pending_pods
 from apiserver.explore.running.situation import Conditions, Situation
 from apiserver.explore.running.step_log import StepLog
 from apiserver.testing.operator.durations import BACKOFF_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
-from apiserver.testing.operator.idleness import LOOP_RATE, POLLING_ROUNDS, ClientState
+from apiserver.testing.operator.idleness import LOOP_RATE, POLLING_ROUNDS, ClientState, find_frequent_request
 
 SLOW_POLL_S = 0.2
 """The sampling interval of a run that waits for a timer. Dozens may do so at once, beside the active ones."""
@@ -504,7 +504,7 @@ class RunMachine:
             return "the operator sends no request after its restart"
         if problem := run.sample.webhook_problem or waiting.find_failing_work(run):
             return problem
-        return f"the operator keeps sending: {run.step_log.find_frequent_request()}"
+        return f"the operator keeps sending: {find_frequent_request(run.step_log.requests)}"
 
     def _build_recording(self, ending: Ending, error: str, checkpoints: list[Checkpoint]) -> Recording:
         run, scenario = self.situation, self.situation.scenario

@@ -205,6 +205,7 @@ class Details(NamedTuple):
     has_exec_handlers: bool
     assumptions: Assumptions
     duration_s: float
+    has_own_network: bool = False
 
 
 def add_details(recording: Recording, details: Details) -> Recording:
@@ -224,4 +225,5 @@ def add_details(recording: Recording, details: Details) -> Recording:
         has_exec_handlers=details.has_exec_handlers,
         assumptions=details.assumptions,
         duration_s=details.duration_s,
+        has_own_network=details.has_own_network,
     )

@@ -47,10 +47,14 @@ class ClusterPool:
         settings: What all runs share.
         jobs: The number of runs at once, apart from those that wait for a timer. With None, a run starts whenever a core
             is free. The next operator then starts while the others are idle, and no wait costs time.
+
+    Attributes:
+        observers: The functions that get the recording of each finished run.
     """
 
     def __init__(self, create_copy: Callable[[], ClusterCopy], settings: Settings, jobs: int | None) -> None:
         self.settings = settings
+        self.observers: list[Callable[[Recording], None]] = []
         self._jobs = jobs
         self._cores = count_cores()
         self._create_copy = create_copy
@@ -100,9 +104,13 @@ class ClusterPool:
         """Runs an experiment as soon as there is room. Raises ExplorationError if the operator cannot run at all."""
         while True:
             try:
-                return await self._run_once(experiment, on_interim)
+                recording = await self._run_once(experiment, on_interim)
             except InterferenceError as error:
                 self._interferences.append(error)
+                continue
+            for observer in self.observers:
+                observer(recording)
+            return recording
 
     async def _run_once(self, experiment: Experiment, on_interim: OnInterim | None) -> Recording:
         async with self._admission:

@@ -16,6 +16,7 @@ from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.running.verdicts import describe_recording
 from apiserver.testing.operator.permissions import list_missing_rules
 from kvcluster.support.concurrency.tasks import run_all
+from kvcluster.support.terminal import sanitize
 
 REFERENCES = 3
 """The number of references, which are the runs without a fault that define the right state.
@@ -83,6 +84,21 @@ def merge_profiles(references: Sequence[Recording]) -> Profile:
         stack_traces=references[0].experiment.profile.stack_traces | stack_traces,
         missing_rules=frozenset(missing.rule for missing in list_missing_rules(requests)),
     )
+
+
+def describe_stack_traces(references: Sequence[Recording]) -> list[str]:
+    """Returns the error and the innermost frame of each stack trace in the references, without the values of Secrets.
+
+    Errors of one type at one frame count as one stack trace, because their messages may have a time or a generated name.
+    """
+    descriptions: dict[tuple[str, str], str] = {}
+    for reference in references:
+        redact = reference.last.state.redact
+        for trace in find_stack_traces(reference.log):
+            # Sanitizing can change a Secret's value so that it no longer matches, or join one that a color code has split.
+            description = redact(sanitize(redact(f"{trace.error} ({trace.frame})")))
+            descriptions.setdefault((trace.error_type, trace.frame), description)
+    return list(dict.fromkeys(descriptions.values()))
 
 
 def describe_pending_pods(reference: Recording) -> list[str]:

@@ -25,6 +25,7 @@ _GO_FRAME = re.compile(r"\s+(\S+\.go:\d+)")
 _JVM_OR_NODE_FRAME = re.compile(r"\s+(at (\S+:\d+:\d+|.*\(.*\)))")
 _JVM_OR_NODE_ERROR = re.compile(r"\b[\w.]*(Error|Exception)\b.*")
 _RUST_START = re.compile(r"thread '.*panicked at (\S+\.rs:\d+)")
+_ERROR_TYPE = re.compile(r"[A-Za-z][\w.<>]*(?=: |$)")
 ERROR_LINES = 8
 """How far above its first frame the error of a stack trace may be. Its message can have several lines."""
 HANDLER_LINES = 24
@@ -50,6 +51,12 @@ class StackTrace(NamedTuple):
 
     def __str__(self) -> str:
         return f"the operator logs a stack trace that no reference has: {self.error} ({self.frame})"
+
+    @property
+    def error_type(self) -> str:
+        """The type of the error, such as "KeyError"; "" if the error is only a message, as in Rust."""
+        match = _ERROR_TYPE.match(self.error)
+        return match[0] if match else ""
 
     def reports_failure_of(self, requests: Iterable[LoggedRequest]) -> bool:
         """Returns whether the error is that of one of these requests, and not a crash of the operator's own code."""

@@ -6,7 +6,7 @@ from collections import Counter
 
 from apiserver.explore.running.experiment import Activity, Experiment
 from apiserver.server.interception import ROUTINE_RESOURCES, LoggedRequest
-from apiserver.testing.operator.idleness import ClientHistory, find_frequent_request
+from apiserver.testing.operator.idleness import ClientHistory
 from apiserver.testing.operator.samples import ClientSample
 from apiserver.testing.operator.writes import REJECTIONS, is_write
 
@@ -87,13 +87,6 @@ class StepLog:
             return experiment.is_derived and self._has_hot_object
         requests = len(self.requests) - self.requests_during_fault
         return not usual.is_polling and requests > 10 * experiment.profile.requests + HOT_REQUESTS
-
-    def find_frequent_request(self) -> str:
-        """Returns the request that describes a loop best, such as "update sites/status"."""
-        requests = self.requests
-        if self._has_hot_object:
-            requests = list(filter(_is_update, requests))
-        return find_frequent_request(requests)
 
     @property
     def _has_hot_object(self) -> bool:

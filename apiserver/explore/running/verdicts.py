@@ -16,6 +16,7 @@ from apiserver.explore.tolerances import (
     Tolerance,
     Tolerances,
 )
+from apiserver.testing.operator.network_errors import explain_network_errors
 from apiserver.testing.operator.redaction import LOG_LINES
 from kvcluster.support.terminal import sanitize
 
@@ -131,4 +132,6 @@ def describe_recording(message: str, recording: Recording) -> str:
     for diagnosis in recording.last.pending_pods.values():
         if diagnosis not in message:
             lines.append(f"A pod stays Pending: {diagnosis}")
+    if explanation := explain_network_errors(recording.log, has_own_network=recording.has_own_network):
+        lines.append(explanation)
     return describe_failure(recording.last.state.redact("\n".join(lines)), summarize(recording))

@@ -18,6 +18,7 @@ durations     the durations that define idle, each with its reason
 writes        tells the requests that change an object from the others
 permissions   the RBAC rules that the operator lacks
 redaction     hides the values of Secrets in the operator's log
+network_errors recognizes in that log that the operator has missed the network
 faster_clock  speeds up the operator's timers with libfaketime
 errors        the error of an operator that cannot be started
 """

@@ -11,7 +11,7 @@ says what they mean:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -372,9 +372,29 @@ def find_disturbed_watches(requests: Iterable[LoggedRequest]) -> set[str]:
 
 
 def find_frequent_request(requests: Iterable[LoggedRequest]) -> str:
-    """Returns the most frequent request that is not for an Event or a Lease, such as "update sites/status"."""
-    counts: Counter[str] = Counter()
-    for request in requests:
-        if request.resource not in ROUTINE_RESOURCES:
-            counts[f"{request.verb} {request.resource_path or request.path}"] += 1
-    return max(counts, key=counts.__getitem__, default="none")
+    """Returns the request that best describes a client that never rests, such as "update sites/status".
+
+    That is the most frequent write that the client keeps sending, because a loop usually reads more often than it writes,
+    but the write is what drives it. Without such a write, it is the most frequent request. Events and Leases do not count.
+    """
+    relevant = [request for request in requests if request.resource not in ROUTINE_RESOURCES]
+    if not relevant:
+        return "none"
+    counts = _count_recurring_writes(relevant) or Counter(map(_name_request, relevant))
+    return max(counts, key=counts.__getitem__)
+
+
+def _count_recurring_writes(requests: Sequence[LoggedRequest]) -> Counter[str]:
+    """Counts the writes that were repeated, and were still sent in the second half of both the requests and their time.
+
+    The other writes are work that the client has finished, such as the creates before a loop of reads.
+    """
+    middle_s = (requests[0].time_s + requests[-1].time_s) / 2
+    second_half = [request for request in requests[len(requests) // 2 :] if request.time_s >= middle_s]
+    recent = {_name_request(request) for request in second_half if is_write(request)}
+    counts = Counter(_name_request(request) for request in requests if is_write(request))
+    return Counter({name: count for name, count in counts.items() if count > 1 and name in recent})
+
+
+def _name_request(request: LoggedRequest) -> str:
+    return f"{request.verb} {request.resource_path or request.path}"

@@ -395,7 +395,7 @@ class OperatorRunner:
                 is_over, timeout_s, excuses_changes=isinstance(timeout_s, DefaultTimeout)
             )
         if not has_become_idle:
-            reason = f"its most frequent request is: {find_frequent_request(supervisor.own_requests)}"
+            reason = f"it keeps sending: {find_frequent_request(supervisor.own_requests)}"
             if self._replica is not None and self._replica.is_changing:
                 reason = "it is stopping, or starting in its next pod"
             message = f"the operator is not idle after {timeout_s:g} s; {reason}"

@@ -6,6 +6,7 @@ import json
 import shlex
 import textwrap
 import traceback
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,14 +15,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from apiserver import Exploration, LocalCluster
+from apiserver.cli.explore.formats import FORMATS, PLAN_FORMATS
 from apiserver.explore.reporting.accepted import read_accepted, suggest_entry
+from apiserver.explore.reporting.claims import find_outcome, list_claims
 from apiserver.explore.reporting.conclusion import conclude
 from apiserver.explore.reporting.report import format_report
 from apiserver.explore.results import FAILURES, Run
+from apiserver.explore.running import messages
 from apiserver.explore.running.cases import Case
 from apiserver.explore.running.experiment import Recording
+from apiserver.explore.running.references import describe_stack_traces
 from apiserver.explore.running.scheduler import Scheduler
 from apiserver.explore.running.stack_traces import StackTrace, find_stack_traces
+from tests.apiserver.explore.recordings import pools
 from tests.apiserver.explore.recordings.files import recorded_explorations
 from tests.apiserver.explore.site_operators import CRD, build_site, expect_inconclusive, explore_source
 
@@ -91,6 +97,63 @@ def test_a_new_stack_trace_is_a_warning_unless_it_reports_the_injected_error(rec
     assert {run.trial.id: (run.verdict, run.tolerance) for run in recorded.result.runs} == RESULTS
     assert "KeyError: 'Blog 2'" in format_report(recorded.result)
     assert "injected-error" in recorded.result.tolerances
+
+
+def build_traceback(error: str) -> list[str]:
+    return ["Traceback (most recent call last):", '  File "sites.py", line 7, in reconcile', error]
+
+
+@pytest.fixture(scope="module")
+def always_logging() -> Exploration:
+    """The same exploration, as if the operator ran in its pod, and each run had logged that the network is unreachable."""
+
+    def add_error(recording: Recording, details: messages.Details) -> Recording:
+        log = [*build_traceback("OSError: [Errno 101] Network is unreachable"), *details.log]
+        return messages.add_details(recording, details._replace(log=log, has_own_network=True))
+
+    with LocalCluster(nodes=0, apply=[CRD]) as kube, pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr(pools, "add_details", add_error)
+        with recorded_explorations("logs/recorded"):
+            return explore_source(kube, OPERATOR, samples=SITE, only=list(RESULTS))
+
+
+@pytest.mark.recorded
+def test_a_stack_trace_of_the_references_is_noted_once_above_the_alarms(always_logging: Exploration):
+    above_alarms, _, rest = format_report(always_logging).partition("ALARM 1 of")
+    assert above_alarms.count('Network is unreachable (File "sites.py", line 7, in reconcile)') == 1
+    assert "The runs without a fault logged" not in rest
+    assert json.loads(FORMATS["json"](always_logging))["stack_traces"] == always_logging.stack_traces
+
+
+@pytest.mark.recorded
+@pytest.mark.parametrize("note", ["The runs without a fault logged 1 stack trace", "The operator's pod has no network"])
+def test_each_format_has_the_notes_about_the_log(always_logging: Exploration, recorded: Recorded, note: str):
+    for format_result in (*FORMATS.values(), *PLAN_FORMATS.values()):
+        assert format_result(always_logging).count(note) == 1
+        assert note not in format_result(recorded.result)
+
+
+@pytest.mark.recorded
+def test_a_stack_trace_of_the_references_changes_no_outcome(always_logging: Exploration, recorded: Recorded):
+    assert {run.trial.id: (run.verdict, run.tolerance) for run in always_logging.runs} == RESULTS
+    works = list_claims(recorded.result)[0]
+    assert list_claims(always_logging)[0] == works._replace(detail="the runs logged a stack trace") != works
+
+    passed = [run for run in always_logging.runs if run.verdict == "passed"]
+    strict = conclude(always_logging._replace(runs=passed, warnings=[], claimed=["references"]), strict=True)
+    assert find_outcome(strict).value == "passed"
+
+
+@pytest.mark.recorded
+def test_the_stack_traces_of_the_references_are_merged_and_hide_secrets(recorded: Recorded):
+    _, recording = recorded.runs[0]
+    checkpoint = recording.last._replace(state=replace(recording.last.state, secrets={"hunter2-hunter2"}))
+    errors = ["KeyError: 'hunter2-hunter2'", "KeyError: 'blog-x7k2p'", "TypeError: no port"]
+    references = [recording._replace(checkpoints=[checkpoint], log=build_traceback(error)) for error in errors]
+    assert describe_stack_traces(references) == [
+        """KeyError: '<secret>' (File "sites.py", line 7, in reconcile)""",
+        'TypeError: no port (File "sites.py", line 7, in reconcile)',
+    ]
 
 
 def judge_with_log(case: Case, recording: Recording, log: list[str]) -> tuple[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import nullcontext
 
 import pytest
@@ -89,3 +90,12 @@ def test_an_operator_that_can_only_read_a_kubeconfig_is_told_the_way_out(kube: L
     install(kube, has_webhook=False)
     with pytest.raises(ExplorationError, match=r"(?s)before its first request.*write \{kubeconfig\} in an argument"):
         kube.explore(lambda kube: kube.apply(BLOG), operator=mirror())
+
+
+def test_an_operator_that_exits_for_lack_of_a_network_is_told_that_its_pod_has_none(
+    kube: LocalCluster, namespaces: None
+):
+    install(kube, has_webhook=False)
+    source = "import socket; socket.socket(type=socket.SOCK_DGRAM).connect(('192.0.2.1', 53))"  # it sends nothing
+    with pytest.raises(ExplorationError, match=r"(?s)The operator's pod has no network.*Network is unreachable"):
+        kube.explore(create_site, operator=[sys.executable, "-S", "-c", source], jobs=1)

@@ -196,6 +196,11 @@ class OperatorPod:
         return "" if self._services is None else self._services.blocking_webhook
 
     @property
+    def has_own_network(self) -> bool:
+        """Whether the process runs in a network namespace of its own, from which it reaches no other host."""
+        return self._is_isolated
+
+    @property
     def needs_host_port(self) -> bool:
         """Whether the webhooks listen on a fixed port of the host, so that no other run may take place meanwhile."""
         return self.has_webhooks and not self._is_isolated

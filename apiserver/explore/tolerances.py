@@ -485,6 +485,21 @@ EDIT_NOT_REVERTED = ToleranceWithCondition(
 )
 
 
+def _has_removed_addition(removed_annotations: int) -> bool:
+    return removed_annotations > 0
+
+
+ADDITION_REMOVED = ToleranceWithCondition(
+    "addition-removed",
+    Effect.WARN,
+    "A property check added an annotation to an object that the operator had created, as `kubectl rollout restart` and "
+    "other tools do, and the operator removed it.",
+    "Some operators deliberately remove all that they have not written. To keep such annotations, use server-side apply, "
+    "or merge the operator's annotations into the existing ones.",
+    holds=_has_removed_addition,
+)
+
+
 def _needs_real_pod(request: LoggedRequest, *, has_exec_handlers: bool) -> bool:
     if request.subresource == "exec":
         return not has_exec_handlers
@@ -614,6 +629,7 @@ _TABLE: Sequence[Tolerance] = (
     UNCONFIRMED,
     ALSO_WITHOUT_FAULT,
     EDIT_NOT_REVERTED,
+    ADDITION_REMOVED,
     SIMULATED_POD,
     STACK_TRACE,
     INJECTED_ERROR,

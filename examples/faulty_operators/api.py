@@ -19,6 +19,9 @@ import yaml
 
 Object = dict[str, Any]
 
+PREFIXES = {"sites": "/apis/example.com/v1", "deployments": "/apis/apps/v1"}
+"""Where the resources outside of the core group are served."""
+
 
 class ApiError(Exception):
     """The API server has responded with an error. `code` is the HTTP status."""
@@ -98,7 +101,7 @@ class Api:
 
     @contextmanager
     def _open(self, method: str, path: str, body: Object | None = None) -> Iterator[HTTPResponse]:
-        prefix = "/apis/example.com/v1" if path.startswith("sites") else "/api/v1"
+        prefix = next((prefix for resource, prefix in PREFIXES.items() if path.startswith(resource)), "/api/v1")
         media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Content-Type": media_type}
         with closing(HTTPSConnection(self._host, context=self._tls)) as connection:

@@ -10,7 +10,8 @@ from apiserver.client import Object
 from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import Difference
-from apiserver.explore.properties.dependents import derive_drifts
+from apiserver.explore.properties.additions import derive_additions, find_fate
+from apiserver.explore.properties.dependents import derive_drifts, locate_dependents
 from apiserver.explore.properties.first_reference import FirstReference, find_defect, list_dependents
 from apiserver.explore.properties.goals import SampleStates, Start, Target, compare_with_times
 from apiserver.explore.properties.scripts import Goal, Script, Stage, create_directly, name_convergence, write_scripts
@@ -23,7 +24,7 @@ from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.references import merge_activities, merge_profiles
 from apiserver.explore.running.verdicts import mark_not_checked, report_stack_traces, summarize, tolerate
 from apiserver.explore.steps import build_scenario
-from apiserver.explore.tolerances import EDIT_NOT_REVERTED, SIMULATED_POD, Tolerances
+from apiserver.explore.tolerances import ADDITION_REMOVED, EDIT_NOT_REVERTED, SIMULATED_POD, Tolerances
 from apiserver.testing.operator.writes import is_write
 
 CHECKS_PER_RUN = 5
@@ -75,13 +76,19 @@ class SampleChecks:
         self.states = SampleStates(
             sample, [checkpoint.state for checkpoint in empty], states, {*written, sample.plural}, tolerances
         )
+        dependents = list(locate_dependents(states, list_dependents(self.created[0])))
         drifts = [
             drift
-            for drift in derive_drifts(states, list_dependents(self.created[0]))
+            for drift in derive_drifts(dependents)
             if not tolerances.is_excluded(drift.name, drift.path)  # its check could not fail
         ]
+        additions = [
+            addition
+            for addition in derive_additions(dependents)
+            if not tolerances.is_excluded(addition.name, addition.annotation.path)
+        ]
         changes = first.changes
-        self.scripts = write_scripts(sample, changes.list_checked(), changes.broken, drifts, changes.main)
+        self.scripts = write_scripts(sample, changes.list_checked(), changes.broken, drifts, additions, changes.main)
 
     def build_experiment(self, checks: Sequence[tuple[Script, Target | None]], *, needs_sample: bool) -> Experiment:
         """Returns an experiment that executes checks one after another.
@@ -195,7 +202,8 @@ class CheckCase(Case):
         # A restart would repair what earlier checks have left in the operator's memory. A step with a selector waits
         # for its objects, which an earlier check may have destroyed.
         first_stage = script.stages[0]
-        self._must_be_first = first_stage.goal is Goal.UNCHANGED or "label_selector" in first_stage.steps[0]
+        has_selector = any("label_selector" in step for step in first_stage.steps)
+        self._must_be_first = first_stage.goal is Goal.UNCHANGED or has_selector
         self._restores_sample = script.needs_sample and script.stages[-1].goal in (Goal.SAMPLE, Goal.UNCHANGED)
         position = 1
         if self._must_be_first:
@@ -348,7 +356,29 @@ class CheckCase(Case):
         for count, (_, checkpoint) in enumerate(stages, 1):
             if checkpoint.assessment.warnings:
                 return self._describe_violation(run, stages[:count], checkpoint.state)
+        if self._script.additions:
+            return self._judge_additions(run, recording.checkpoints[trial.step - 1], own_checkpoints)
         return run
+
+    def _judge_additions(self, run: Run, before: Checkpoint, checkpoints: Sequence[Checkpoint]) -> Run:
+        """Returns the result of a check that has added annotations. `checkpoints` has one for each of its steps.
+
+        A removal needs no second run and no control, because the run has recorded the operator's write.
+        """
+        checks, script, state = self._checks, self._script, checkpoints[-1].state
+        requests = [checkpoint.requests for checkpoint in checkpoints]
+        fate = find_fate(script.additions, checks.sample.name, checks.states.references, before.state, state, requests)
+        if fate.obstacle:
+            return mark_not_checked(run, fate.obstacle)
+        if not ADDITION_REMOVED.holds(len(fate.removed)):
+            return run
+        complaints = [addition.annotation.complaint.format(addition.name) for addition in fate.removed]
+        failure = run._replace(
+            verdict="wrong state",
+            error=state.redact("\n".join(complaints)),
+            reproduction=format_steps(checks.sample, script.stages[0].steps, state),
+        )
+        return tolerate(failure, ADDITION_REMOVED, checks.tolerances)
 
     def _find_obstacle(self, stage: Stage, checkpoint: Checkpoint, recording: Recording, start: int) -> str:
         """Returns why the state after a stage says nothing about the property; "" if it does."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import base64
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from apiserver.client import Object, is_deleting
@@ -63,8 +63,31 @@ class Drift(NamedTuple):
         return value in (EDITED, EDITED_IMAGE, _EDITED_BASE64)
 
 
-def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectName]) -> Iterator[Drift]:
-    """Yields a deletion for each dependent, and an edit if its kind has a field that its operator surely cares about.
+class Dependent(NamedTuple):
+    """A dependent, and how a step names it.
+
+    Attributes:
+        name: Its stable name.
+        versions: Its content in each reference.
+        reference: What a step names, such as "services/blog", or "pods" with a selector; "" if no step can name it.
+        selector: The label selector that finds it if its name is generated; otherwise "".
+    """
+
+    name: ObjectName
+    versions: Sequence[Object]
+    reference: str
+    selector: str = ""
+
+    def build_step(self, method: str, options: Object) -> Object | None:
+        """Returns a step for this dependent with further keys; None if no step can name it."""
+        if not self.reference:
+            return None
+        selection = {"label_selector": self.selector} if self.selector else {}
+        return name_in_step(method, self.reference, self.name.namespace) | selection | options
+
+
+def locate_dependents(references: Sequence[EndState], dependents: Collection[ObjectName]) -> Iterator[Dependent]:
+    """Yields the dependents that are still needed, each with the way to name it in any run.
 
     Args:
         references: The states after the sample was created.
@@ -81,15 +104,12 @@ def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectN
     names = StableNames(first, patterns)
     for name in sorted(dependents):
         stable, obj = names.translate(name), first.objects[name]
-        if name.kind in SPARED_KINDS or _is_finished(obj) or stable._replace(namespace="") in seen:
+        if _is_finished(obj) or stable._replace(namespace="") in seen:
             continue
         seen.add(stable._replace(namespace=""))
         resource = ".".join(filter(None, (first.resources[name.group_kind].plural, name.group)))
         if stable == name:
-            reference = f"{resource}/{name.name}"
-            yield Drift(stable, (), name_in_step("delete", reference, name.namespace) | {"wait": False})
-            for path, patch in _find_edits(name, versions[stable])[:1]:
-                yield Drift(stable, path, name_in_step("patch", reference, name.namespace) | {"with": patch})
+            yield Dependent(stable, versions[stable], f"{resource}/{name.name}")
             continue
         labels = dict(set.intersection(*(set(_read_labels(version).items()) for version in versions[stable])))
         matching = {
@@ -98,8 +118,20 @@ def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectN
             if other._replace(name="") == name._replace(name="") and labels.items() <= _read_labels(content).items()
         }
         selector = ",".join(f"{key}={value}" for key, value in sorted(labels.items())) or ALL_OBJECTS
-        step = name_in_step("delete", resource, name.namespace) | {"label_selector": selector, "wait": False}
-        yield Drift(stable, (), step if matching == {stable} and stable.namespace == name.namespace else None)
+        is_unique = matching == {stable} and stable.namespace == name.namespace
+        yield Dependent(stable, versions[stable], resource if is_unique else "", selector)
+
+
+def derive_drifts(dependents: Iterable[Dependent]) -> Iterator[Drift]:
+    """Yields a deletion for each dependent, and an edit if its kind has a field that its operator surely cares about."""
+    for dependent in dependents:
+        name = dependent.name
+        if name.kind in SPARED_KINDS:
+            continue
+        yield Drift(name, (), dependent.build_step("delete", {"wait": False}))
+        if not dependent.selector:
+            for path, patch in _find_edits(name, dependent.versions)[:1]:
+                yield Drift(name, path, dependent.build_step("patch", {"with": patch}))
 
 
 def _read_labels(obj: Object) -> Object:

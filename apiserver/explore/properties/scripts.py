@@ -6,6 +6,7 @@
 | restart           | restart the operator                            | UNCHANGED                   |
 | path-independence | change a field; change it back                  | CHANGED; SAMPLE             |
 | drift             | delete or edit a dependent                      | SAMPLE                      |
+|                   | annotate dependents; annotate the sample        | ANY (additions.py)          |
 | cleanup           | delete the sample                               | GONE                        |
 |                   | create it in a new namespace; delete that       | HANDLED; GONE               |
 |                   | delete the sample; create it again              | ANY; SAMPLE                 |
@@ -17,11 +18,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
+from apiserver.explore.differences import ObjectName
+from apiserver.explore.properties.additions import ROLLOUT_RESTART, TRIGGER, Addition
 from apiserver.explore.properties.changes import Change
 from apiserver.explore.properties.changes.meaning import names_an_image, words_of
 from apiserver.explore.properties.dependents import Drift
@@ -88,6 +91,7 @@ class Script(NamedTuple):
         obstacle: Why it cannot run; "" if it can.
         edit: The edit of a dependent, if it makes one.
         is_applicable: False if the obstacle is that the property says nothing about this sample.
+        additions: The annotations that it adds to dependents, and that the operator should keep.
     """
 
     check: Check
@@ -97,10 +101,16 @@ class Script(NamedTuple):
     obstacle: str = ""
     edit: Drift | None = None
     is_applicable: bool = True
+    additions: Sequence[Addition] = ()
 
 
 def write_scripts(
-    sample: Sample, changes: Sequence[Change], broken: Sequence[Change], drifts: Iterable[Drift], main: Change | None
+    sample: Sample,
+    changes: Sequence[Change],
+    broken: Sequence[Change],
+    drifts: Sequence[Drift],
+    additions: Sequence[Addition],
+    main: Change | None,
 ) -> list[Script]:
     """Returns the checks of a sample, the most promising first. Each property has at least one.
 
@@ -109,6 +119,8 @@ def write_scripts(
         changes: The changes that the server accepts.
         broken: The specs that cannot work, which it accepts.
         drifts: The ways to damage its dependents.
+        additions: The annotations for its dependents. Without `drifts` they get no check, so that they alone never make
+            a claim about `drift`.
         main: A change that is applied to the second object in the checks of `independence`. If the second object
             overwrites a dependent of the first, the changed value reveals that.
     """
@@ -120,8 +132,9 @@ def write_scripts(
             [Stage([{"restart": "operator"}], Goal.UNCHANGED, "a restart of the operator changes {}")],
         ),
         *(
-            [_damage(sample, drift) for drift in drifts]
-            or [_omit(sample, "drift", "the operator created no object that it should restore")]
+            [*(_damage(sample, drift) for drift in drifts), *_add_annotations(sample, additions)]
+            if drifts
+            else [_omit(sample, "drift", "the operator created no object that it should restore")]
         ),
         *(
             [_break_and_undo(sample, change) for change in broken]
@@ -179,9 +192,13 @@ def _break_and_undo(sample: Sample, change: Change) -> Script:
     return Script(name_change(sample, change), stages)
 
 
+def _name_in_id(name: ObjectName) -> str:
+    place = "/".join(filter(None, (name.kind.lower(), name.namespace.removeprefix("default"), name.name)))
+    return place.replace("*", "%")
+
+
 def _damage(sample: Sample, drift: Drift) -> Script:
     name = drift.name
-    place = "/".join(filter(None, (name.kind.lower(), name.namespace.removeprefix("default"), name.name)))
     if drift.field:
         verb, action, complaint = (
             "edit",
@@ -190,10 +207,25 @@ def _damage(sample: Sample, drift: Drift) -> Script:
         )
     else:
         verb, action, complaint = "delete", f"delete {name}", f"{name} is not restored after its deletion"
-    check = Check("drift", sample.label, f"{verb}:{place.replace('*', '%')}", action)
+    check = Check("drift", sample.label, f"{verb}:{_name_in_id(name)}", action)
     if drift.step is None:
         return Script(check, obstacle="its name is generated, and no labels tell it from other objects")
     return Script(check, [Stage([drift.step], Goal.SAMPLE, complaint)], edit=drift if drift.field else None)
+
+
+def _add_annotations(sample: Sample, additions: Sequence[Addition]) -> Iterator[Script]:
+    """Yields a check for each workload, and one for all other dependents together."""
+
+    def build(place: str, action: str, group: Sequence[Addition]) -> Script:
+        steps = [*(addition.step for addition in group), *_patch(sample, TRIGGER.patch)]
+        return Script(Check("drift", sample.label, place, action), [Stage(steps, Goal.ANY)], additions=group)
+
+    workloads = [addition.name for addition in additions if addition.annotation is ROLLOUT_RESTART]
+    for name in workloads:
+        own = [addition for addition in additions if addition.name == name]
+        yield build(f"keep:{_name_in_id(name)}", f"annotate and restart {name}", own)
+    if others := [addition for addition in additions if addition.name not in workloads]:
+        yield build("keep:annotations", "annotate its dependents", others)
 
 
 def _delete(sample: Sample) -> Iterator[Script]:

@@ -13,7 +13,7 @@ from apiserver.explore.comparing.assessment import Assessment, assess_step
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.kopf import find_failing_handler
-from apiserver.explore.properties.dependents import derive_drifts
+from apiserver.explore.properties.dependents import derive_drifts, locate_dependents
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
@@ -178,7 +178,7 @@ def test_a_deletion_that_destroys_an_object_of_the_user_is_reported(play: Play):
 def test_an_edit_stays_only_while_the_dependent_has_its_value(play: Play, obj: Object):
     before = play(obj)
     [name] = [name for name in before.written if name.kind == obj["kind"]]
-    _, edit = derive_drifts([before], [name])
+    _, edit = derive_drifts(locate_dependents([before], [name]))
     edited = merge_patch(before.objects[name], edit.step["with"])
     assert edit.stays_in(EndState({name: edited}))
     assert not edit.stays_in(before)

@@ -28,6 +28,7 @@ WORKS, HAS_PROPERTY, RECOVERS = ExploreStatement.WORKS, ExploreStatement.HAS_PRO
 EXAMPLE = runpy.run_path(str(FAULTY / "test_faulty_operators.py"))
 CREATE = EXAMPLE["create"]
 TWO_FIELDS = {"installation": "sites with texts", "samples": build_site(comment="unused", text="hello"), "faults": []}
+ADDITIONS = {"samples": SAMPLE, "faults": [], "only": "drift:*:keep:*"}
 
 
 def limit_budget(monkeypatch: pytest.MonkeyPatch, cases: int) -> None:
@@ -45,11 +46,10 @@ def limit_budget(monkeypatch: pytest.MonkeyPatch, cases: int) -> None:
 def explore(
     name: str, is_faulty: bool, *, variant: str = "", installation: str = "sites", budget_cases: int = 0, **options
 ) -> Exploration:
-    """Explores an example or an operator of mutant_operators.py. `variant` tells its recordings apart."""
+    """Explores an example, or an operator in recordings/. `variant` tells its recordings apart."""
     form = "faulty" if is_faulty else "corrected"
-    script = FAULTY / f"{name}.py"
-    if not script.exists():
-        script = HERE / "mutant_operators.py"
+    scripts = (FAULTY / f"{name}.py", HERE / f"{name}.py", HERE / "mutant_operators.py")
+    script = next(script for script in scripts if script.exists())
     with (
         start_cluster(installation) as kube,
         recorded_explorations("-".join(filter(None, ["mutants/explore", name, form, variant]))),
@@ -92,6 +92,7 @@ def list_mutants() -> list[Mutant]:
         # In both plans, the first run cannot fail. A small budget must get past it.
         plant(RECOVERS, "down", "downtime", scenario=EXAMPLE["create_and_delete"], faults=["down"], budget_cases=1),
         plant(HAS_PROPERTY, "path-independence", "ignores_updates", only="path-*", budget_cases=2, **TWO_FIELDS),
+        plant(HAS_PROPERTY, "drift", "overwrites_annotations", strict=True, **ADDITIONS),
     ]
     for kind in PROPERTIES:
         mutants.append(Mutant(HAS_PROPERTY, kind, partial(replay_example, kind, "website-corrected"), kind))
@@ -109,6 +110,18 @@ MUTANTS = list_mutants()
 @each_claim(ExploreStatement, {HAS_PROPERTY: PROPERTIES, RECOVERS: FAULT_KINDS})
 def test_each_claim_catches_its_mutant(statement: Statement, subject: str):
     check_mutants(MUTANTS, statement, subject)
+
+
+@pytest.mark.integration
+def test_a_removed_addition_is_a_warning_whose_run_counts_as_right():
+    result = explore("overwrites_annotations", True, **ADDITIONS)
+    claim = list_claims(result)[-1]
+    assert (claim.outcome, claim.right, list(result.alarms)) == (Outcome.PASSED, 2, [])
+    assert {warning.tolerance for warning in result.warnings} == {"addition-removed"}
+    assert sorted(symptom.partition(":")[0] for warning in result.warnings for symptom in warning.symptoms) == [
+        "the operator removes another client's annotation from configmap/blog",
+        "the operator undoes `kubectl rollout restart` of deployment/blog",
+    ]
 
 
 def test_a_budget_that_reaches_only_a_field_without_effect_is_inconclusive():

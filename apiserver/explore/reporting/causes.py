@@ -22,6 +22,7 @@ from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
 from apiserver.explore.results import Alarm, Run
+from apiserver.explore.tolerances import ADDITION_REMOVED
 from apiserver.server.interception import ROUTINE_RESOURCES
 from apiserver.testing.operator.permissions import READS
 
@@ -67,6 +68,8 @@ def _find_damage(position: int, run: Run) -> _Damage:
     if run.verdict == "permission denied":  # the cause is known, and all damage may follow from it
         rules = frozenset(run.error.splitlines())
         return _Damage(position, run, rules, rules)
+    if run.tolerance == ADDITION_REMOVED.id:  # it has no differences, but a line for each annotation that was removed
+        return _Damage(position, run, frozenset(run.error.splitlines()), frozenset())
     if run.check is not None:  # a check in another namespace damages objects with the same names
         names: set[Hashable] = {(difference.name.kind, difference.name.name) for difference in run.differences}
         if run.check.kind == "drift" and not any(

@@ -19,6 +19,7 @@ from apiserver.explore.running.cases import Case
 from apiserver.explore.running.confirmation import Confirmation, describe_miss
 from apiserver.explore.running.experiment import Ending, Profile, Recording
 from apiserver.explore.running.pool import ClusterPool
+from apiserver.explore.tolerances import ADDITION_REMOVED
 from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.durations import POLL_S
 from apiserver.testing.operator.permissions import list_missing_rules
@@ -273,12 +274,15 @@ def _explains(alone: Run, shared: Run, recording: Recording) -> bool:
 
 
 def _is_uneventful(recording: Recording, runs: Sequence[Run]) -> bool:
-    """Returns whether all cases of a shared run can pass: the run had no failure, warning, exit or new RBAC denial."""
+    """Returns whether all cases of a shared run can pass: the run had no failure, warning, exit or new RBAC denial.
+
+    The warning `addition-removed` is an exception. Only its own check can have caused it, so no case needs another run.
+    """
     return (
         recording.ending is Ending.FINISHED
         and not recording.exits  # the restart may have repaired what an earlier fault had left in the operator's memory
         and not _has_new_denial(recording.requests, recording.experiment.profile)
-        and all(run.verdict in ("passed", "not checked") for run in runs)
+        and all(run.verdict in ("passed", "not checked") or run.tolerance == ADDITION_REMOVED.id for run in runs)
     )
 
 

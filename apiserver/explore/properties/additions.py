@@ -129,7 +129,7 @@ def find_fate(
         references: The states of the references, which show the generated parts of names.
         before: The state before the first addition.
         after: The state at the end of the check.
-        requests: The operator's requests after each step of the check: after each addition, and then after the trigger.
+        requests: The operator's requests after each step of the check: after each addition, and then after each trigger.
     """
     names = StableNames(before, learn_patterns(references))
     removed, kept = [], []
@@ -159,11 +159,11 @@ def _has_survived(name: ObjectName, before: EndState, after: EndState) -> bool:
 
 
 def _is_about(request: LoggedRequest, name: ObjectName, state: EndState) -> bool:
-    """Returns whether a request names an object, or the collection of that object."""
+    """Returns whether a request names an object. A list does not, since an operator also sends one to fill its cache."""
     resource = state.resources.get(name.group_kind)
     if resource is None or (request.group, request.resource) != (name.group, resource.plural):
         return False
-    return not request.name or (request.name == name.name and name.namespace in ("", request.namespace))
+    return request.name == name.name and name.namespace in ("", request.namespace)
 
 
 def _has_updated(request: LoggedRequest, name: ObjectName, state: EndState) -> bool:

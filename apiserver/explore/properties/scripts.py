@@ -6,7 +6,7 @@
 | restart           | restart the operator                            | UNCHANGED                   |
 | path-independence | change a field; change it back                  | CHANGED; SAMPLE             |
 | drift             | delete or edit a dependent                      | SAMPLE                      |
-|                   | annotate dependents; annotate the sample        | ANY (additions.py)          |
+|                   | annotate dependents; trigger a reconcile        | ANY (additions.py)          |
 | cleanup           | delete the sample                               | GONE                        |
 |                   | create it in a new namespace; delete that       | HANDLED; GONE               |
 |                   | delete the sample; create it again              | ANY; SAMPLE                 |
@@ -217,7 +217,9 @@ def _add_annotations(sample: Sample, additions: Sequence[Addition]) -> Iterator[
     """Yields a check for each workload, and one for all other dependents together."""
 
     def build(place: str, action: str, group: Sequence[Addition]) -> Script:
-        steps = [*(addition.step for addition in group), *_patch(sample, TRIGGER.patch)]
+        # Many operators ignore an event that leaves the generation as it is, but reconcile each object at their start.
+        triggers = [*_patch(sample, TRIGGER.patch), {"restart": "operator"}]
+        steps = [*(addition.step for addition in group), *triggers]
         return Script(Check("drift", sample.label, place, action), [Stage(steps, Goal.ANY)], additions=group)
 
     workloads = [addition.name for addition in additions if addition.annotation is ROLLOUT_RESTART]

@@ -54,6 +54,7 @@ ANNOTATED = FOREIGN.patch["metadata"]
         pytest.param(ANNOTATED, [("PUT", "secrets/login")], False, "", id="kept, and the sample is written"),
         pytest.param(ANNOTATED, [], False, NO_RECONCILE, id="no request"),
         pytest.param(ANNOTATED, [("GET", "secrets/login")], False, NO_RECONCILE, id="only the sample is read"),
+        pytest.param(ANNOTATED, [("GET", "configmaps")], False, NO_RECONCILE, id="a cache is filled"),
         pytest.param(ANNOTATED, [("PUT", "configmaps/lock")], False, NO_RECONCILE, id="unrelated write"),
         pytest.param({}, [("PUT", "configmaps/c")], True, "", id="removed"),
         pytest.param({}, [("PUT", "configmaps/c", 409)], False, ALL_REPLACED, id="removed by another client"),

@@ -23,6 +23,8 @@ WORKLOADS = (("apps", "Deployment"), ("apps", "StatefulSet"), ("apps", "DaemonSe
 SHORT_LIVED = (POD, ("batch", "Job"))
 """The kinds that get no annotation, because operators replace such objects instead of updating them."""
 NO_RECONCILE = "no request shows that the operator has reconciled the sample after the annotations were added"
+NOT_REACHED = "no request shows that the operator's reconcile has reached {} after the annotations were added"
+UPDATE_REJECTED = "the server has rejected the operator's last update of {}, which might have removed the annotation"
 ALL_REPLACED = "the annotated objects were replaced, or were changed by another client than the operator"
 
 
@@ -146,9 +148,7 @@ def find_fate(
     if not kept:
         return Fate(obstacle=ALL_REPLACED)
     since_last_addition = [request for of_step in requests[len(additions) - 1 :] for request in of_step]
-    if not any(_shows_reconcile(request, sample, kept, after) for request in since_last_addition):
-        return Fate(obstacle=NO_RECONCILE)
-    return Fate()
+    return Fate(obstacle=_find_missing_evidence(since_last_addition, sample, kept, after))
 
 
 def _has_survived(name: ObjectName, before: EndState, after: EndState) -> bool:
@@ -170,13 +170,23 @@ def _has_updated(request: LoggedRequest, name: ObjectName, state: EndState) -> b
     return request.verb in ("update", "patch") and request.status == 200 and _is_about(request, name, state)
 
 
-def _shows_reconcile(
-    request: LoggedRequest, sample: ObjectName, dependents: Iterable[ObjectName], state: EndState
-) -> bool:
-    """Returns whether a request reads or writes one of these dependents, or writes the sample.
+def _find_missing_evidence(
+    requests: Sequence[LoggedRequest], sample: ObjectName, dependents: Sequence[ObjectName], state: EndState
+) -> str:
+    """Returns why these requests do not show that the operator keeps the annotations of all dependents; "" if they do.
 
-    A read of the sample is not enough, because an operator may then return early, for example if the generation is the same.
+    Each dependent needs a request of its own, because a reconcile may stop halfway. A write of the sample stands in for
+    those requests, because an operator with a cache sends none. A read of the sample is not enough, because an operator may
+    then return early, for example if the generation is the same.
     """
-    if _is_about(request, sample, state) and is_write(request):
-        return True
-    return request.verb != "watch" and any(_is_about(request, name, state) for name in dependents)
+    unreached = []
+    for name in dependents:
+        own = [request for request in requests if request.verb != "watch" and _is_about(request, name, state)]
+        updates = [request for request in own if request.verb in ("update", "patch")]
+        if updates and updates[-1].status >= 400:
+            return UPDATE_REJECTED.format(name)
+        if not own:
+            unreached.append(name)
+    if not unreached or any(_is_about(request, sample, state) and is_write(request) for request in requests):
+        return ""
+    return NO_RECONCILE if len(unreached) == len(dependents) else NOT_REACHED.format(unreached[0])

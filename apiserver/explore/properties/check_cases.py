@@ -369,7 +369,7 @@ class CheckCase(Case):
         requests = [checkpoint.requests for checkpoint in checkpoints]
         fate = find_fate(script.additions, checks.sample.name, checks.states.references, before.state, state, requests)
         if fate.obstacle:
-            return mark_not_checked(run, fate.obstacle)
+            return mark_not_checked(run, state.redact(fate.obstacle))
         if not ADDITION_REMOVED.holds(len(fate.removed)):
             return run
         complaints = [addition.annotation.complaint.format(addition.name) for addition in fate.removed]

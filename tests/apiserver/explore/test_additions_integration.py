@@ -11,6 +11,8 @@ from apiserver.explore.properties.additions import (
     ALL_REPLACED,
     FOREIGN,
     NO_RECONCILE,
+    NOT_REACHED,
+    UPDATE_REJECTED,
     derive_additions,
     find_fate,
 )
@@ -56,6 +58,16 @@ ANNOTATED = FOREIGN.patch["metadata"]
         pytest.param(ANNOTATED, [("GET", "secrets/login")], False, NO_RECONCILE, id="only the sample is read"),
         pytest.param(ANNOTATED, [("GET", "configmaps")], False, NO_RECONCILE, id="a cache is filled"),
         pytest.param(ANNOTATED, [("PUT", "configmaps/lock")], False, NO_RECONCILE, id="unrelated write"),
+        pytest.param(
+            ANNOTATED,
+            [("PUT", "configmaps/c", 422)],
+            False,
+            UPDATE_REJECTED.format("configmap/c"),
+            id="rejected update",
+        ),
+        pytest.param(
+            ANNOTATED, [("PUT", "configmaps/c", 409), ("PUT", "configmaps/c")], False, "", id="retried update"
+        ),
         pytest.param({}, [("PUT", "configmaps/c")], True, "", id="removed"),
         pytest.param({}, [("PUT", "configmaps/c", 409)], False, ALL_REPLACED, id="removed by another client"),
         pytest.param({"uid": "new"}, [("PUT", "configmaps/c")], False, ALL_REPLACED, id="new UID"),
@@ -73,3 +85,14 @@ def test_a_result_needs_a_request_of_the_operator(
     fate = find_fate(additions, sample, [before], before, after, [[], [build_request(*each) for each in requests]])
 
     assert (bool(fate.removed), fate.obstacle) == (is_removed, obstacle)
+
+
+@pytest.mark.parametrize(("read", "obstacle"), [(["a", "b"], ""), (["a"], NOT_REACHED.format("configmap/b"))])
+def test_a_reconcile_that_stops_halfway_proves_nothing(play: Play, read: list[str], obstacle: str):
+    annotated = [config_map(name) | {"metadata": {"name": name} | ANNOTATED} for name in ("a", "b")]
+    state = play(secret(pin="739"), *annotated)
+    [sample], names = ([name for name in state.written if name.kind == kind] for kind in ("Secret", "ConfigMap"))
+    additions = list(derive_additions(locate_dependents([state], names)))
+    requests = [build_request("GET", f"configmaps/{name}") for name in read]
+
+    assert find_fate(additions, sample, [state], state, state, [[], [], requests]).obstacle == obstacle

@@ -313,8 +313,8 @@ class Exploration(NamedTuple):
         budget_s: The duration of the budget; infinite if there is none.
         vacuous: The faults and checks whose pass proves nothing about their claim, each with the reason. An example is
             the change of a field that has no effect.
-        stack_traces: The stack traces that the runs without a fault have logged, each once, as its error and its innermost
-            frame. They change no verdict.
+        stack_traces: The stack traces that the runs without a fault have logged, each once, as its error and its frames
+            from the inside out. They change no verdict.
         network_note: A note that the operator's pod has no network, if the log of a run shows that it needed one; otherwise "".
     """
 

@@ -27,6 +27,8 @@ MAX_FURTHER_SYMPTOMS = 3
 MAX_LISTED = 12
 MAX_NAMES = 2
 MAX_MASKS = 3
+MAX_TRACE_LINES = 20
+"""The lines of one stack trace. They must reach past the frames of a client library, to those of the operator."""
 OMISSIONS: Mapping[Omission, str] = {
     "interrupted": "interrupted",
     "over budget": "over the budget",
@@ -102,9 +104,13 @@ def list_log_notes(exploration: Exploration) -> list[str]:
 def _note_stack_traces(exploration: Exploration) -> str:
     if not exploration.stack_traces:
         return ""
+    traces = [
+        "\n".join(indent(limit([shorten_log_line(line) for line in trace.splitlines()], MAX_TRACE_LINES)))
+        for trace in exploration.stack_traces
+    ]
     lines = [
         f"The runs without a fault logged {pluralize(len(exploration.stack_traces), 'stack trace')}:",
-        *indent(limit([shorten_log_line(trace) for trace in exploration.stack_traces], MAX_LISTED)),
+        *limit(traces, MAX_LISTED),
         "These runs define the right state. If a reconcile crashed in them, that state may be incomplete, and alarms may",
         "have the same cause. To read the whole log, keep the artifacts (--artifacts).",
     ]

@@ -87,16 +87,18 @@ def merge_profiles(references: Sequence[Recording]) -> Profile:
 
 
 def describe_stack_traces(references: Sequence[Recording]) -> list[str]:
-    """Returns the error and the innermost frame of each stack trace in the references, without the values of Secrets.
+    """Returns each stack trace in the references, without the values of Secrets.
 
+    The first line has the error and the innermost frame, and each further line has a caller.
     Errors of one type at one frame count as one stack trace, because their messages may have a time or a generated name.
     """
     descriptions: dict[tuple[str, str], str] = {}
     for reference in references:
         redact = reference.last.state.redact
         for trace in find_stack_traces(reference.log):
+            text = "\n".join([f"{trace.error} ({trace.frame})", *(f"    {caller}" for caller in trace.callers)])
             # Sanitizing can change a Secret's value so that it no longer matches, or join one that a color code has split.
-            description = redact(sanitize(redact(f"{trace.error} ({trace.frame})")))
+            description = redact(sanitize(redact(text)))
             descriptions.setdefault((trace.error_type, trace.frame), description)
     return list(dict.fromkeys(descriptions.values()))
 

@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Any, NamedTuple
 
 from apiserver.server.interception import LoggedRequest
@@ -44,10 +44,12 @@ class StackTrace(NamedTuple):
     Attributes:
         error: The line with the error, such as "KeyError: 'color'".
         frame: The innermost frame. It is the signature by which two runs have the same stack trace.
+        callers: The other frames, from the inside out. Rust logs none by default.
     """
 
     error: str
     frame: str
+    callers: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         return f"the operator logs a stack trace that no reference has: {self.error} ({self.frame})"
@@ -72,7 +74,7 @@ def find_stack_traces(log: Sequence[str]) -> list[StackTrace]:
     """Returns the stack traces of Python, Go, Rust, Node and the JVM, each once."""
     lines = [line for entry in log for text in _unquote(entry) for line in text.splitlines()]
     traces = [*_find_in_python(lines), *_find_in_go(lines), *_find_in_jvm_or_node(lines), *_find_in_rust(lines)]
-    return list(dict.fromkeys(traces))
+    return list({(trace.error, trace.frame): trace for trace in traces}.values())
 
 
 def _find_in_python(lines: Sequence[str]) -> list[StackTrace]:
@@ -81,17 +83,17 @@ def _find_in_python(lines: Sequence[str]) -> list[StackTrace]:
     Of chained exceptions only the last counts, since the others were handled.
     """
     traces: list[StackTrace] = []
-    frame = None  # None outside of a traceback
+    frames: list[str] | None = None  # None outside of a traceback
     for line in lines:
         if line.endswith(_PYTHON_START):
-            frame = ""
+            frames = []
         elif line.startswith(_PYTHON_CHAINS):
             del traces[-1:]
-        elif frame is not None and (match := _PYTHON_FRAME.search(line)):
-            frame = match[0]
-        elif frame and _PYTHON_ERROR.fullmatch(error := line.removeprefix("  | ")):  # the prefix of an ExceptionGroup
-            traces.append(StackTrace(error, frame))
-            frame = None
+        elif frames is not None and (match := _PYTHON_FRAME.search(line)):
+            frames.append(match[0])
+        elif frames and _PYTHON_ERROR.fullmatch(error := line.removeprefix("  | ")):  # the prefix of an ExceptionGroup
+            traces.append(StackTrace(error, frames[-1], tuple(reversed(frames[:-1]))))
+            frames = None
     return traces
 
 
@@ -105,7 +107,8 @@ def _find_in_go(lines: Sequence[str]) -> Iterator[StackTrace]:
                 stack = lines[position + offset + 3 :][:HANDLER_LINES]  # each frame has two lines
                 break
         if frame := next(filter(None, map(_GO_FRAME.match, stack)), None):
-            yield StackTrace(_find_above(lines, position, _GO_ERROR) or "panic", frame[1])
+            callers = _read_frames(stack[stack.index(frame.string) + 2 :: 2], _GO_FRAME)
+            yield StackTrace(_find_above(lines, position, _GO_ERROR) or "panic", frame[1], callers)
 
 
 def _find_in_jvm_or_node(lines: Sequence[str]) -> Iterator[StackTrace]:
@@ -114,7 +117,7 @@ def _find_in_jvm_or_node(lines: Sequence[str]) -> Iterator[StackTrace]:
         if frame := _JVM_OR_NODE_FRAME.match(line):
             above = lines[previous_frame + 1 : position]
             if error := _find_above(above, len(above), _JVM_OR_NODE_ERROR):
-                yield StackTrace(error, frame[1])
+                yield StackTrace(error, frame[1], _read_frames(lines[position + 1 :], _JVM_OR_NODE_FRAME))
             previous_frame = position
 
 
@@ -122,6 +125,11 @@ def _find_in_rust(lines: Sequence[str]) -> Iterator[StackTrace]:
     for line, following in pairwise([*lines, ""]):
         if start := _RUST_START.search(line):
             yield StackTrace(following, start[1])
+
+
+def _read_frames(lines: Iterable[str], pattern: re.Pattern[str]) -> tuple[str, ...]:
+    """Returns the frames with which these lines begin."""
+    return tuple(match[1] for match in takewhile(bool, map(pattern.match, lines)) if match)
 
 
 def _find_above(lines: Sequence[str], position: int, pattern: re.Pattern[str]) -> str:

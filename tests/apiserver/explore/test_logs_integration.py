@@ -156,6 +156,24 @@ def test_the_stack_traces_of_the_references_are_merged_and_hide_secrets(recorded
     ]
 
 
+@pytest.mark.recorded
+@pytest.mark.parametrize(
+    "log",
+    [
+        'Traceback (most recent call last):\n  File "sites.py", line 7\n  File "library.py", line 1\nKeyError: 1',
+        "panic: nil\ngoroutine 1 [running]:\nget()\n\t/library.go:1 +0x1\nmain()\n\t/sites.go:7 +0x1",
+        "TypeError: no port\n    at get (library.js:1:1)\n    at reconcile (sites.js:7:1)",
+    ],
+    ids=["Python", "Go", "Node"],
+)
+def test_the_note_shows_the_operator_s_frame_if_a_library_has_raised(recorded: Recorded, log: str):
+    _, recording = recorded.runs[0]
+    traces = describe_stack_traces([recording._replace(log=log.splitlines())])
+    _, innermost, caller, *_ = format_report(recorded.result._replace(stack_traces=traces)).splitlines()
+    assert "library." in innermost
+    assert "sites." in caller
+
+
 def judge_with_log(case: Case, recording: Recording, log: list[str]) -> tuple[str, str]:
     recording = recording._replace(log=log)
     run = case.judge(recording)

@@ -69,7 +69,8 @@ class Lines:
                 self._shown.add(run.trial)
                 number += 1
                 count = f"{number:{len(str(planned))}}/{planned}"
-                self.say("  ".join([count, f"{run.verdict:14}", run.trial.id, *run.symptoms[:1]]))
+                first_line = "\n".join(run.symptoms).splitlines()[:1]  # an error has a line for each of its findings
+                self.say("  ".join([count, f"{run.verdict:14}", run.trial.id, *first_line]))
 
     def say(self, message: str) -> None:
         self._printed_s = self._now_s()

@@ -19,6 +19,7 @@ from apiserver.cli.explore.formats import FORMATS, PLAN_FORMATS
 from apiserver.explore.reporting.accepted import read_accepted, suggest_entry
 from apiserver.explore.reporting.claims import find_outcome, list_claims
 from apiserver.explore.reporting.conclusion import conclude
+from apiserver.explore.reporting.progress import Lines
 from apiserver.explore.reporting.report import format_report
 from apiserver.explore.results import FAILURES, Run
 from apiserver.explore.running import messages
@@ -172,6 +173,12 @@ def test_the_note_shows_the_operator_s_frame_if_a_library_has_raised(recorded: R
     _, innermost, caller, *_ = format_report(recorded.result._replace(stack_traces=traces)).splitlines()
     assert "library." in innermost
     assert "sites." in caller
+
+
+@pytest.mark.recorded
+def test_a_line_of_progress_has_only_the_first_line_of_an_error(recorded: Recorded, capsys: pytest.CaptureFixture[str]):
+    Lines()([recorded.result.runs[0]._replace(error="first finding\nsecond finding")], 1, 0)
+    assert capsys.readouterr().err.endswith("  first finding\n")
 
 
 def judge_with_log(case: Case, recording: Recording, log: list[str]) -> tuple[str, str]:

@@ -51,6 +51,12 @@ def is_own_annotation(key: str, annotations: Object) -> bool:
     return is_progress or name in (_MARKER, _TOUCH, _LAST_HANDLED)
 
 
+def has_records(obj: Object) -> bool:
+    """Returns whether kopf keeps records in an object, either in its annotations or in its status."""
+    annotations = obj.get("metadata", {}).get("annotations") or {}
+    return STATUS_KEY in (obj.get("status") or ()) or any(is_own_annotation(key, annotations) for key in annotations)
+
+
 def is_record(path: Path) -> bool:
     """Returns whether a field is part of what kopf records about an object."""
     return is_within(path, _STATUS) or (len(path) > 2 and path[2].role is Role.KOPF_KEY)

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from apiserver.client import Object, is_deleting
+from apiserver.explore import kopf
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.names import StableNames, learn_patterns
 from apiserver.explore.differences import POD, ObjectName
@@ -177,7 +178,8 @@ def _find_missing_evidence(
 
     Each dependent needs a request of its own, because a reconcile may stop halfway. A write of the sample stands in for
     those requests, because an operator with a cache sends none. A read of the sample is not enough, because an operator may
-    then return early, for example if the generation is the same.
+    then return early, for example if the generation is the same. With kopf, a write of the sample is not enough either: kopf
+    records each change there, even if it calls no handler.
     """
     unreached = []
     for name in dependents:
@@ -187,6 +189,7 @@ def _find_missing_evidence(
             return UPDATE_REJECTED.format(name)
         if not own:
             unreached.append(name)
-    if not unreached or any(_is_about(request, sample, state) and is_write(request) for request in requests):
+    has_written_sample = any(_is_about(request, sample, state) and is_write(request) for request in requests)
+    if not unreached or (has_written_sample and not kopf.has_records(state.objects.get(sample, {}))):
         return ""
     return NO_RECONCILE if len(unreached) == len(dependents) else NOT_REACHED.format(unreached[0])

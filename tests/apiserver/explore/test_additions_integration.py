@@ -96,3 +96,19 @@ def test_a_reconcile_that_stops_halfway_proves_nothing(play: Play, read: list[st
     requests = [build_request("GET", f"configmaps/{name}") for name in read]
 
     assert find_fate(additions, sample, [state], state, state, [[], [], requests]).obstacle == obstacle
+
+
+@pytest.mark.parametrize(("target", "obstacle"), [("secrets/login", NO_RECONCILE), ("configmaps/c", "")])
+def test_a_write_of_the_sample_shows_no_reconcile_if_kopf_keeps_records_in_it(play: Play, target: str, obstacle: str):
+    before = play(secret(pin="739"), config_map())
+    [sample], [name] = ([name for name in before.written if name.kind == kind] for kind in ("Secret", "ConfigMap"))
+    additions = list(derive_additions(locate_dependents([before], [name])))
+    objects = dict(before.objects)
+    record = {"annotations": {"kopf.zalando.org/last-handled-configuration": "{}"}}
+    for annotated, metadata in ((sample, record), (name, ANNOTATED)):
+        objects[annotated] = objects[annotated] | {"metadata": objects[annotated]["metadata"] | metadata}
+    after = replace(before, objects=objects)
+
+    fate = find_fate(additions, sample, [before], before, after, [[], [build_request("PATCH", target)]])
+
+    assert fate.obstacle == obstacle

@@ -154,7 +154,10 @@ def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Comm
         assert kvcluster("up", "--members", "1", "--base-port", "0").code == 0
         loss = "kvcluster: all data is lost, because all members exited, and their data was only in memory\n"
         assert kvcluster("kill", "m0", "m0", "leader") == Output(0, "killed m0\n", loss)
-        assert kvcluster("start", "m0", "m0", "--user", "root:unused") == Output(0, "started m0\n", "")
+        empty = (
+            "kvcluster: the store is empty, because m0 is the only member, and its data was in memory when it exited\n"
+        )
+        assert kvcluster("start", "m0", "m0", "--user", "root:unused") == Output(0, "started m0\n", empty)
     finally:
         kvcluster("down")
 

@@ -532,9 +532,11 @@ class Stored:
         """Caches and returns the object in another version, replacing an earlier conversion."""
         if self._views is None:
             self._views = {}
-        value = encode_value(obj, is_custom=not self.value.startswith(_BUILTIN_START))
+        own_value = self.value
+        value = encode_value(obj, is_custom=not own_value.startswith(_BUILTIN_START))
         # Versions of a custom resource are usually equal; then they share this object. None avoids a reference cycle.
-        is_equal = self.value in (value, escape_like_go(value))
+        # Escaping scans a large value five times, and can only make it longer.
+        is_equal = own_value == (escape_like_go(value) if len(value) < len(own_value) else value)
         view = self._views[key] = None if is_equal else Stored(self.key, value, self.revision, self)
         return view or self
 

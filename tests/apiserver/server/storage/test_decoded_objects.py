@@ -81,3 +81,10 @@ def test_an_equal_version_shares_a_custom_resource_that_is_stored_with_the_escap
     site = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "a"}, "page": "<p>" * 100_000}
     stored = Stored(b"key", escape_like_go(encode_value(site, is_custom=True)), 7)
     assert stored.set_view("v1", site) is stored
+
+
+def test_a_version_with_the_same_bytes_is_not_escaped(monkeypatch):
+    site = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "a"}, "page": "x" * 300_000}
+    stored = Stored(b"key", encode_value(site, is_custom=True), 7)
+    monkeypatch.setattr(stored_module, "escape_like_go", lambda _: pytest.fail("the value was scanned for escapes"))
+    assert stored.set_view("v1", site) is stored

@@ -59,6 +59,8 @@ class StandInNodes(Protocol):
 
     def is_working(self, node: str) -> bool: ...
 
+    def has_failed(self, name: str) -> bool: ...
+
     def resync(self, namespace: str, name: str) -> None: ...
 
 
@@ -94,6 +96,10 @@ class StandIns:
     def is_node_working(self, node: str) -> bool:
         """Returns whether a node is simulated, and has not failed."""
         return self.nodes is not None and self.nodes.is_working(node)
+
+    def has_node_failed(self, node: str) -> bool:
+        """Returns whether a node is simulated, and has failed."""
+        return self.nodes is not None and self.nodes.has_failed(node)
 
     def resync(self, namespace: str, name: str) -> None:
         """Lets the node of a pod see the changes of its stand-in."""

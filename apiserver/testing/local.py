@@ -714,6 +714,7 @@ class LocalCluster(KubeCluster):
 
         Raises:
             AssertionError: The operator has exited. The message has its log.
+            RuntimeError: The operator's pod is on a node that has failed, and no free pod is on another node.
             TimeoutError: The operator has not started in time, for example because a webhook does not respond.
             TypeError: `command` is not a list.
             ValueError: The command cannot be started, several Deployments could be the operator's, or the cluster has

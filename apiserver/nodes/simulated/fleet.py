@@ -272,7 +272,7 @@ class Fleet:
             self._requests,
             self._clock,
             self._inputs.build_exec_environment,
-            self._has_failed,
+            self.has_failed,
             self._record_failure,
             self.log_followers,
         )
@@ -403,7 +403,8 @@ class Fleet:
             raise RejectedError(0, f"the kubelet of {node.name} is not responding")
         return None if node is None else pod
 
-    def _has_failed(self, name: str) -> bool:
+    def has_failed(self, name: str) -> bool:
+        """Returns whether the fleet has a node with this name that has failed."""
         node = self._nodes.find_present(name)
         return node is not None and node.failed
 

@@ -34,12 +34,14 @@ class Candidate(NamedTuple):
         template: The pod template of its ReplicaSet.
         is_running: Whether its phase is Running, on a node that works.
         is_current: Whether it has the Deployment's present template.
+        is_on_failed_node: Whether it is bound to a node that has failed. No process starts in such a pod.
     """
 
     pod: Object
     template: Object
     is_running: bool
     is_current: bool
+    is_on_failed_node: bool = False
 
 
 @dataclass
@@ -147,8 +149,9 @@ def build_view(
     *,
     is_taken: Callable[[str], bool],
     is_node_working: Callable[[str], bool],
+    has_node_failed: Callable[[str], bool],
 ) -> View:
-    """Returns the view of the objects of one namespace. `is_taken` gets the UID of a pod, and `is_node_working` a node's name."""
+    """Returns the view of the objects of one namespace. `is_taken` gets the UID of a pod, and the other functions a node's name."""
     by_uid = {pod["metadata"]["uid"]: pod for pod in pods}
     if deployment is None or is_deleting(deployment):
         return View(None, pods=by_uid)
@@ -167,9 +170,10 @@ def build_view(
         owner = owned.get(_find_controller_uid(pod))
         if owner is None or is_taken(uid) or is_deleting(pod) or is_finished(pod):
             continue
-        is_running = is_in_running_phase(pod) and is_node_working(pod["spec"].get("nodeName") or "")
+        node = pod["spec"].get("nodeName") or ""
+        is_running = is_in_running_phase(pod) and is_node_working(node)
         is_current = is_observed and _read_revision(owner) == _read_revision(deployment)
-        candidates.append(Candidate(pod, owner["spec"]["template"], is_running, is_current))
+        candidates.append(Candidate(pod, owner["spec"]["template"], is_running, is_current, has_node_failed(node)))
     return View(deployment, candidates, pods=by_uid, outdated_hashes=frozenset(outdated_hashes))
 
 
@@ -271,14 +275,36 @@ def is_stuck_on_failed_node(place: Place, view: View, *, is_node_working: bool) 
     return is_stranded((), view)
 
 
+def find_pod_on_failed_node(view: View) -> Object | None:
+    """Returns the pod that keeps a block without a pod from starting, or None if the block can start.
+
+    That is a free pod on a failed node, if the Deployment wants a replica, and no free pod is on another node.
+    """
+    if not is_stranded((), view):
+        return None
+    scheduled = [candidate for candidate in view.candidates if candidate.pod["spec"].get("nodeName")]
+    if scheduled and all(candidate.is_on_failed_node for candidate in scheduled):
+        return scheduled[0].pod
+    return None
+
+
+def explain_failed_start(pod_name: str, node: str) -> str:
+    """Returns the message for a start in a pod whose node has failed. It names the way out."""
+    return f"the operator cannot start, because the node {node} of its pod {pod_name} has failed. {NODE_ADVICE}"
+
+
 def choose_candidate(candidates: Sequence[Candidate], *, must_run: bool) -> Candidate | None:
-    """Returns the best free pod: one that runs, then one that a rollout will not replace, then the newest."""
+    """Returns the best free pod: one that runs, then one that a rollout will not replace, then the newest.
 
-    def rank(candidate: Candidate) -> tuple[bool, bool, str, str]:
-        metadata = candidate.pod["metadata"]
-        return candidate.is_running, candidate.is_current, metadata["creationTimestamp"], metadata["name"]
+    It never returns a pod on a failed node.
+    """
+    usable = [candidate for candidate in candidates if not candidate.is_on_failed_node]
+    return max((candidate for candidate in usable if candidate.is_running or not must_run), key=_rank, default=None)
 
-    return max((candidate for candidate in candidates if candidate.is_running or not must_run), key=rank, default=None)
+
+def _rank(candidate: Candidate) -> tuple[bool, bool, str, str]:
+    metadata = candidate.pod["metadata"]
+    return candidate.is_running, candidate.is_current, metadata["creationTimestamp"], metadata["name"]
 
 
 def choose_departure(place: Place, view: View) -> Departure | None:
@@ -328,7 +354,7 @@ def explain_missing_pod(deployment_name: str, view: View) -> str:
     if view.deployment["spec"]["replicas"] == 0:
         return f"The Deployment {deployment_name} has 0 replicas."
 
-    if (candidate := choose_candidate(view.candidates, must_run=False)) is not None:
+    if (candidate := max(view.candidates, key=_rank, default=None)) is not None:
         problem = _describe_pending(candidate.pod)
         explanation = f"The pod {candidate.pod['metadata']['name']} is not running: {problem.rstrip('.')}."
         if "node(s) were unschedulable" in problem:

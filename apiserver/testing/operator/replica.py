@@ -152,7 +152,7 @@ class Replica:
         """Starts a process in the block's pod. Without one, it takes the best pod that there is, or invents one.
 
         Raises:
-            RuntimeError: The Deployment is gone.
+            RuntimeError: The Deployment is gone, or the pod that the block would take is on a failed node.
         """
         await self._registry.catch_up()
         view = await self._views.look()
@@ -165,6 +165,8 @@ class Replica:
         deployment = self._require_deployment(view)
 
         if not self._tenancies:
+            if (pod := placement.find_pod_on_failed_node(view)) is not None:
+                raise RuntimeError(placement.explain_failed_start(pod["metadata"]["name"], pod["spec"]["nodeName"]))
             candidate = placement.choose_candidate(view.candidates, must_run=False)
             self._take(deployment, candidate)
             if candidate is None or not candidate.is_running:
@@ -200,8 +202,7 @@ class Replica:
             placement.is_stuck_on_failed_node(place, view, is_node_working=self._stand_ins.is_node_working(place.node))
             for place in places
         ):
-            reason = f"the node {places[0].node} of its pod {places[0].name} has failed"
-            raise RuntimeError(f"the operator cannot start, because {reason}. {placement.NODE_ADVICE}")
+            raise RuntimeError(placement.explain_failed_start(places[0].name, places[0].node))
 
     def _require_deployment(self, view: View) -> Object:
         if view.deployment is None:

@@ -59,6 +59,7 @@ class ViewReader:
             pods,
             is_taken=lambda uid: uid in self._stand_ins.by_uid,
             is_node_working=self._stand_ins.is_node_working,
+            has_node_failed=self._stand_ins.has_node_failed,
         )
         return self.latest
 

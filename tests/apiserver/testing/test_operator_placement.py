@@ -25,7 +25,9 @@ from apiserver.testing.operator.placement import (
     expects_process,
     explain_absence,
     explain_missing_pod,
+    find_pod_on_failed_node,
     is_stranded,
+    is_stuck_on_failed_node,
     must_reserve,
 )
 from tests.helpers.builders import pod
@@ -45,6 +47,10 @@ def build_candidate(name: str, *, is_running: bool = True, is_current: bool = Tr
 DEPLOYMENT = build_deployment()
 FREE, PENDING = build_candidate("free"), build_candidate("pending", is_running=False)
 OLD_TEMPLATE = build_candidate("old", is_current=False, year=2026)
+STARTING = build_candidate("starting", is_running=False)
+STARTING.pod["spec"]["nodeName"] = "node-1"
+LOST = build_candidate("lost", is_running=False, year=2026)._replace(is_on_failed_node=True)
+LOST.pod["spec"]["nodeName"] = "node-0"
 
 
 @pytest.mark.parametrize(
@@ -56,6 +62,8 @@ OLD_TEMPLATE = build_candidate("old", is_current=False, year=2026)
         pytest.param([PENDING, OLD_TEMPLATE], False, "old", id="running counts most"),
         pytest.param([OLD_TEMPLATE, FREE], True, "free", id="then the template"),
         pytest.param([FREE, build_candidate("a", year=2026)], True, "a", id="then the age"),
+        pytest.param([LOST], False, None, id="never a pod on a failed node"),
+        pytest.param([LOST, STARTING], False, "starting", id="even if it is the newest"),
     ],
 )
 def test_the_pod_that_a_block_takes(candidates: list[Candidate], must_run: bool, name: str | None):
@@ -219,7 +227,12 @@ def test_no_template_is_current_or_outdated_until_the_controller_has_seen_the_ch
     deployment["metadata"] |= {"generation": 2, "annotations": {REVISION: "2"}}
     replica_sets = [build_replica_set("old", "1"), build_replica_set("new", "2")]
     view = build_view(
-        deployment, replica_sets, [OLD.pod, NEW.pod], is_taken=lambda uid: False, is_node_working=lambda node: True
+        deployment,
+        replica_sets,
+        [OLD.pod, NEW.pod],
+        is_taken=lambda uid: False,
+        is_node_working=lambda node: True,
+        has_node_failed=lambda node: False,
     )
     assert [candidate.pod["metadata"]["name"] for candidate in view.candidates if candidate.is_current] == current
     assert view.outdated_hashes == outdated
@@ -292,3 +305,39 @@ def test_the_message_of_a_stranded_block_names_the_node_and_the_way_out(own: dic
     message = explain_absence("ops/web", view, RUNNING, departure)
     assert "the node node-0" in message
     assert message.endswith(advice)
+
+
+@pytest.mark.parametrize(
+    ("view", "expected"),
+    [
+        pytest.param(View(DEPLOYMENT, [LOST]), LOST.pod, id="the only pod is on a failed node"),
+        pytest.param(View(DEPLOYMENT, [PENDING, LOST]), LOST.pod, id="and another one has no node"),
+        pytest.param(View(DEPLOYMENT, [LOST, FREE]), None, id="another pod runs"),
+        pytest.param(View(DEPLOYMENT, [LOST, STARTING]), None, id="another pod is starting on a working node"),
+        pytest.param(View(build_deployment(0), [LOST]), None, id="the Deployment was scaled to 0"),
+        pytest.param(View(DEPLOYMENT, [PENDING]), None, id="a cluster without nodes"),
+        pytest.param(View(DEPLOYMENT), None, id="no free pod"),
+    ],
+)
+def test_when_a_failed_node_keeps_a_block_from_starting(view: View, expected: Any):
+    assert find_pod_on_failed_node(view) == expected
+
+
+@pytest.mark.parametrize(
+    ("place", "view", "is_node_working", "expected"),
+    [
+        pytest.param(RUNNING, View(DEPLOYMENT, pods={"uid": LIVE}), False, True, id="a failed node"),
+        pytest.param(RUNNING, View(DEPLOYMENT, [PENDING], pods={"uid": LIVE}), False, True, id="and a pending pod"),
+        pytest.param(RUNNING, View(DEPLOYMENT, [FREE], pods={"uid": LIVE}), False, False, id="another pod runs"),
+        pytest.param(RUNNING, View(DEPLOYMENT, pods={"uid": LIVE}), True, False, id="a working node"),
+        pytest.param(RUNNING, View(DEPLOYMENT, pods={"uid": DELETING}), False, False, id="an evicted pod"),
+        pytest.param(RUNNING, View(DEPLOYMENT), False, False, id="a pod that is gone"),
+        pytest.param(RUNNING, View(build_deployment(0), pods={"uid": LIVE}), False, False, id="0 replicas"),
+        pytest.param(UNSCHEDULED, View(DEPLOYMENT, pods={"uid": pod()}), False, False, id="a pod that has never run"),
+        pytest.param(INVENTED, View(DEPLOYMENT), False, False, id="an invented pod"),
+    ],
+)
+def test_when_a_failed_node_keeps_a_block_from_restarting(
+    place: Place, view: View, is_node_working: bool, expected: bool
+):
+    assert is_stuck_on_failed_node(place, view, is_node_working=is_node_working) == expected

@@ -28,3 +28,17 @@ def test_the_process_stops_with_its_deployment_and_a_wait_says_so():
 
             install(kube)
             assert create_site(kube)["pod"] == operator.pod != pod
+
+
+def test_a_block_starts_no_process_on_a_failed_node():
+    with LocalCluster() as kube:
+        install(kube)
+        kube.settle()
+        kube.node("node-0").fail()
+        message = r"the node node-0 of its pod \S+ has failed.* scale its Deployment to 0"
+        with pytest.raises(RuntimeError, match=message), kube.run_operator(command()):
+            pass
+
+        kube.scale(DEPLOYMENT, 0)
+        with kube.run_operator(command()) as operator:
+            assert create_site(kube)["pod"] == operator.pod

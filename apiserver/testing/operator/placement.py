@@ -9,10 +9,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from apiserver.client import Object, controller_of, is_deleting, is_finished
+from apiserver.controllers.deployment.rollout import same_template
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S
+from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
 
 DRAIN_ADVICE = (
@@ -151,7 +153,7 @@ def build_view(
     is_node_working: Callable[[str], bool],
     has_node_failed: Callable[[str], bool],
 ) -> View:
-    """Returns the view of the objects of one namespace. `is_taken` gets the UID of a pod, and the other functions a node's name."""
+    """Returns the view of the objects of one namespace. `is_taken` gets a pod's UID, and the other functions a node's name."""
     by_uid = {pod["metadata"]["uid"]: pod for pod in pods}
     if deployment is None or is_deleting(deployment):
         return View(None, pods=by_uid)
@@ -265,6 +267,23 @@ def is_stranded(tenants: Sequence[Tenant], view: View) -> bool:
     if tenants or view.deployment is None or view.deployment["spec"]["replicas"] == 0:
         return False
     return not any(candidate.is_running for candidate in view.candidates)
+
+
+def is_rollout_unchecked(tenants: Sequence[Tenant], view: View, started_templates: Sequence[Object]) -> bool:
+    """Returns whether the Deployment is rolling out a template with which no process of the block has started yet.
+
+    It compares the templates themselves, because the Deployment's controller may not have seen the last change.
+    """
+    if view.deployment is None or not started_templates:
+        return False
+    spec = view.deployment["spec"]
+    if spec["replicas"] == 0 or spec.get("paused"):
+        return False
+    if any(tenant.template_hash is None for tenant in tenants):
+        return False  # no rollout replaces an invented pod
+    return not any(
+        same_template(cast("api.PodTemplateSpec", started), spec["template"]) for started in started_templates
+    )
 
 
 def is_stuck_on_failed_node(place: Place, view: View, *, is_node_working: bool) -> bool:

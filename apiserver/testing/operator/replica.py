@@ -81,6 +81,9 @@ class Replica:
         self._ignored_failure = (
             ""  # of the last readiness probe that has counted as passed, in a pod that the block has left
         )
+        self._started_templates: list[
+            Object
+        ] = []  # of the pods that the block has left, if a process has started in them
         self._prefixes = self._views.list_key_prefixes(None)
         self._is_wanted = False  # whether the block should have a process
         self._has_changed = asyncio.Event()
@@ -265,6 +268,13 @@ class Replica:
         await self._views.wait_for_pods(self._timeout_s)
         return self.is_stranded
 
+    async def is_rollout_unchecked(self) -> bool:
+        """Returns whether the block should have a process, and none has started with the Deployment's present template."""
+        await self._registry.catch_up()
+        view = await self._views.look()
+        templates = self._started_templates + [tenancy.template for tenancy in self._tenancies if tenancy.has_started]
+        return self._is_wanted and placement.is_rollout_unchecked(self._list_tenants(), view, templates)
+
     # ---- following the cluster ----
 
     def _list_tenants(self) -> list[Tenant]:
@@ -362,7 +372,7 @@ class Replica:
         slot = self._supervisor.add_slot(deployment, pod, self._dial)
         container = choose_container(with_template(pod, template))
         was_ready = is_condition_true(pod, "Ready") and not self._has_lost_process(pod)
-        self._tenancies.append(Tenancy(self._block, place, slot, container, was_ready=was_ready))
+        self._tenancies.append(Tenancy(self._block, place, slot, container, template, was_ready=was_ready))
         self._has_changed.set()
 
     def _invent_name(self) -> str:
@@ -375,6 +385,8 @@ class Replica:
     def _forget(self, tenancy: Tenancy) -> None:
         if tenancy in self._tenancies:
             self._tenancies.remove(tenancy)
+        if tenancy.has_started and tenancy.template not in self._started_templates:
+            self._started_templates.append(tenancy.template)
         self._ignored_failure = tenancy.ignored_failure or self._ignored_failure
         for replica in self._list_peers():  # another block may be waiting for this pod
             replica._has_changed.set()

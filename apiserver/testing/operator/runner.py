@@ -88,6 +88,7 @@ class OperatorRunner:
         self._lines_before_restore = 0
         self._notes: list[str] = []
         self._pod_warnings: list[str] = []
+        self._has_test_failed = False  # whether an error has ended the block
         self._known_exits = 0
         self._is_exit_reported = False
         self._exit_message = ""
@@ -103,6 +104,7 @@ class OperatorRunner:
     async def start(self) -> None:
         """Starts the operator. Call `abort` if that fails or is cancelled."""
         self.is_running = True
+        self._has_test_failed = False
         self._cluster.operators.attach(self)
         async with self._starting:
             await self.open()
@@ -126,6 +128,8 @@ class OperatorRunner:
             await self.check_exit()
             if self._replica is not None:
                 await self._collect_pod_warnings(self._replica)
+                if not self._has_test_failed:
+                    await self.check_exit()  # the process of a rollout may have exited meanwhile
         finally:
             await finish(self.close())
 
@@ -137,6 +141,11 @@ class OperatorRunner:
             )
         if await replica.is_missed():
             self._pod_warnings.append(f"the block ended without an operator. {self._explain_downtime()}")
+        elif not self._has_test_failed and await replica.is_rollout_unchecked():
+            self._pod_warnings.append(
+                f"the block ended during a rollout of the Deployment {replica.deployment_name}, so the operator's new "
+                "version was not checked. Before the block ends, wait until the old pod is deleted, and call `wait_idle()`."
+            )
 
     def list_warnings(self) -> list[str]:
         """Returns the warnings for the end of the block. Call it after `stop`."""
@@ -359,6 +368,7 @@ class OperatorRunner:
 
     def note_failure(self, error: object) -> None:
         """Takes the error that ends the `with` block. If that error reports the exit, `stop` will not raise it again."""
+        self._has_test_failed = error is not None
         if isinstance(error, AssertionError) and error.args == (self._exit_message,):
             self._exit_message = ""
 

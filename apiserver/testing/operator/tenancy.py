@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import NamedTuple
 
-from apiserver.client import is_deleting
+from apiserver.client import Object, is_deleting
 from apiserver.nodes.stand_ins import StandIn, StandIns
 from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
@@ -82,18 +82,24 @@ class Tenancy:
         place: The pod.
         slot: Runs the processes in that pod.
         container: The operator's container.
+        template: The pod template of that pod.
         was_ready: Whether the pod stays ready during the first start.
 
     Attributes:
         readiness: The state of the process.
+        has_started: Whether a process has ever completed its start in this pod, including the wait for its probe.
         needs_start: Whether `follow` is to start a process.
         ignored_failure: The failure of the last probe that has counted as passed because its port was closed; or "".
     """
 
-    def __init__(self, block: Block, place: Place, slot: Slot, container: api.Container, *, was_ready: bool) -> None:
+    def __init__(
+        self, block: Block, place: Place, slot: Slot, container: api.Container, template: Object, *, was_ready: bool
+    ) -> None:
         self.place = place
         self.slot = slot
         self.readiness = Readiness(Phase.STARTING, was_ready=was_ready)
+        self.template = template
+        self.has_started = False
         self.needs_start = True
         self.ignored_failure = ""
         self._block = block
@@ -234,6 +240,8 @@ class Tenancy:
     def _report(self, readiness: Readiness) -> None:
         """Records the state of the process, and tells the node if the container's readiness has changed."""
         self.readiness = readiness
+        if readiness.is_serving or readiness.phase is Phase.RUNNING:
+            self.has_started = True
         message = find_unready_message(readiness)
         if self._stand_in is not None and self._stand_in.unready_message != message:
             self._stand_in.unready_message = message

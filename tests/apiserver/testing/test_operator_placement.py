@@ -26,6 +26,7 @@ from apiserver.testing.operator.placement import (
     explain_absence,
     explain_missing_pod,
     find_pod_on_failed_node,
+    is_rollout_unchecked,
     is_stranded,
     is_stuck_on_failed_node,
     must_reserve,
@@ -341,3 +342,28 @@ def test_when_a_failed_node_keeps_a_block_from_restarting(
     place: Place, view: View, is_node_working: bool, expected: bool
 ):
     assert is_stuck_on_failed_node(place, view, is_node_working=is_node_working) == expected
+
+
+def build_template(version: str, **labels: str) -> dict[str, Any]:
+    return {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "manager", "image": version}]}}
+
+
+@pytest.mark.parametrize(
+    ("tenants", "spec", "started_versions", "expected"),
+    [
+        pytest.param([Tenant("new")], {}, ["new"], False, id="no rollout"),
+        pytest.param([Tenant("old")], {}, ["old"], True, id="right after the change"),
+        pytest.param([Tenant("old"), Tenant("new")], {}, ["old"], True, id="the new process is starting"),
+        pytest.param([], {}, ["old"], True, id="between the pods of the strategy Recreate"),
+        pytest.param([Tenant("old"), Tenant("new")], {}, ["old", "new"], False, id="the new process has started"),
+        pytest.param([], {}, ["new"], False, id="a deleted pod is no rollout"),
+        pytest.param([Tenant("old")], {"paused": True}, ["old"], False, id="a paused Deployment"),
+        pytest.param([Tenant("old")], {"replicas": 0}, ["old"], False, id="0 replicas"),
+        pytest.param([Tenant("old")], None, ["old"], False, id="a deleted Deployment"),
+        pytest.param([Tenant(None)], {}, ["old"], False, id="an invented pod"),
+    ],
+)
+def test_when_a_rollout_is_unchecked(tenants: list[Tenant], spec: Any, started_versions: list[str], expected: bool):
+    deployment = None if spec is None else {"spec": {"replicas": 1, "template": build_template("new"), **spec}}
+    templates = [build_template(version, **{"pod-template-hash": version}) for version in started_versions]
+    assert is_rollout_unchecked(tenants, View(deployment), templates) == expected

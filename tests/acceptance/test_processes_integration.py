@@ -182,6 +182,11 @@ def hold(event, arguments):
 sys.addaudithook(hold)
 """
 """A sitecustomize.py with which a daemon never becomes ready: it stops before it opens its first port."""
+SHORTEN_THE_GRACE_PERIOD = """
+from apiserver.cli import background
+background.STOP_S = 0.1
+"""
+"""A sitecustomize.py for a command that stops a held daemon. That daemon ignores SIGINT, so it lives until the SIGKILL."""
 
 
 @pytest.mark.parametrize("name", DAEMONS)
@@ -225,7 +230,9 @@ def test_a_start_that_hangs_can_be_stopped_by_another_command(user: User, name: 
     (user.home / "sitecustomize.py").write_text(HOLD_THE_START)
     with user.start(f"export PYTHONPATH=$HOME PARENT=$$; exec {start}") as parent:
         wait_until((user.home / "held").exists)
-        user.succeed(stop)
+        (user.home / "stopping").mkdir()
+        (user.home / "stopping/sitecustomize.py").write_text(SHORTEN_THE_GRACE_PERIOD)
+        user.succeed(f"export PYTHONPATH=$HOME/stopping; {stop}")
         assert parent.wait(WAIT_S) != 0
     assert not user.list_processes()
     assert not list(user.home.rglob("cluster.json"))

@@ -7,6 +7,7 @@ a time: when the command's event loop has taken over the signals, or, without a 
 from __future__ import annotations
 
 import builtins
+import gc
 import json
 import os
 import resource
@@ -30,9 +31,12 @@ PRELOADED = (
     "apiserver.cli.detached",
     "apiserver.cli.kind.commands",
     "apiserver.cli.up",
+    "kvcluster.bench.report.files",
+    "kvcluster.bench.sweep.runner",
     "kvcluster.cli.app",
     "kvcluster.cli.serving",
     "kvcluster.cli.status",
+    "uvloop",
 )
 
 
@@ -134,6 +138,7 @@ def _run_command(words: list[str], send: int, ignored: int, output: str, max_byt
 def _serve() -> None:
     for module in PRELOADED:
         __import__(module)
+    gc.freeze()  # a collection in a fork writes to each object that it visits, which would copy the shared memory
     for request in sys.stdin:
         # The limit on the size of files does not apply to pipes, so `cat` copies each output to its file.
         with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:

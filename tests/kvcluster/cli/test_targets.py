@@ -1,4 +1,4 @@
-"""All `kvcluster` commands mean the same cluster, and say when they lose data. The commands run as processes."""
+"""All `kvcluster` commands mean the same cluster, and say when they lose data. Most commands run as processes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from kvcluster.cli.app import app
 from kvcluster.support.process.inspection import is_alive
 from tests.helpers.processes import run_process
 from tests.helpers.waiting import WAIT_S
-from tests.kvcluster.cli.conftest import Output
+from tests.kvcluster.cli.conftest import Output, RunInvalid
 
 UP = f"kvcluster up --base-port 0 --timeout {WAIT_S}"
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
@@ -117,15 +117,20 @@ def with_tls_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple
 
 
 @pytest.mark.integration
-def test_no_command_chooses_between_the_variable_and_the_cluster(with_tls_cluster: tuple[Shell, str]):
+def test_no_command_chooses_between_the_variable_and_the_cluster(
+    with_tls_cluster: tuple[Shell, str], run_invalid: RunInvalid, monkeypatch: pytest.MonkeyPatch
+):
     shell, url = with_tls_cluster
+    monkeypatch.chdir(shell.home)
+    monkeypatch.setenv("XDG_STATE_HOME", str(shell.default_dir.parent))
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:1")
+    monkeypatch.delenv("KVCLUSTER_STATE_DIR", raising=False)
     assert len(STORE_CLIENTS) == 15
     for command in STORE_CLIENTS:
         file = "a.db" if command == "snapshot save" else ""
-        output = shell.run(f"ETCDCTL_ENDPOINTS=127.0.0.1:1 kvcluster {command} {file}")
-        assert output.code == 2, command
-        assert url in output.err and "`--endpoints 127.0.0.1:1`" in output.err, command
-        assert f"`--state-dir {shell.default_dir}`" in output.err, command
+        error = run_invalid(*f"{command} {file}".split())
+        assert url in error and "`--endpoints 127.0.0.1:1`" in error, command
+        assert f"`--state-dir {shell.default_dir}`" in error, command
 
 
 @pytest.mark.integration

@@ -144,6 +144,9 @@ def _serve() -> None:
         with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
             copiers = [subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file) for file in (out, err)]
             if (pid := os.fork()) == 0:
+                # A spare of `kvcluster up` closes all descriptors, and would then fail when it leaves this `with` block.
+                out.close()
+                err.close()
                 os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
                 for descriptor, copier in enumerate(copiers, start=1):
                     os.dup2(copier.stdin.fileno(), descriptor)

@@ -164,7 +164,8 @@ async def derive_checks(name: str, key: str) -> tuple[list[str], Object]:
     accepted = AcceptedChanges(sample, {name}, lambda _: True, all_fields=True, budget_s=inf)
     await accepted.find(None)
     scripts = {
-        script.check.id: script for script in write_scripts(sample, accepted.list_checked(), accepted.broken, [], None)
+        script.check.id: script
+        for script in write_scripts(sample, accepted.list_checked(), accepted.broken, [], [], None)
     }
     [step] = scripts["independence:site:name"].stages[0].steps
     return [*scripts, *(toggle.id for toggle in accepted.toggles)], step["apply"]

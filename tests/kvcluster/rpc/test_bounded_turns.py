@@ -7,6 +7,7 @@ code reports: the records whose fields are read, even by a sort in C, and the li
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Iterator
 from random import Random
@@ -174,6 +175,7 @@ class Meter:
         self._lines = 0
         self._seen_keys.clear()
         tracer = sys.gettrace()
+        gc.disable()  # a collection would add the lines of finalizers from earlier tests
         sys.settrace(self._trace)
         try:
             for _ in self._turns(path, request):
@@ -182,6 +184,7 @@ class Meter:
                 self._seen_keys.clear()
         finally:
             sys.settrace(tracer)
+            gc.enable()
         if self._summarize_state() != state_before:
             self._bench = build_bench(self._key_count)
         return most

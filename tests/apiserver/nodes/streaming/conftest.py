@@ -98,9 +98,10 @@ class FakeKubelet:
 
     async def _greet(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Responds to each line until the client closes its side."""
-        while line := await reader.readline():
-            self.received_lines.put(line)
-            writer.write(b"hello " + line)
+        with suppress(ConnectionResetError):  # a client that hangs up without reading its response
+            while line := await reader.readline():
+                self.received_lines.put(line)
+                writer.write(b"hello " + line)
         writer.close()
 
     async def _exec(self, request: web.Request) -> web.StreamResponse:

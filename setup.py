@@ -48,7 +48,7 @@ INTERPRETED = {
     "kvcluster/lease": "snapshot",
     "kvcluster/member": "backup disk_status force_new_cluster incoming_snapshot leadership membership restore "
     "snapshot_receiver",
-    "kvcluster/mvcc": "deferred_free hashing walk",
+    "kvcluster/mvcc": "converted deferred_free hashing walk",
     "kvcluster/raft": "confchange confstate sanity storage",
     "kvcluster/rpc": "auth cluster downgrade election health learner lock maintenance methods passwords range_stream recipe "
     "reflection snapshot status tokens version",

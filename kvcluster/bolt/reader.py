@@ -8,7 +8,7 @@ Upstream: go.etcd.io/bbolt.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from struct import error as StructError
 from typing import Protocol
 
@@ -28,8 +28,6 @@ from kvcluster.bolt.writer import (
     fnv1a,
 )
 
-MAX_DEPTH = 64
-"""A deeper tree counts as corrupt. Even with two children for each branch, no file is large enough for this depth."""
 PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
 _CORRUPTION_ERRORS = (StructError, IndexError, OverflowError)
 """The exceptions raised by reading beyond a page or at an invalid offset."""
@@ -58,9 +56,7 @@ class BoltReader:
             raise BoltError("no valid bbolt meta page found")
         _, self._page_bytes, root = max(metas)
         try:
-            self._buckets = {
-                key: value for flags, key, value in self._walk(self._page(root), {root: None}) if flags & BUCKET
-            }
+            self._buckets = dict(_read_elements(self._find_leaves(root), BUCKET))
         except _CORRUPTION_ERRORS as error:
             raise BoltError("the database is corrupt") from error
 
@@ -72,7 +68,8 @@ class BoltReader:
             return None
         magic, version, page_bytes, _, root, _, _, _, transaction = META_BODY.unpack(body)
         (checksum,) = CHECKSUM.unpack(self._data[begin + META_BODY.size : begin + META_BODY.size + CHECKSUM.size])
-        is_valid = (magic, version, checksum) == (MAGIC, VERSION, fnv1a(body)) and at in (0, page_bytes)
+        is_intact = (magic, version, checksum) == (MAGIC, VERSION, fnv1a(body))
+        is_valid = is_intact and page_bytes > 0 and at in (0, page_bytes)
         return (transaction, page_bytes, root) if is_valid else None
 
     def items(self, bucket: bytes) -> Iterator[Item]:
@@ -82,39 +79,46 @@ class BoltReader:
             return
         try:
             root, _ = BUCKET_HEADER.unpack_from(header)
-            page = self._page(root) if root else header[BUCKET_HEADER.size :]
-            for _, key, value in self._walk(page, {root: None}):
-                yield key, value
+            yield from _read_elements(self._find_leaves(root) if root else [header[BUCKET_HEADER.size :]])
         except _CORRUPTION_ERRORS as error:
             raise BoltError(f"the bucket {bucket.decode(errors='replace')} is corrupt") from error
 
-    def _page(self, number: int) -> bytes:
-        begin = number * self._page_bytes
-        page = self._data[begin : begin + self._page_bytes]
-        _, _, _, overflow = PAGE_HEADER.unpack_from(page)
-        return self._data[begin : begin + (overflow + 1) * self._page_bytes] if overflow else page
+    def _find_leaves(self, root: int) -> Iterator[bytes]:
+        """Yields the pages below `root` that are no branches, in key order."""
+        data, page_bytes = self._data, self._page_bytes
+        is_visited = bytearray(len(data) // page_bytes + 1)  # corrupt pages may form a cycle
+        pending = [root]
+        while pending:
+            number = pending.pop()
+            if is_visited[number]:
+                raise IndexError("a page is referenced twice")
+            is_visited[number] = True
+            begin = number * page_bytes
+            page = data[begin : begin + page_bytes]
+            _, flags, count, overflow = PAGE_HEADER.unpack_from(page)
+            if overflow:
+                page += data[begin + page_bytes : begin + (overflow + 1) * page_bytes]
+            if flags & BRANCH and not flags & LEAF:
+                for index in reversed(range(count)):
+                    pending.append(BRANCH_ELEMENT.unpack_from(page, PAGE_HEADER.size + index * BRANCH_ELEMENT.size)[2])
+            else:
+                yield page
 
-    def _walk(self, page: bytes, seen: dict[int, None], depth: int = 0) -> Iterator[tuple[int, bytes, bytes]]:
-        """Yields (flags, key, value) of all leaf elements below a page.
 
-        `seen` holds the IDs of the visited pages, because corrupt pages may form a cycle.
-        """
-        _, flags, count, _ = PAGE_HEADER.unpack_from(page)
-        if flags & LEAF:
-            for number in range(count):
-                at = PAGE_HEADER.size + number * LEAF_ELEMENT.size
-                element_flags, position, key_bytes, value_bytes = LEAF_ELEMENT.unpack_from(page, at)
-                key = at + position
-                value = key + key_bytes
-                if value + value_bytes > len(page):
-                    raise IndexError("an element extends beyond its page")
-                yield element_flags, page[key:value], page[value : value + value_bytes]
-        elif flags & BRANCH and depth < MAX_DEPTH:
-            for number in range(count):
-                _, _, child = BRANCH_ELEMENT.unpack_from(page, PAGE_HEADER.size + number * BRANCH_ELEMENT.size)
-                if child in seen:
-                    raise IndexError("a page is referenced twice")
-                seen[child] = None
-                yield from self._walk(self._page(child), seen, depth + 1)
-        else:
+def _read_elements(leaves: Iterable[bytes], required_flags: int = 0) -> Iterator[Item]:
+    """Yields (key, value) of the elements that have `required_flags`."""
+    unpack, first, step = LEAF_ELEMENT.unpack_from, PAGE_HEADER.size, LEAF_ELEMENT.size
+    for page in leaves:
+        _, page_flags, count, _ = PAGE_HEADER.unpack_from(page)
+        if not page_flags & LEAF:
             raise IndexError("unexpected page type")
+        page_bytes = len(page)
+        for at in range(first, first + count * step, step):
+            flags, position, key_bytes, value_bytes = unpack(page, at)
+            key = at + position
+            value = key + key_bytes
+            end = value + value_bytes
+            if end > page_bytes:
+                raise IndexError("an element extends beyond its page")
+            if not required_flags or flags & required_flags:
+                yield page[key:value], page[value:end]

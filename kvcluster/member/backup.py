@@ -23,14 +23,13 @@ from typing import Final
 
 from kvcluster import pb
 from kvcluster.apply import State
-from kvcluster.bolt import BoltWriter
+from kvcluster.bolt import REVISION, BoltWriter
 from kvcluster.lease import Lease
 from kvcluster.mvcc import HistoryWalk, KeyValue
 from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps, batched
 
 Items = list[tuple[bytes, bytes]]
 
-REVISION: Final = struct.Struct(">QcQ")
 NUMBER: Final = struct.Struct(">Q")
 STORAGE_VERSION: Final = b"3.6.0"
 

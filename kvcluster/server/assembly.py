@@ -8,6 +8,7 @@ import os
 from typing import TYPE_CHECKING, Any
 
 from kvcluster.config import ServerConfig, request_timeout_ms
+from kvcluster.member import MemberConfig, MemberRecord, member_id
 from kvcluster.server.driver import Driver
 
 if TYPE_CHECKING:
@@ -20,6 +21,17 @@ if TYPE_CHECKING:
 def draw_id() -> int:
     """Returns a random number from 1 to 2**63 - 1."""
     return int.from_bytes(os.urandom(8), "big") >> 1 or 1  # importing `secrets` would load random and OpenSSL
+
+
+def build_member_config(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig:
+    """Builds the member's configuration from that of the server."""
+    token = config.initial_cluster_token
+    records = []
+    for name, peer_urls in config.members().items():
+        known_urls = client_urls if name == config.name else ()
+        records.append(MemberRecord(member_id(peer_urls, token), name, peer_urls, known_urls))
+    own = next(record for record in records if record.name == config.name)
+    return MemberConfig(id=own.id, members=tuple(records), **common_fields(config, incarnation))
 
 
 def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:

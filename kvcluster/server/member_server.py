@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvcluster.config import ServerConfig, is_https, parse_retention, request_timeout_ms
 from kvcluster.errors import StoppedError
-from kvcluster.member import Member, MemberConfig, MemberRecord, member_id
+from kvcluster.member import Member, MemberConfig
 from kvcluster.member.force_new_cluster import remove_other_members
 from kvcluster.peer.gatekeeper import Gatekeeper, check_flags
 from kvcluster.peer.identity import Identity, build_identity, start_new_history
@@ -31,7 +31,7 @@ from kvcluster.peer.secret import PeerSecret, read_secret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import RpcServices
-from kvcluster.server.assembly import build_listener, build_services, common_fields, draw_id
+from kvcluster.server.assembly import build_listener, build_member_config, build_services, draw_id
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
 from kvcluster.server.joining import describe_membership, join
@@ -48,17 +48,6 @@ if TYPE_CHECKING:
     from kvcluster.server.data_dir import DataDir
 
 log = logging.getLogger(__name__)
-
-
-def build_member_config(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig:
-    """Builds the member's configuration from that of the server."""
-    token = config.initial_cluster_token
-    records = []
-    for name, peer_urls in config.members().items():
-        known_urls = client_urls if name == config.name else ()
-        records.append(MemberRecord(member_id(peer_urls, token), name, peer_urls, known_urls))
-    own = next(record for record in records if record.name == config.name)
-    return MemberConfig(id=own.id, members=tuple(records), **common_fields(config, incarnation))
 
 
 def _find_own_peer_urls(config: ServerConfig) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryFile
 
 from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError, CorruptSnapshotError
@@ -17,14 +18,13 @@ from kvcluster.member.restore import convert_backup, export_snapshot
 from kvcluster.peer.identity import build_identity
 from kvcluster.peer.protocol import HistoryId
 from kvcluster.raft import ConfState, HardState, Snapshot
-from kvcluster.server.assembly import draw_id
+from kvcluster.server.assembly import build_member_config, draw_id
 from kvcluster.server.data_dir import DataDir
-from kvcluster.server.member_server import build_member_config
-from kvcluster.server.snapshot_file import HASH_BYTES, SECTOR_BYTES, WRONG_HASH, SnapshotFile
+from kvcluster.server.snapshot_file import HASH_BYTES, WRONG_HASH, SnapshotFile, has_hash
 from kvcluster.support.files.hidden_paths import hide_from_pods
 from kvcluster.support.files.own_dir import check_not_link, make_data_dir
 from kvcluster.support.files.user_files import open_file
-from kvcluster.wal import find_snapshot
+from kvcluster.wal import find_snapshot, is_snapshot
 
 UNFINISHED_DIR = ".restoring"
 """The subdirectory of an existing data directory in which the files are written."""
@@ -37,37 +37,46 @@ def extract_database(file: bytes, *, skip: bool = False) -> bytes:
     """
     if snapshot := find_snapshot(file):
         return export_snapshot(snapshot)
-    if len(file) % SECTOR_BYTES != HASH_BYTES:
-        if skip:
-            return file
-        raise CorruptSnapshotError(
-            "the file has no hash: it is truncated, is not a snapshot, or is a copy of etcd's database, which "
-            "`kvcluster snapshot restore --skip-hash-check` accepts"
-        )
-    database, expected = file[:-HASH_BYTES], file[-HASH_BYTES:]
-    if not skip and hashlib.sha256(database).digest() != expected:
-        raise CorruptSnapshotError(WRONG_HASH)
+    database = file[:-HASH_BYTES] if has_hash(len(file)) else file
+    if not skip and hashlib.sha256(database).digest() != file[len(database) :]:
+        raise _build_hash_error(len(file))
     return database
 
 
 @contextmanager
 def open_database(path: str | Path, *, skip: bool = False) -> Iterator[bytes | SnapshotFile]:
-    """Works like `extract_database` for a path. An intact file of `snapshot save` is not loaded. Also raises OSError."""
+    """Works like `extract_database` for a path. Also raises OSError.
+
+    Only a pipe and a data directory's snapshot are loaded into memory.
+    """
     with open_file(path) as file:
-        if file.seekable():
-            start, database = file.tell(), SnapshotFile(file)
-            if database.check_hash():
+        if file.seekable() and file.tell() == 0:
+            database = SnapshotFile(file)
+            is_intact = database.check_hash()
+            if is_intact or not is_snapshot(database.read_chunks(database.file_bytes)):
+                if not is_intact and not skip:
+                    raise _build_hash_error(database.file_bytes)
                 yield database
                 return
-            file.seek(start)
+            file.seek(0)
         yield extract_database(file.read(), skip=skip)
+
+
+def _build_hash_error(file_bytes: int) -> CorruptSnapshotError:
+    if has_hash(file_bytes):
+        return CorruptSnapshotError(WRONG_HASH)
+    return CorruptSnapshotError(
+        "the file has no hash: it is truncated, is not a snapshot, or is a copy of etcd's database, which "
+        "`kvcluster snapshot restore --skip-hash-check` accepts"
+    )
 
 
 def restore_snapshot(config: ServerConfig, database: bytes | SnapshotFile, *, bump_revision: int = 0) -> None:
     """Creates `config.data_dir` with the data of the member `config.name`. Call it for each member, with the same database.
 
     `bump_revision` is added to the store's revision, as in `convert_backup`.
-    Raises ConfigError, CorruptSnapshotError or OSError, and then creates no directory.
+    Raises ConfigError, CorruptSnapshotError or OSError, and then creates no directory. Meanwhile the disk holds the
+    data twice.
     """
     config.validate()
     target = Path(config.data_dir)
@@ -82,22 +91,25 @@ def restore_snapshot(config: ServerConfig, database: bytes | SnapshotFile, *, bu
         raise ConfigError(f"--data-dir: {target} is not empty")
     member = build_member_config(config, (), draw_id())
     identity = build_identity(member, draw_id(), HistoryId(snapshot=_hash_snapshot(database, bump_revision)))
-    state = convert_backup(database, member.members, bump_revision)
-    _remove(unfinished)
-    directory = DataDir(replace(config, data_dir=str(unfinished)))
-    try:
-        log = directory.open_log(member, identity)
-        log.apply_snapshot(Snapshot(1, 1, ConfState(tuple(sorted(record.id for record in member.members))), state))
-        log.set_hard_state(HardState(term=1, commit=1))
-        log.sync()
-        if is_new:
-            directory.rename(target)
-        else:
-            hide_from_pods(target)
-            directory.move_to_parent()
-    finally:
-        directory.close()
+    # The scratch file is on the disk of the data directory, because the directory for temporary files may be in memory.
+    existing = next(path for path in (target, *target.absolute().parents) if path.exists())
+    with TemporaryFile(dir=existing, buffering=0) as scratch:
+        state = convert_backup(database, member.members, bump_revision, scratch)
         _remove(unfinished)
+        directory = DataDir(replace(config, data_dir=str(unfinished)))
+        try:
+            log = directory.open_log(member, identity)
+            log.apply_snapshot(Snapshot(1, 1, ConfState(tuple(sorted(record.id for record in member.members))), state))
+            log.set_hard_state(HardState(term=1, commit=1))
+            log.sync()
+            if is_new:
+                directory.rename(target)
+            else:
+                hide_from_pods(target)
+                directory.move_to_parent()
+        finally:
+            directory.close()
+            _remove(unfinished)
 
 
 def _hash_snapshot(database: bytes | SnapshotFile, bump_revision: int) -> int:

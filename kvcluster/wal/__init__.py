@@ -11,5 +11,5 @@ storage     the log itself, which Raft reads and a member's driver writes
 
 from kvcluster.wal.files import LOCK_FILE, DirFiles, Files
 from kvcluster.wal.frames import SECTOR_BYTES
-from kvcluster.wal.snapshot_file import find_snapshot
+from kvcluster.wal.snapshot_file import find_snapshot, is_snapshot
 from kvcluster.wal.storage import MAX_LOG_BYTES, DiskStorage

@@ -129,7 +129,7 @@ class Snapshots:
         leader = self._members[await self._cluster.wait_leader()].running.member
         from kvcluster.member.restore import convert_backup  # noqa: PLC0415 - most clusters need no bbolt
 
-        data = convert_backup(backup, tuple(leader.members()))
+        data = list(convert_backup(backup, tuple(leader.members())).chunks())  # several members read it at once
         await self.restore((await self.create())._replace(data=data))
 
     async def read_keyspace(self) -> Keyspace:

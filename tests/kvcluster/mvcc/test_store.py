@@ -301,6 +301,11 @@ def _version(key: bytes, revision: int, version: int = 1) -> KeyValue:
     return KeyValue(key, b"v" if version else b"", revision if version else 0, revision, version)
 
 
+def test_a_bump_of_the_revision_keeps_the_key_of_one_zero_byte():
+    store = Store.restore(encode_versions([_version(b"\0", 2)], -1, 100))
+    assert [kv.key for kv in store.range(b"\0", b"\0").kvs] == [b"\0"]
+
+
 def test_a_store_can_be_restored_from_versions():
     versions = [_version(b"a", 2), _version(b"b", 3), _version(b"c", 3), _version(b"a", 4, 0), _version(b"b", 5, 2)]
     store = Store.restore(encode_versions(versions, -1))

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import random
+import tracemalloc
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from kvcluster import pb
+from kvcluster.bolt import REVISION
 from kvcluster.client import RemoteClient, connect
+from kvcluster.config import ServerConfig
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.mvcc import KeyValue
-from kvcluster.server import MemberServer, describe_backup, extract_database, open_database
+from kvcluster.server import MemberServer, describe_backup, extract_database, open_database, restore_snapshot
 from kvcluster.server.snapshot_file import SnapshotFile, count_keys
+from tests.kvcluster.bolt.test_writer import write
 
 
 async def download(client: RemoteClient) -> bytes:
@@ -28,12 +35,14 @@ async def saved(server: MemberServer, tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_counting_keys_agrees_with_a_restored_store(server: MemberServer, tmp_path: Path, seed: int):
+async def test_counting_keys_agrees_with_the_store(server: MemberServer, tmp_path: Path, seed: int):
     generator, path = random.Random(seed), tmp_path / "saved.db"
     async with await connect(server.client_url) as client:
         for _ in range(8):
             path.write_bytes(await download(client))
+            live = await client.range(b"\0", b"\0", count_only=True)
             expected = describe_backup(extract_database(path.read_bytes()))
+            assert (expected.revision, expected.key_count) == (live.revision, live.count)
             with open_database(path) as database:
                 assert isinstance(database, SnapshotFile)
                 assert (*count_keys(database), len(database)) == describe_backup(database) == expected
@@ -59,6 +68,83 @@ def test_a_file_that_changes_after_its_check_is_rejected(saved: Path):
         saved.write_bytes(bytes(100))
         with pytest.raises(CorruptSnapshotError, match="has changed while it was read"):
             describe_backup(database)
+
+
+def build_database(count: int, value_bytes: int, key_count: int, *, is_compacted: bool = False) -> bytes:
+    """Returns a database in which `count` puts have written to `key_count` keys in turn."""
+    versions = {}
+    for number in range(count):
+        kv = pb.KeyValue(key=b"%d" % (number % key_count), value=bytes(value_bytes), version=1)
+        versions[REVISION.pack(number + 2, b"_", 0)] = kv.SerializeToString()
+    meta = {b"scheduledCompactRev": max(versions)} if is_compacted else {b"term": b""}
+    return write({b"key": versions, b"meta": meta})
+
+
+def add_hash(database: bytes) -> bytes:
+    return database + hashlib.sha256(database).digest()
+
+
+def restore(path: Path, *, skip: bool = False) -> None:
+    with open_database(path, skip=skip) as database:
+        restore_snapshot(ServerConfig(data_dir=f"{path}.restored/data", unsafe_no_fsync=True), database)
+
+
+def describe(path: Path) -> None:
+    with open_database(path) as database:
+        describe_backup(database)
+
+
+def reject(path: Path) -> None:
+    with pytest.raises(CorruptSnapshotError, match="its hash does not match"):
+        restore(path)
+
+
+@pytest.mark.parametrize(
+    ("command", "build_file"),
+    [
+        pytest.param(describe, lambda size: add_hash(build_database(size, 50_000, size)), id="status"),
+        pytest.param(restore, lambda size: add_hash(build_database(size, 50_000, size)), id="restore"),
+        pytest.param(
+            restore, lambda size: add_hash(build_database(size, 50_000, size, is_compacted=True)), id="compacted"
+        ),
+        pytest.param(
+            lambda path: restore(path, skip=True), lambda size: build_database(size, 50_000, size), id="no hash"
+        ),
+        pytest.param(reject, lambda size: build_database(size, 50_000, size) + bytes(32), id="damaged"),
+        pytest.param(
+            restore,
+            lambda size: add_hash(build_database(100 * size, 300, 10)),
+            id="versions",
+            marks=pytest.mark.integration,
+        ),
+    ],
+)
+def test_the_memory_does_not_grow_with_the_file(
+    tmp_path: Path, command: Callable[[Path], None], build_file: Callable[[int], bytes]
+):
+    def measure(size: int) -> tuple[int, int]:
+        path = tmp_path / f"{size}.db"
+        file_bytes = path.write_bytes(build_file(size))
+        tracemalloc.start()
+        try:
+            command(path)
+            return file_bytes, tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    measure(1)  # imports the modules
+    (small_file, small_peak), (large_file, large_peak) = measure(20), measure(160)
+    assert large_peak - small_peak < (large_file - small_file) / 20
+
+
+def test_a_file_that_is_corrupt_at_its_end_leaves_nothing_behind(tmp_path: Path):
+    path = tmp_path / "saved.db"
+    database = build_database(10, 50_000, 10)
+    path.write_bytes(add_hash(database.replace(REVISION.pack(11, b"_", 0), REVISION.pack(3, b"_", 0))))
+    for command in (describe, restore):
+        with pytest.raises(CorruptSnapshotError, match="the revisions are corrupt or out of order"):
+            command(path)
+    assert list(tmp_path.iterdir()) == [path]
 
 
 @pytest.mark.skipif(not Path("/dev/fd").exists(), reason="needs /dev/fd")

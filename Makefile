@@ -183,7 +183,7 @@ else
 	$(BIOME) check --config-path tools/biome.json --error-on-warnings $(ARGS) apiserver/dashboard/static
 endif
 
-reference: $(LINT_STAMP)  ## Rebuild the pages of the commands and the fixtures, in docs/commands and docs/fixtures
+reference: $(LINT_STAMP)  ## Rebuild the generated pages: docs/commands, docs/fixtures and the list of tolerances
 	$(BIN)/python -m tools.reference
 
 proto: $(INTEGRATION_STAMP)  ## Rebuild kvcluster/pb from proto/*.proto

@@ -14,6 +14,7 @@ planning/         the points, their faults, and the selection among them
 running/          the engine for faults and checks: experiments, their runs and their verdicts
 comparing/        the comparison of a run's state with those of the references
 tolerances        the table of all that is ignored, or is only a warning
+active_tolerances the tolerances and masks of one exploration
 kopf              all that is specific to kopf
 reporting/        alarms, warnings, the report and the artifacts
 cluster_copy      a copy of the cluster, which reports the calls of the scenario

@@ -10,6 +10,7 @@ from functools import partial
 from math import inf
 
 from apiserver.client import Manifests
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.explorer import Explorer, Inputs
 from apiserver.explore.planning.selection import Selection
@@ -21,7 +22,6 @@ from apiserver.explore.reporting.slow_timers import suggest_faster_clock
 from apiserver.explore.results import Exploration, FaultKind, Property
 from apiserver.explore.running.driver import Settings
 from apiserver.explore.running.pool import ClusterPool
-from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.access import LocalCluster, backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.operator_pod import describe_limitations, find_address_warning

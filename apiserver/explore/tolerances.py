@@ -4,6 +4,8 @@ Each entry has its condition. That is `covers_field` or `covers_difference` if o
 otherwise the function above the entry, to which the caller passes the facts:
 
     if tolerances.covers(FEWER_WRITES, count, usual_count):
+
+`make reference` generates the manual's list of tolerances from this table. active_tolerances.py applies the table.
 """
 
 from __future__ import annotations
@@ -16,7 +18,6 @@ from typing import Generic, ParamSpec
 
 from apiserver.client import Object
 from apiserver.explore.comparing import predicates
-from apiserver.explore.comparing.masks import Mask
 from apiserver.explore.comparing.predicates import CheckContext
 from apiserver.explore.differences import POD, REPLICA_SET, VOLUMES, Difference, DifferenceContent, ObjectName, overlaps
 from apiserver.explore.kopf import PEERING_KINDS
@@ -55,6 +56,9 @@ class Tolerance:
         effect: What it does.
         condition: When it applies, in sentences for users. A report prints them without any other explanation.
         reason: Why that is no alarm, in sentences for users. A warning prints them after the condition.
+        example: A case to which it applies, for the manual.
+        details: The finer rules of the condition, for the manual.
+        not_covered: Similar cases to which it does not apply, for the manual.
         covers_field: Returns whether a field is not compared at all.
         covers_difference: Returns whether it applies to a difference. Outside of a check, the context is None.
     """
@@ -63,6 +67,9 @@ class Tolerance:
     effect: Effect
     condition: str
     reason: str
+    example: str
+    details: str = ""
+    not_covered: str = ""
     covers_field: Callable[[ObjectName, Path], bool] | None = None
     covers_difference: Callable[[Difference, CheckContext | None], bool] | None = None
 
@@ -90,6 +97,7 @@ VARYING = ToleranceWithCondition(
     Effect.IGNORE,
     "A field, the order of a list, or how often an object is created differs even between the reference runs.",
     "What varies without any fault, such as a generated password, has no single right value.",
+    example="Each reference run generates another password.",
     holds=_references_disagree,
 )
 
@@ -99,6 +107,8 @@ INCIDENTAL = Tolerance(
     "A value differs only in a UID, an IP address, a generated name, a pod's node, the cluster's CA certificate, or a "
     "timestamp from the run. Or the status of an APIService differs.",
     "These values change from run to run, even with a correct operator.",
+    example="A pod has another IP address.",
+    not_covered="A UID or an IP address that belongs to the wrong object.",
     covers_field=predicates.is_incidental,
 )
 
@@ -108,6 +118,9 @@ BOOKKEEPING = Tolerance(
     "A field differs in which Kubernetes keeps track of writes, such as `metadata.generation` or "
     "`metadata.managedFields`.",
     "Two runs can reach the same content of an object with different writes, for example after a retry.",
+    example="`metadata.generation` is 3 instead of 2.",
+    details="An object's own `metadata.uid` belongs to this tolerance. A UID in another field, such as an owner "
+    "reference, is `incidental`.",
     covers_field=predicates.is_bookkeeping,
 )
 
@@ -121,6 +134,7 @@ EVENTS_AND_LEASES = ToleranceWithCondition(
     Effect.IGNORE,
     "Events, Leases, LeaseCandidates and the peering objects of the kopf framework are not compared.",
     "These objects only show that a process was active, and are no part of the operator's result.",
+    example="A run has one more Event.",
     holds=_only_shows_activity,
 )
 
@@ -139,6 +153,7 @@ EQUIVALENT_FORM = ToleranceWithCondition(
     "A quantity is written in another form, such as `1000m` instead of `1`. Or a whole spec, a whole status, or a map "
     "or list in a status is empty in one run and absent in another.",
     "Both forms mean the same, and a client library may turn one form into the other when it updates an object.",
+    example='A custom resource has the quantity `"10"` instead of `10`.',
     holds=_has_other_forms,
 )
 
@@ -148,6 +163,10 @@ LIST_ORDER = Tolerance(
     "A list has the same items in another order. In a run with a fault, this covers only unordered lists, such as "
     "conditions. In a property check, it covers every list.",
     "An operator often appends items in the order in which things happen, and that order varies between runs.",
+    example="Two conditions are swapped.",
+    details="Conditions are always unordered. Another list is unordered if its list type is `map` or `set`, except for "
+    "`initContainers`. A list in the status of a custom resource is unordered unless its schema says "
+    "`x-kubernetes-list-type: atomic`.",
     covers_difference=predicates.is_order,
 )
 
@@ -157,6 +176,9 @@ STATUS_MESSAGE = Tolerance(
     "The `message` of a status condition differs. In a property check, this also covers other status fields that are "
     "named `message` or `reason`.",
     "Such a text often says how the state was reached, so two correct runs can have different texts.",
+    example="The condition `Ready` has another message.",
+    not_covered="A custom resource's message that is still that of the previous step, and a custom resource's "
+    "`message` or `reason` that depends on the spec field that a property check changed. See `history-field`.",
     covers_field=predicates.is_built_in_condition_message,
     covers_difference=predicates.is_wording,
 )
@@ -167,6 +189,7 @@ KOPF_RECORD = Tolerance(
     "The kopf framework has recorded another retry count or error message for a handler. In a property check, this "
     "covers kopf's own annotations and `status.kopf` as a whole.",
     "These records describe kopf's progress with its handlers, and not the result of those handlers.",
+    example="kopf has counted one more retry.",
     covers_field=predicates.is_kopf_attempt,
     covers_difference=predicates.is_kopf_record,
 )
@@ -189,6 +212,7 @@ RETIRED_OBJECT = ToleranceWithCondition(
     "A leftover object counts as absent: a terminating pod without finalizers, an owned ReplicaSet that is scaled to "
     "zero, or an owned ControllerRevision.",
     "Kubernetes keeps such objects after a deletion or a rollout, and a correct run may have had fewer rollouts.",
+    example="The old ReplicaSet of a Deployment remains.",
     holds=_is_retired,
 )
 
@@ -200,6 +224,12 @@ HISTORY_FIELD = Tolerance(
     "number in a label or annotation.",
     "A record of the past may rightly differ between runs. But explore only guesses what the field means, so make "
     "sure that its value is not stale.",
+    example="`status.syncDuration` differs.",
+    details="In any run, a status field is covered if its name has the word `duration`, `elapsed` or `generation`, "
+    "except for `observedGeneration`. A property check also covers names such as `retries`, `lastBackup` and "
+    "`syncMessage`, but no additional field whose name reports a failure, such as `error`. If a field depends on the "
+    "spec field that the property check changed, it is covered only if it is a message or a reason, and no longer has "
+    "its old value.",
     covers_difference=predicates.may_record_history,
 )
 
@@ -211,6 +241,9 @@ ADDED_RECORD = Tolerance(
     "A property check left a record of its steps, such as an additional annotation with a timestamp, a pod's higher "
     "`restartCount`, or an additional status field in a kind that the operator does not write.",
     "A property check takes more steps than the reference runs, so it leaves more records behind.",
+    example="A pod's `restartCount` has grown during a property check.",
+    not_covered="A field that depends on the spec field that the property check changed, and an additional status "
+    "field whose name reports a failure, such as `failed`.",
     covers_difference=predicates.is_added_record,
 )
 
@@ -220,6 +253,9 @@ MANAGED_OBJECT = Tolerance(
     "In a property check, a ReplicaSet, Endpoints, EndpointSlice or IPAddress differs, or a volume is left over. The "
     "operator itself writes no object of that kind.",
     "Kubernetes manages these objects, so the difference is not the operator's work.",
+    example="A StatefulSet's PVC remains after a scale-down.",
+    details="A volume is a PersistentVolumeClaim (PVC), a PersistentVolume or a VolumeAttachment. When a property "
+    "check adds a second custom resource beside the sample, the sample's ReplicaSets and endpoints are still compared.",
     covers_difference=predicates.is_managed_by_kubernetes,
 )
 
@@ -246,6 +282,9 @@ SHARED_OBJECT = ToleranceWithCondition(
     "In a property check with two custom resources, the second one changes an object that the operator created for "
     "the first one. No owner reference of that object has `controller: true`.",
     "An object without a controlling owner may be meant to serve both custom resources.",
+    example="Each Site adds a key to one ConfigMap.",
+    details="Explore creates the two custom resources in both orders. If the sample is created first, only additional "
+    "fields, additional items and larger numbers are covered.",
     holds=_may_be_shared,
 )
 
@@ -271,6 +310,7 @@ SHARED_NAME = ToleranceWithCondition(
     "that both specs have, such as a host name.",
     "Explore made the second custom resource by copying the sample. A real user might choose different values, and "
     "then the names would not collide.",
+    example="Two Sites with one `spec.host` want an Ingress named after that host.",
     holds=_is_named_by_both_specs,
 )
 
@@ -286,6 +326,7 @@ DESTROYED_OBJECT = ToleranceWithCondition(
     "created.",
     "The operator may have adopted that object on purpose. If not, the operator deletes an object that belongs to "
     "another client.",
+    example="Deleting a Site deletes the user's Secret.",
     holds=_is_missing_after_deletion,
 )
 
@@ -325,6 +366,8 @@ OPAQUE_ANNOTATION = ToleranceWithCondition(
     "In a property check, the only differences are hashes in the annotations of objects that the operator manages.",
     "Explore cannot tell what was hashed. The hash may include a value that rightly differs, such as "
     "`metadata.generation`.",
+    example="A Deployment has another hash in an annotation.",
+    not_covered="A hash on the sample itself, or in a pod template.",
     holds=_are_hashes_of_dependents,
 )
 
@@ -340,6 +383,7 @@ FEWER_WRITES = ToleranceWithCondition(
     Effect.IGNORE,
     "An object was created or deleted fewer times than in the reference runs.",
     "An operator may skip intermediate states, as long as it reaches the right state in the end.",
+    example="The operator was down, and never created a short-lived pod.",
     holds=_is_less_often,
 )
 
@@ -374,6 +418,8 @@ MISSED_STEP = ToleranceWithCondition(
     "The operator may have missed steps, for example while it was down. Either those steps undid each other and an "
     "object is still as it was before them, or Kubernetes never created a volume that the reference runs have.",
     "An operator acts only on the newest spec, so it need not leave the traces of a spec that it never saw.",
+    example="The operator missed a scale-up and its undo, so one PVC was never created.",
+    not_covered="A missing object that the run has deleted, and a missing volume if the operator creates PVCs itself.",
     holds=_is_due_to_missed_steps,
 )
 
@@ -382,6 +428,7 @@ TRANSIENT_OBJECT = Tolerance(
     Effect.WARN,
     "An extra object, which the reference runs did not have, was created and then deleted again.",
     "The extra object is gone, and it did not replace an object that was needed.",
+    example="The operator created a fourth pod although the spec asks for three, and deleted that pod again.",
     covers_difference=predicates.is_transient,
 )
 
@@ -410,6 +457,7 @@ RECREATED_DEPENDENT = ToleranceWithCondition(
     "After a step deleted the sample custom resource or another owner, a dependent object was created again.",
     "Most operators do this now and then: a reconcile that is already under way, or that reads a stale cache, still "
     "sees the deleted owner.",
+    example="A deleted Site briefly gets its ConfigMap back.",
     holds=_has_lost_its_owner,
 )
 
@@ -426,6 +474,7 @@ EXIT_AFTER_FAULT = ToleranceWithCondition(
     Effect.IGNORE,
     "The operator exited after an injected fault. Explore restarted the operator, and the run then passed.",
     "In a real cluster, the kubelet restarts the operator too, so an exit is a valid way to handle an error.",
+    example="The operator exits on a status 500.",
     holds=_has_recovered_from_exit,
 )
 
@@ -445,6 +494,7 @@ UNCONFIRMED = ToleranceWithCondition(
     Effect.WARN,
     "A run failed, but explore could not confirm the failure with a second run.",
     "A single failure may be chance, such as a rare race or a busy machine.",
+    example="A race goes wrong only once.",
     holds=_has_failed_only_once,
 )
 
@@ -463,6 +513,7 @@ ALSO_WITHOUT_FAULT = ToleranceWithCondition(
     "The same failure also occurred without the injected fault or the property check, either in a separate control "
     "run or earlier in the same run.",
     "So the fault or the property check is not the cause. The operator or the scenario may be flaky.",
+    example="A ConfigMap is sometimes missing, with or without the fault.",
     holds=_also_shows_without_fault,
 )
 
@@ -481,6 +532,9 @@ EDIT_NOT_REVERTED = ToleranceWithCondition(
     Effect.WARN,
     "A property check edited an object that the operator had created, and the operator did not undo the edit.",
     "Many operators create an object once and deliberately leave later edits alone.",
+    example="A value in a ConfigMap stays edited.",
+    not_covered="A run in which an object is missing too. Objects that Kubernetes derives from others, such as pods "
+    "and ReplicaSets, do not count.",
     holds=_has_only_kept_edit,
 )
 
@@ -496,6 +550,8 @@ ADDITION_REMOVED = ToleranceWithCondition(
     "other tools do, and the operator removed it.",
     "Some operators deliberately remove all that they have not written. To keep such annotations, use server-side apply, "
     "or merge the operator's annotations into the existing ones.",
+    example="The operator overwrites the annotations of a pod template, and so rolls back `kubectl rollout restart`.",
+    not_covered="An operator that exits, or that never becomes idle, after the annotation was added.",
     holds=_has_removed_addition,
 )
 
@@ -512,6 +568,8 @@ SIMULATED_POD = ToleranceWithCondition(
     "A property check failed after the operator sent an attach, portforward or proxy request, or an exec request "
     "while the test had no `on_exec` handler.",
     "Simulated pods run no programs. With a real pod that responds, the property check might have passed.",
+    example="The operator execs into its database.",
+    not_covered="An operator that exits, or that never stops sending requests at a high rate.",
     holds=_needs_real_pod,
 )
 
@@ -526,6 +584,7 @@ STACK_TRACE = ToleranceWithCondition(
     "The operator logged a stack trace from a place in the code that logged none in the reference runs.",
     "Explore judges an operator by the objects in the cluster, and those gave no cause for an alarm. The stack trace "
     "may still point to a bug.",
+    example="The framework catches and logs a `KeyError`.",
     holds=_is_new_stack_trace,
 )
 
@@ -540,6 +599,7 @@ INJECTED_ERROR = ToleranceWithCondition(
     "In a run with a fault, the operator logged the stack trace of a failed request. The error has a type such as "
     "`ApiException`, or its message has the HTTP status of a failed request.",
     "Faults make requests fail, and an operator is right to log such an error.",
+    example="The log has an `ApiException` for the injected status 500.",
     holds=_reports_injected_error,
 )
 
@@ -554,6 +614,7 @@ DENIED_READ = ToleranceWithCondition(
     "RBAC denied a read request of the operator in a run without a fault.",
     "Some operators try to read optional resources, and go on without them. If your operator needs this resource, add "
     "the RBAC rule.",
+    example="The operator may not list an optional kind.",
     holds=_is_denied_read,
 )
 
@@ -569,6 +630,7 @@ PENDING_POD = ToleranceWithCondition(
     "A pod stayed Pending in a reference run, which is a run without a fault.",
     "The operator may not be to blame: the fake cluster may lack something that the pod needs, such as a node with a "
     "certain label.",
+    example="A pod selects a node label that no node has.",
     holds=_is_pending,
 )
 
@@ -587,6 +649,7 @@ SAMPLE_NOT_CHECKED = ToleranceWithCondition(
     "Explore could not test a sample custom resource, or left one of the sample's steps out of the runs with a fault, "
     "because that sample or step already fails without a fault.",
     "Explore can still test the other samples and steps, but the result says nothing about the part that was left out.",
+    example="A webhook rejects one of two samples.",
     holds=_has_obstacle,
 )
 
@@ -601,6 +664,7 @@ UNUSED_ENTRY = ToleranceWithCondition(
     Effect.WARN,
     "An entry in the file of accepted alarms matched no run.",
     "The bug that the entry describes may have been fixed. If so, remove the entry.",
+    example="The file still lists a fixed bug.",
     holds=_is_unused,
 )
 
@@ -639,85 +703,3 @@ _TABLE: Sequence[Tolerance] = (
     UNUSED_ENTRY,
 )
 TOLERANCES: Mapping[str, Tolerance] = {tolerance.id: tolerance for tolerance in _TABLE}
-
-Exclusion = Mask | Tolerance
-"""The reason why an object or a field is not compared: a mask of the user, or a tolerance."""
-
-
-def describe_exclusion(exclusion: Exclusion) -> str:
-    """Returns the reason for the list of what was not compared."""
-    if isinstance(exclusion, Mask):
-        return "a mask excludes it"
-    return f"the tolerance {exclusion.id} ignores it"
-
-
-class Tolerances:
-    """The tolerances and masks of one exploration. Several threads may use an instance.
-
-    Args:
-        masks: The user's masks.
-        disabled: The ids of the tolerances that are turned off.
-
-    Raises:
-        ValueError: A mask is invalid, or an id is unknown.
-    """
-
-    def __init__(self, masks: Iterable[str] = (), disabled: Iterable[str] = ()) -> None:
-        self._masks = [Mask(text) for text in ([masks] if isinstance(masks, str) else masks)]
-        self._used_masks: set[Mask] = set()
-        self._disabled = frozenset([disabled] if isinstance(disabled, str) else disabled)
-        if unknown := self._disabled - TOLERANCES.keys():
-            raise ValueError(f"the tolerance {min(unknown)!r} is unknown: expected one of {', '.join(TOLERANCES)}")
-        self._applied: set[str] = set()
-        self._enabled = [tolerance for tolerance in _TABLE if tolerance.id not in self._disabled]
-        self._exclusions: dict[tuple[ObjectName, Path], Exclusion | None] = {}
-
-    def is_enabled(self, tolerance: Tolerance) -> bool:
-        """Returns whether a tolerance is turned on. It does not count as applied."""
-        return tolerance.id not in self._disabled
-
-    def covers(self, tolerance: ToleranceWithCondition[Facts], *facts: Facts.args, **named_facts: Facts.kwargs) -> bool:
-        """Returns whether the condition of a tolerance holds, and the tolerance is turned on. It then counts as applied."""
-        return tolerance.holds(*facts, **named_facts) and self.apply(tolerance)
-
-    def apply(self, tolerance: Tolerance) -> bool:
-        """Marks a tolerance as applied, so that the report lists it, and returns True. Returns False if it is turned off.
-
-        Unlike `covers`, it does not test the condition. The caller already knows that the condition holds.
-        """
-        if tolerance.id in self._disabled:
-            return False
-        self._applied.add(tolerance.id)
-        return True
-
-    def list_applied(self) -> list[Tolerance]:
-        """Returns the tolerances that were applied so far, in the order of the table."""
-        return [tolerance for tolerance in _TABLE if tolerance.id in self._applied]
-
-    def list_notes(self) -> list[str]:
-        """Returns a sentence for each mask that has excluded nothing so far. It may be misspelled, or no longer needed."""
-        return [f"The mask {mask.text} matched nothing." for mask in self._masks if mask not in self._used_masks]
-
-    def is_excluded(self, name: ObjectName, path: Path) -> bool:
-        """Returns whether a field is never compared; with the empty path, whether the object is."""
-        return self.find_exclusion(name, path) is not None
-
-    def find_exclusion(self, name: ObjectName, path: Path = ()) -> Exclusion | None:
-        """Returns what excludes a field or an object. A tolerance does not count as applied until the field differs."""
-        key = name, path
-        if key not in self._exclusions:
-            masks = [mask for mask in self._masks if mask.covers(name, path)]
-            self._used_masks.update(masks)
-            rows = (row for row in self._enabled if row.covers_field and row.covers_field(name, path))
-            self._exclusions[key] = masks[0] if masks else next(rows, None)
-        return self._exclusions[key]
-
-    def find(self, difference: Difference, check: CheckContext | None = None) -> Tolerance | None:
-        """Returns a tolerance that covers a difference, if possible one that ignores it. It does not count as applied."""
-        warning = None
-        for tolerance in self._enabled:
-            if tolerance.covers_difference and tolerance.covers_difference(difference, check):
-                if tolerance.effect is Effect.IGNORE:
-                    return tolerance
-                warning = tolerance
-        return warning

@@ -43,6 +43,7 @@ DECIDING = [
     "apiserver/explore/running/trials.py",
     "apiserver/explore/running/verdicts.py",
     "apiserver/explore/running/waiting.py",
+    "apiserver/explore/active_tolerances.py",
     "apiserver/explore/tolerances.py",
     "apiserver/load/client/claims.py",
     "apiserver/load/client/end_state.py",

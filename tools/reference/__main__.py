@@ -7,7 +7,7 @@ import sys
 import tomllib
 from pathlib import Path
 
-from tools.reference import commands, fixtures
+from tools.reference import commands, fixtures, tolerances
 from tools.reference.pages import Guides, TableError, find_differences, write_pages
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
@@ -22,6 +22,7 @@ def main() -> int:
     guides = Guides(DOCS)
     try:
         pages = commands.build_pages(tasks["commands"], guides) | fixtures.build_pages(tasks, guides)
+        pages |= tolerances.build_pages()
         guides.check()
     except TableError as error:
         print(f"{error}\nCorrect tools/reference/tasks.toml, and then run `make reference`.", file=sys.stderr)

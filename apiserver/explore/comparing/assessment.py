@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.predicates import is_condition_message
 from apiserver.explore.differences import Difference, ObjectName, overlaps
-from apiserver.explore.tolerances import HISTORY_FIELD, MISSED_STEP, RECREATED_DEPENDENT, Effect, Tolerances
+from apiserver.explore.tolerances import HISTORY_FIELD, MISSED_STEP, RECREATED_DEPENDENT, Effect
 
 
 class Tolerated(NamedTuple):

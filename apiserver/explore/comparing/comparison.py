@@ -15,6 +15,7 @@ from functools import cached_property
 from operator import is_
 from typing import NamedTuple
 
+from apiserver.explore.active_tolerances import Tolerances, describe_exclusion
 from apiserver.explore.comparing.copies import Copy, Location, collect_strings, find_copies
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.expectations import ExpectedItems, classify
@@ -39,7 +40,7 @@ from apiserver.explore.differences import (
     ObjectName,
 )
 from apiserver.explore.paths import Path, Role, Segment, ends_with_unnamed_item, fields, format_path
-from apiserver.explore.tolerances import VARYING, Tolerances, describe_exclusion
+from apiserver.explore.tolerances import VARYING
 from apiserver.objects.kinds.resource import Resource
 
 DELETION = fields("metadata", "deletionTimestamp")

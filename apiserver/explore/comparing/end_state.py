@@ -24,10 +24,11 @@ from weakref import WeakValueDictionary
 import orjson
 
 from apiserver.client import Object, is_deleting
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.pod_inputs import ContainerStart, update_starts
 from apiserver.explore.comparing.times import Period
 from apiserver.explore.differences import POD, SECRET, ObjectName
-from apiserver.explore.tolerances import EVENTS_AND_LEASES, Tolerances
+from apiserver.explore.tolerances import EVENTS_AND_LEASES
 from apiserver.objects.kinds.resource import Resource
 from apiserver.testing.processes.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
 from kvcluster.client import Event, Watcher

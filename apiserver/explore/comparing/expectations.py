@@ -15,6 +15,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from apiserver.diagnosis.differences import truncate
+from apiserver.explore.active_tolerances import Tolerances, describe_exclusion
 from apiserver.explore.comparing.fields import (
     OUTDATED,
     Absent,
@@ -29,16 +30,7 @@ from apiserver.explore.comparing.fields import (
 from apiserver.explore.comparing.values import ExpectedValue
 from apiserver.explore.differences import DifferenceContent, Disagreement
 from apiserver.explore.paths import Path, Role, Segment, ends_with_unnamed_item
-from apiserver.explore.tolerances import (
-    BOOKKEEPING,
-    EQUIVALENT_FORM,
-    INCIDENTAL,
-    LIST_ORDER,
-    VARYING,
-    Tolerance,
-    Tolerances,
-    describe_exclusion,
-)
+from apiserver.explore.tolerances import BOOKKEEPING, EQUIVALENT_FORM, INCIDENTAL, LIST_ORDER, VARYING, Tolerance
 from apiserver.objects.meta import NAME_ALPHABET
 
 NOT_MAINTAINED = "it is outdated in a reference"

@@ -14,11 +14,12 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from apiserver.explore import kopf
+from apiserver.explore.active_tolerances import Exclusion, Tolerances
 from apiserver.explore.comparing.places import Place
 from apiserver.explore.comparing.tokens import Token, Tokenizer
 from apiserver.explore.differences import SECRET
 from apiserver.explore.paths import ANNOTATIONS, STATUS, Path, Role, Segment, is_within
-from apiserver.explore.tolerances import BOOKKEEPING, EQUIVALENT_FORM, Exclusion, Tolerances
+from apiserver.explore.tolerances import BOOKKEEPING, EQUIVALENT_FORM
 from apiserver.objects.meta import canonical_quantity
 from apiserver.testing.processes.redaction import decode_secret
 

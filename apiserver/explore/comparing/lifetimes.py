@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.stable_state import StableState
 from apiserver.explore.differences import ObjectName
-from apiserver.explore.tolerances import FEWER_WRITES, VARYING, Tolerances
+from apiserver.explore.tolerances import FEWER_WRITES, VARYING
 
 
 @dataclass

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.differences import SECRET, ObjectName
 from apiserver.explore.paths import ANNOTATIONS, METADATA, SPEC, STATUS, Path, Role, Segment, fields, is_within
-from apiserver.explore.tolerances import Tolerances
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Type
 from apiserver.objects.meta.schema import RAW

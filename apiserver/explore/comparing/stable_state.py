@@ -11,13 +11,14 @@ from collections import Counter
 from functools import cached_property
 
 from apiserver.client import Object, is_deleting
+from apiserver.explore.active_tolerances import Exclusion, Tolerances
 from apiserver.explore.comparing.end_state import EndState, LifecycleEvent
 from apiserver.explore.comparing.fields import Branch, build_tree
 from apiserver.explore.comparing.names import GroupKind, NamePatterns, StableNames
 from apiserver.explore.comparing.places import Place
 from apiserver.explore.comparing.tokens import Tokenizer
 from apiserver.explore.differences import POD, ObjectName
-from apiserver.explore.tolerances import INCIDENTAL, RETIRED_OBJECT, Exclusion, Tolerances
+from apiserver.explore.tolerances import INCIDENTAL, RETIRED_OBJECT
 
 
 class StableState:

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Self
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import Difference
@@ -24,7 +25,7 @@ from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.references import merge_activities, merge_profiles
 from apiserver.explore.running.verdicts import mark_not_checked, report_stack_traces, summarize, tolerate
 from apiserver.explore.steps import build_scenario
-from apiserver.explore.tolerances import ADDITION_REMOVED, EDIT_NOT_REVERTED, SIMULATED_POD, Tolerances
+from apiserver.explore.tolerances import ADDITION_REMOVED, EDIT_NOT_REVERTED, SIMULATED_POD
 from apiserver.testing.operator.writes import is_write
 
 CHECKS_PER_RUN = 5

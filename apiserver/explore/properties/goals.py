@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances, describe_exclusion
 from apiserver.explore.comparing.assessment import Assessment, Tolerated
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
@@ -25,8 +26,6 @@ from apiserver.explore.tolerances import (
     SHARED_OBJECT,
     VARYING,
     Effect,
-    Tolerances,
-    describe_exclusion,
 )
 
 

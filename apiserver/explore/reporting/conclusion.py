@@ -8,6 +8,7 @@ import warnings
 from collections import defaultdict
 from collections.abc import Sequence
 
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.reporting.accepted import Acceptance, find_reason
 from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.causes import group_by_cause
@@ -23,7 +24,7 @@ from apiserver.explore.results import (
     ExplorationWarning,
     Run,
 )
-from apiserver.explore.tolerances import DENIED_READ, TOLERANCES, UNUSED_ENTRY, Effect, Tolerances
+from apiserver.explore.tolerances import DENIED_READ, TOLERANCES, UNUSED_ENTRY, Effect
 from apiserver.testing.processes.permissions import list_missing_rules
 from kvcluster.harness.claims import Outcome
 from kvcluster.support.terminal import echo

@@ -12,6 +12,7 @@ from contextlib import AsyncExitStack, closing, suppress
 from typing import NamedTuple
 
 from apiserver.errors import StatusError
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.comparing.end_state import StateRecorder
 from apiserver.explore.differences import ObjectName
@@ -43,7 +44,6 @@ from apiserver.explore.running.pods import list_pending_pods
 from apiserver.explore.running.scenario import Scenario
 from apiserver.explore.running.situation import Conditions
 from apiserver.explore.running.verdicts import describe_recording, summarize
-from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.operator.durations import MAX_DELAY_S
 from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.supervisor import Command, Supervisor

@@ -13,6 +13,7 @@ from types import MappingProxyType
 from typing import NamedTuple, Self
 
 from apiserver.explore import kopf
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.assessment import Assessment, assess_step
 from apiserver.explore.comparing.comparison import ExpectedState, ReferencesDisagreeError
 from apiserver.explore.comparing.end_state import EndState
@@ -33,7 +34,6 @@ from apiserver.explore.running.experiment import (
 )
 from apiserver.explore.running.references import merge_activities, merge_profiles
 from apiserver.explore.running.verdicts import mark_not_checked, report_exits, report_stack_traces, summarize
-from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.operator.writes import is_write
 from apiserver.testing.processes.permissions import list_missing_rules
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.running.durations import START_S, TIMER_S, Timers
 from apiserver.explore.running.experiment import Expectation, Experiment, Wait, count_equal_steps
 from apiserver.explore.running.messages import RunSample, ScenarioStatus
 from apiserver.explore.running.step_log import StepLog
 from apiserver.explore.running.trials import Trials
-from apiserver.explore.tolerances import Tolerances
 from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.durations import SLEEP_S
 from apiserver.testing.operator.idleness import LOOP_RATE, ClientHistory, ClientState, IdleCriteria, judge_client

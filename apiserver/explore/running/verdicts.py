@@ -4,18 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.reporting.evidence import describe_failure
 from apiserver.explore.results import FAILURES, Check, PlannedFault, Run, Verdict, list_verdicts
 from apiserver.explore.running.experiment import Ending, Recording
 from apiserver.explore.running.stack_traces import find_stack_traces
-from apiserver.explore.tolerances import (
-    ALSO_WITHOUT_FAULT,
-    EXIT_AFTER_FAULT,
-    INJECTED_ERROR,
-    STACK_TRACE,
-    Tolerance,
-    Tolerances,
-)
+from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, EXIT_AFTER_FAULT, INJECTED_ERROR, STACK_TRACE, Tolerance
 from apiserver.testing.operator.network_errors import explain_network_errors
 from apiserver.testing.processes.redaction import LOG_LINES
 from kvcluster.support.terminal import sanitize

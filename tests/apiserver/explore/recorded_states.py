@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from typing import Any
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.cluster_copy import vary_snapshot
 from apiserver.explore.comparing.end_state import EndState, StateRecorder
-from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.virtual_time.virtual_clock import VirtualClock
 

@@ -10,10 +10,10 @@ from dataclasses import replace
 import pytest
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.comparison import Comparison, ExpectedState, ReferencesDisagreeError
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import ObjectName
-from apiserver.explore.tolerances import Tolerances
 from tests.apiserver.explore.recorded_states import (
     Action,
     Play,

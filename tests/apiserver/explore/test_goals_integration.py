@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 import pytest
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.assessment import Assessment, assess_step
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
@@ -17,7 +18,6 @@ from apiserver.explore.properties.dependents import derive_drifts, locate_depend
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
-from apiserver.explore.tolerances import Tolerances
 from apiserver.objects.meta import merge_patch
 from tests.apiserver.explore.recorded_states import Play, manifest, player, role, secret, site
 from tests.helpers.builders import deployment, service

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import Difference, ObjectName
@@ -29,7 +30,6 @@ from apiserver.explore.running.messages import (
     TakeStep,
 )
 from apiserver.explore.running.situation import Conditions
-from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.operator.samples import ClientSample, ProcessState
 from tests.apiserver.testing.client_samples import SECRETS, STEP_S, SampledClient
 

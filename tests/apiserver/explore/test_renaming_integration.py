@@ -14,13 +14,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.assessment import Assessment, assess_step
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.properties.accepted_changes import AcceptedChanges
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal, write_scripts
-from apiserver.explore.tolerances import Tolerances
 from tests.apiserver.explore.recorded_states import Action, manifest, player, site
 from tests.helpers.builders import container, deployment
 

@@ -8,13 +8,14 @@ from collections.abc import Iterator
 import pytest
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.assessment import Assessment, assess_step
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
-from apiserver.explore.tolerances import TOLERANCES, Effect, Tolerances, ToleranceWithCondition
+from apiserver.explore.tolerances import TOLERANCES, Effect, ToleranceWithCondition
 from tests.apiserver.explore.recorded_states import Action, Play, manifest, player, secret, site
 from tests.helpers.builders import config_map, deployment, pod, pvc
 

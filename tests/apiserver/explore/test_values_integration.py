@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from apiserver.client import Object
+from apiserver.explore.active_tolerances import Tolerances
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.times import Period, parse_time
 from apiserver.explore.differences import ObjectName
-from apiserver.explore.tolerances import Tolerances
 from tests.apiserver.explore.recorded_states import site
 from tests.helpers.builders import node
 

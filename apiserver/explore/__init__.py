@@ -25,6 +25,18 @@ list_files        reads the steps, and the file of accepted alarms
 rbac              the minimal RBAC roles that allow the requests of all runs
 
 The operator's process and pod are those of `run_operator` (apiserver/testing/operator/).
+
+docs/explore-reference.md defines the terms of the report, such as sample, check and reference. The code also uses these:
+
+case          A test case: one fault or check that needs a verdict. That may take several runs, since a failure must be
+              confirmed.
+experiment    The plan of one run: its steps, its trials, and the state to expect at each checkpoint.
+trial         One attempt at a case within an experiment. Several trials can share a run, one after another.
+checkpoint    The moment before the first step or after any step, at which a run waits for an idle operator and compares the
+              state. Nothing is restored from it.
+profile       How the operator behaves in the references, such as what it watches and how long it pauses. It tells other runs
+              how long to wait. It is not a CPU profile.
+vacuous       Said of a case whose pass proves nothing, such as the change of a field that has no effect.
 """
 
 from __future__ import annotations

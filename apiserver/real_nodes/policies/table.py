@@ -4,7 +4,8 @@ The chains depend only on the policies. Each selector is a set of addresses, so 
 
     pod to pod, also through a Service  ─► hook forward ─► chain egress, and then chain ingress
     pod to a port of a node             ─► hook input   ─► chain egress
-    pod to another network              ─► hook input   ─► chain original, because the packet was redirected to this process
+    pod to another network              ─► hook forward ─► chain egress, before the host connects
+    the same, redirected to the relay   ─► hook input   ─► chain original
     pod to DNS or to the API server     ─► hook input   ─► a verdict for each pod and Relay
 
 The hook `output` is not filtered. That exempts probes, the API server's calls and the pods with `hostNetwork`.

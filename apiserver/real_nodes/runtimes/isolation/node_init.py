@@ -10,7 +10,7 @@ It processes messages from two unix sockets, one at a time:
 
     requests   [verb, argument, …] and descriptors   →  [result] or [null, errno, message]
                a message {"exited": [[PID, exit code], …]} when workloads have exited
-    sockets    [pod or "", family, type]             →  a new socket of that pod's network, or of the node's; or an error message
+    sockets    [pod or "", family, type, protocol]   →  a new socket of that pod's network, or of the node's; or an error message
 
 Only the standard library is loaded, so that it starts quickly and needs little memory (python -I -S).
 """
@@ -259,10 +259,10 @@ class NodeInit:
         protect_new_mounts(self._processes, self._workloads, [self._memory_volumes.namespace])
 
     def serve_socket(self, sockets: socket.socket) -> None:
-        pod, family, kind = json.loads(sockets.recv(MAX_MESSAGE_BYTES))
+        pod, family, kind, protocol = json.loads(sockets.recv(MAX_MESSAGE_BYTES))
         try:
             kernel.setns((self._pods[pod] if pod else self._own)[kernel.CLONE_NEWNET], kernel.CLONE_NEWNET)
-            with socket.socket(family, kind) as sock:
+            with socket.socket(family, kind, protocol) as sock:
                 if not pod:
                     with suppress(OSError):  # A kernel without packet marks has no rules that read them.
                         sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, OWN_SOCKET_MARK)

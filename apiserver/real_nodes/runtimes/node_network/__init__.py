@@ -5,6 +5,8 @@ bare_node      a node without namespaces, for systems that forbid them
 host_ports     the hostPorts of pods
 pod_locations  the node of each pod address
 egress         egress from pods to other networks, such as the internet
+handshakes     makes a pod's `connect` to another network wait for that of the host
+packets        reads and builds the packets of these handshakes
 memory_limits  kills containers that exceed their memory limit
 
 The closest counterparts elsewhere are RootlessKit and the CNI bridge plugin.

@@ -1,7 +1,7 @@
 """Rootless TCP egress from pods and node processes to the host's networks, such as the internet.
 
-The node's network is not connected to the host's, because that would need root. So the node's kernel redirects every
-connection to an outside address to one listener, and this process makes the same connection from the host.
+The node's network is not connected to the host's, because that would need root. So this process makes each connection to
+an outside address from the host, and the node's kernel then redirects the pod's connection to one listener (handshakes.py).
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ import ipaddress
 import os
 import secrets
 import socket
-import struct
 from collections.abc import AsyncIterator, Container, Mapping
 from functools import partial
 from urllib.parse import unquote_to_bytes, urlsplit
@@ -22,39 +21,59 @@ from urllib.parse import unquote_to_bytes, urlsplit
 from apiserver.protocols.forwarding import Connect, connect_for_pod, forward, relay, serve_connections, write_and_drain
 from apiserver.protocols.proxy_variables import choose_proxy
 from apiserver.real_nodes.runtimes.isolation.node_init import OWN_SOCKET_MARK
+from apiserver.real_nodes.runtimes.node_network.handshakes import LOG_GROUP, Handshakes, Verdict
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
+from apiserver.real_nodes.runtimes.node_network.packets import MAX_HEADER_BYTES
 from kvcluster.support.sockets.dialing import dial_streams
 
-_ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 _SERVICE_RANGE = "10.96.0.0/12"
 """The Service CIDR, whose addresses are not redirected."""
 _LOCALHOST = (0, 127)
-"""The first octets of addresses that reach localhost. Only a packet that a pod has forged has such a destination."""
+"""The first octets of addresses that reach localhost."""
 _CHUNK_BYTES = 65536
 _RULES = """
+define inside = {{ {inside} }}
 table ip outgoing {{
     chain redirect_tcp {{
-        ip daddr {{ {inside} }} return
+        ip daddr $inside return
         fib daddr type local return
+        tcp flags & (syn | ack | rst) == syn meta mark != {verdict.CONNECTED} return
         meta l4proto tcp dnat to {address}:{port}
     }}
     chain from_pods {{ type nat hook prerouting priority -90; jump redirect_tcp; }}
     chain from_node {{ type nat hook output priority -90; meta mark != {own} jump redirect_tcp; }}
-    chain reject_rest {{
-        ip daddr {{ {inside} }} return
-        fib daddr type unicast reject with icmp type net-unreachable
+    chain report {{ log group {group} snaplen {header_bytes} queue-threshold 1; }}
+    chain hold_syn {{
+        ip daddr {{ 0.0.0.0/8, 127.0.0.0/8 }} return
+        meta mark {own} return
+        ct status dnat return
+        meta mark {verdict.CLOSED_PORT} reject with tcp reset
+        meta mark {verdict.NO_HOST} reject with icmp type host-unreachable
+        meta mark {verdict.NO_NETWORK} return
+        jump report
+        drop
     }}
-    chain rest_from_pods {{ type filter hook forward priority filter; jump reject_rest; }}
-    chain rest_from_node {{ type filter hook output priority filter; jump reject_rest; }}
+    chain reject_rest {{
+        ip daddr $inside return
+        fib daddr type != unicast return
+        tcp flags & (syn | ack | rst) == syn jump hold_syn
+        reject with icmp type net-unreachable
+    }}
+    chain rest_from_pods {{ type filter hook forward priority 20; jump reject_rest; }}
+    chain rest_from_node {{ type filter hook output priority 20; jump reject_rest; }}
+    chain resets {{
+        type filter hook input priority 20
+        ip daddr {address} tcp dport {port} tcp flags & rst == rst jump report
+    }}
 }}
 """
 """The rules for pods, and for the node's own processes, which include the pods with hostNetwork.
 
-The priority -90 puts them after the rules of Services. The node needs a default route, or its connections would fail before
-any rule sees them. That route leads nowhere, so packets that are not redirected, such as UDP, are rejected at once.
+The priority -90 puts the redirection after the rules of Services. The priority 20 comes after the NetworkPolicies, so the host
+never connects for a pod that may not. Nor does it connect to its own loopback, whatever address a packet has.
 
-The kubelet's connections are not redirected. The listener accepts every connection before it knows whether the destination
-does, so a tcpSocket probe with an outside `host` would always pass.
+The node needs a default route, or its connections would fail before any rule sees them. That route leads nowhere, so all
+other packets are rejected at once: those of UDP, and those of this process's own sockets in the node, such as probes.
 """
 
 
@@ -100,26 +119,25 @@ async def forward_egress(node: NodeNamespace, connect: Connect | None = None) ->
 
     `connect` opens a connection from the host to an address and port. The default is `connect_outside`.
     """
-    connect = connect or partial(connect_outside, node)
-
-    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        accepted = writer.get_extra_info("socket")
-        port, address = struct.unpack_from("!2xH4s", accepted.getsockopt(socket.SOL_IP, _ORIGINAL_TARGET, 16))
-        if address[0] not in _LOCALHOST:
-            await relay(reader, writer, *await connect(socket.inet_ntoa(address), port))
-
-    listener = node.new_socket()
-    listener.bind((node.address, 0))
-    server = await serve_connections(listener, accept, "egress connection")
-    inside = f"{node.pod_cidr}, {_SERVICE_RANGE}"
-    rules = _RULES.format(inside=inside, own=OWN_SOCKET_MARK, address=node.address, port=listener.getsockname()[1])
-    try:
+    with contextlib.ExitStack() as on_failure:
+        listener = on_failure.enter_context(node.new_socket())
+        listener.bind((node.address, 0))
+        handshakes = Handshakes(node, listener, connect or partial(connect_outside, node))
+        on_failure.callback(handshakes.close)
+        server = await serve_connections(listener, handshakes.serve, "egress connection")
+        on_failure.callback(server.close)
+        rules = _RULES.format(
+            inside=f"{node.pod_cidr}, {_SERVICE_RANGE}",
+            own=OWN_SOCKET_MARK,
+            verdict=Verdict,
+            group=LOG_GROUP,
+            header_bytes=MAX_HEADER_BYTES,
+            address=node.address,
+            port=listener.getsockname()[1],
+        )
         await node.run("nft", "-f", "-", stdin=rules.encode())
         await node.add_route("0.0.0.0/0")
-    except BaseException:
-        server.close()
-        raise
-    node.servers.append(server)
+        node.servers.append(on_failure.pop_all())
 
 
 @contextlib.asynccontextmanager

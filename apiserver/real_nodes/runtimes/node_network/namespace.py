@@ -93,7 +93,8 @@ class NodeNamespace:
         pod_cidr: IPv4Network = POD_CIDR,
     ) -> None:
         self.limitations = ""  # a message for users about what does not work on the host
-        self.servers: list[asyncio.Server | asyncio.BaseTransport] = []  # closed with the node
+        # What is closed with the node.
+        self.servers: list[asyncio.Server | asyncio.BaseTransport | contextlib.ExitStack] = []
         self.host_ports: set[tuple[str, int, str]] = set()  # open on the host: (address, port, protocol)
         # The ports of the host that already lead to the same port of a node (RealNodes.forward_port), in the same form.
         self.mapped_ports: set[tuple[str, int, str]] = set()
@@ -191,9 +192,11 @@ class NodeNamespace:
 
     # Sockets ----------------------------------------------------------------------------------------------------------
 
-    def new_socket(self, kind: int = socket.SOCK_STREAM, pod: str = "") -> socket.socket:
-        """Returns a non-blocking IPv4 socket of the node's network, or of a pod's. Takes less than a millisecond."""
-        self._sockets.send(json.dumps([pod, socket.AF_INET, kind]).encode())
+    def new_socket(
+        self, kind: int = socket.SOCK_STREAM, pod: str = "", *, family: int = socket.AF_INET, protocol: int = 0
+    ) -> socket.socket:
+        """Returns a non-blocking socket of the node's network, or of a pod's. Takes less than a millisecond."""
+        self._sockets.send(json.dumps([pod, family, kind, protocol]).encode())
         reply, descriptors, _, _ = socket.recv_fds(self._sockets, 4096, 1)
         if not descriptors:
             raise OSError(reply.decode() or "the node's namespaces no longer exist")

@@ -30,7 +30,7 @@ NAMESPACES = ("default", "kube-system")
 APPS = ("a", "b", "c")
 PORTS = (80, 81, 82)
 OUTSIDE = ("192.0.2.1", "192.0.2.200")
-"""The node redirects connections to these addresses to a listener of the test, so nothing leaves its network."""
+"""The tests replace the host's connections to these addresses, which are all rejected, so nothing leaves the node's network."""
 
 Connection = tuple[str, str, int, str]
 """The name of a pod, and the address, the port and the protocol to which it connects."""
@@ -44,7 +44,12 @@ class Network:
         self.filter = PolicyFilter(client, node, LoopClock(), {"node-0"})
         self.pods: dict[str, api.Pod] = {}
         self.addresses: dict[str, str] = {}
+        self.dialed: set[tuple[str, int]] = set()  # the outside addresses and ports to which the host would connect
         self._datagram_servers: list[socket.socket] = []
+
+    async def dial(self, host: str, port: int):
+        self.dialed.add((host, port))
+        raise ConnectionRefusedError
 
     async def add_pod(self, name: str, app: str, namespace: str = "default", named_port: int = 80) -> None:
         ports = [{"name": "http", "containerPort": named_port}]
@@ -63,7 +68,7 @@ class Network:
         await self.filter.wait_for_rules(self.pods[name], self.addresses[name])
 
     async def find_open(self, connections: list[Connection], awaited: set[Connection]) -> set[Connection]:
-        """Tries all connections at once. Returns those that have opened when the `awaited` ones have."""
+        """Tries all connections at once. Returns those that have got through when the `awaited` ones have."""
         with ExitStack() as stack:
             opened: set[Connection] = set()
             streams: dict[int, Connection] = {}
@@ -96,17 +101,14 @@ class Network:
 
 @asynccontextmanager
 async def open_network(api_transport, policies: list[dict]) -> AsyncIterator[Network]:
-    async def refuse(host: str, port: int):
-        raise ConnectionRefusedError
-
     client = Client(api_transport)
     for policy in policies:
         await client.create(api.NETWORK_POLICIES, policy)
     async with open_node(find_user("ordinary user")) as node, Nursery() as nursery:
         await node.run("sh", "-c", f"echo 0 > {BRIDGE_FILTER} || true")  # most hosts do not filter bridged packets
-        await forward_egress(node, refuse)
         with ExitStack() as sockets:
             network = Network(client, node, sockets)
+            await forward_egress(node, network.dial)
             nursery.start(network.filter.run(), "policy filter", is_daemon=True)
             yield network
 
@@ -160,6 +162,14 @@ async def test_real_connections_agree_with_the_decision_for_generated_policies(a
         allowed = {connection for connection, verdict in verdicts.items() if not verdict.is_denied}
         assert 0 < len(allowed) < len(verdicts)
         assert await network.find_open(list(verdicts), allowed) == allowed
+
+
+async def test_the_host_does_not_connect_for_a_pod_whose_egress_is_denied(api):
+    async with open_network(api, [network_policy("web", "web", egress=[{"ports": [{"port": 81}]}])]) as network:
+        await network.add_pod("web", "web")
+        _, allowed = connections = [("web", OUTSIDE[0], port, "TCP") for port in (80, 81)]
+        assert await network.find_open(connections, {allowed}) == {allowed}
+        assert network.dialed == {(OUTSIDE[0], 81)}
 
 
 async def test_rules_that_exceed_one_batch_follow_a_changed_label_and_a_deleted_policy(api):

@@ -164,10 +164,6 @@ def send(*numbers_and_flags):
     ip = add_checksum(struct.pack("!BBHHHBBH4s4s", 0x45, 0, 20 + len(tcp), 1, 0, 64, 6, 0, own, bytes(4)), 10)
     packets.send(bytes.fromhex(gateway.replace(":", "")) + packets.getsockname()[4] + b"\\x08\\0" + ip + tcp)
 send(1, 0, 2)
-reply = b""
-while reply[36:38] != struct.pack("!H", 40000):
-    reply = packets.recv(2000)
-send(2, struct.unpack("!I", reply[38:42])[0] + 1, 16)
 socket.create_connection(("198.51.100.7", 443))
 """
 

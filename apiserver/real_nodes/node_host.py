@@ -18,7 +18,7 @@ from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.nodes.runtime import ContainerConfig, PortMapping, Runtime, RuntimeFailure, SandboxConfig
 from apiserver.real_nodes.host_check import explain_rejected_namespaces, explain_runtime_failure
 from apiserver.real_nodes.kubelet import read_log
-from apiserver.real_nodes.runtimes.cri import Containerd, CriRuntime, ImageArchives, lock_dir
+from apiserver.real_nodes.runtimes.cri import Containerd, CriRuntime, ImageArchives, lock_dir, own_cgroup
 from apiserver.real_nodes.runtimes.node_network import (
     BareNode,
     NamespacesRejectedError,
@@ -83,7 +83,7 @@ async def open_node_host(
         finally:
             await bare_node.close()
     else:
-        with lock_dir() as directory, PrivateDir(choose_socket_dir()) as sockets:
+        with lock_dir() as directory, PrivateDir(choose_socket_dir()) as sockets, own_cgroup(Path(sockets)):
             try:
                 node = await open_namespace(runs_images=True)
             except NamespacesRejectedError as error:

@@ -19,5 +19,5 @@ from apiserver.real_nodes.runtimes.cri.archives import (
     save_image,
 )
 from apiserver.real_nodes.runtimes.cri.builds import BuildError, build_image, find_engine
-from apiserver.real_nodes.runtimes.cri.containerd import Containerd, import_archive, lock_dir
+from apiserver.real_nodes.runtimes.cri.containerd import Containerd, import_archive, lock_dir, own_cgroup
 from apiserver.real_nodes.runtimes.cri.runtime import CriRuntime

@@ -41,7 +41,7 @@ from apiserver.real_nodes.runtimes.node_network import (
     open_http_proxy,
 )
 from apiserver.real_nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
-from apiserver.sandbox.cgroups import name_cgroup, remove_cgroup
+from apiserver.sandbox.cgroups import claim_cgroup, name_cgroup, remove_cgroup
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.files.hidden_paths import hide_from_pods
 from kvcluster.support.files.own_dir import make_own_dir
@@ -153,6 +153,18 @@ def lock_dir() -> Iterator[Path]:
         yield directory
     finally:
         os.close(lock)
+
+
+def own_cgroup(sockets: Path) -> contextlib.AbstractContextManager[None]:
+    """Lets the next cluster remove the pods' cgroup if this process is killed. Enter it before containerd starts.
+
+    `sockets` is the argument of `Containerd`. Only root's containerd has a cgroup.
+    """
+    if os.getuid() != 0:
+        return contextlib.nullcontext()
+    claims_dir = default_dir() / "cgroups"
+    make_own_dir(claims_dir, checks_parents=True, way_out=WAY_OUT)
+    return claim_cgroup(name_cgroup(sockets), claims_dir)
 
 
 def import_archive(directory: Path, file: Path, aliases: Sequence[str] = ()) -> list[str]:

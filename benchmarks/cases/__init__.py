@@ -3,6 +3,7 @@
 from benchmarks.cases import (
     catch_up,
     features_apiserver,
+    features_clients,
     features_fixtures,
     features_store,
     fleet,
@@ -42,6 +43,7 @@ CASES = (
     *startup.CASES,
     resets.CASE,
     features_fixtures.CASE,
+    features_clients.CASE,
     growth_store.CASE,
     growth_apiserver.CASE,
 )

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from apiserver.client import load_kubeconfig
 from benchmarks.case import Case, Figures, Side
+from benchmarks.cases.features_access import ACCESS_TITLES, measure_access
 from benchmarks.cases.tail import (
     APPLY_PATCH,
     END_OF_WATCH_LIST,
@@ -192,6 +193,7 @@ def measure(side: Side) -> Figures:
             requests = Requests(connection, timer)
             for group in (requests.pods, requests.config_maps, requests.widgets, requests.others, requests.secrets):
                 group()
+            measure_access(connection, timer, kubeconfig)
     return timer.figures
 
 
@@ -207,6 +209,7 @@ TITLES = [
     *(f"watch-list {noun} as metadata in protobuf" for noun in ("500 pods", "200 large Secrets")),
     "delete 500 pods as a collection",
     *OTHERS,
+    *ACCESS_TITLES,
 ]
 CASE = Case(
     "features-apiserver",

@@ -10,13 +10,17 @@ from base64 import b64encode
 from collections.abc import Callable, Coroutine
 from contextlib import closing
 from http.client import HTTPConnection
+from queue import SimpleQueue
 from typing import Any
+
+import grpc
 
 from benchmarks.case import Case, Figures, Side
 from benchmarks.control_planes import find_binary
 from benchmarks.meters import cpu_s
 from benchmarks.operations import Connection, Timer, build_rows
 from benchmarks.servers import Server, disk_dir, etcd_name, python_with, start_store
+from kvcluster import pb
 from kvcluster.client import DeleteOp, PutOp, RangeOp, RemoteClient, connect
 from kvcluster.client.admin import READWRITE
 
@@ -55,6 +59,13 @@ TITLES = [
     "a revocation of a lease with 1,000 keys",
     "a delete of 5,000 keys with `prev_kv`",
     "a permission for a role, up to 200",
+    "a lock and its release",
+    "a lock that is passed on, among 200 contenders",
+    "a campaign, a proclamation and a resignation",
+    "a login with a password",
+    "a put with a token",
+    "a get with a token",
+    "a transaction of 100 gets, by a user with 200 permissions",
     "`snapshot save` of 40,000 keys of 1 KB, with the server",
     "peak memory of `snapshot save`",
     "`snapshot restore` of that file",
@@ -157,6 +168,63 @@ def measure_calls(runner: asyncio.Runner, client: RemoteClient, timer: Timer, pa
     )
 
 
+def measure_locks(channel: grpc.Channel, timer: Timer) -> None:
+    """Calls the services Lock and Election, with the leases of `measure_calls`."""
+
+    def method(path: str) -> Any:
+        return channel.unary_unary(path, lambda request: request.SerializeToString())
+
+    lock, unlock = (method(f"/v3lockpb.Lock/{name}") for name in ("Lock", "Unlock"))
+    campaign, proclaim, resign = (
+        method(f"/v3electionpb.Election/{name}") for name in ("Campaign", "Proclaim", "Resign")
+    )
+    leases = range(1, 1 + timer.scale(200))
+    for lease in leases:
+        method("/etcdserverpb.Lease/LeaseGrant")(pb.LeaseGrantRequest(ID=10_000 + lease, TTL=3600))
+    requests = [pb.LockRequest(name=b"mutex", lease=10_000 + lease) for lease in leases]
+
+    def release(response: bytes) -> bytes:
+        unlock(pb.UnlockRequest(key=pb.LockResponse.FromString(response).key))
+        return response
+
+    def pass_on(number: int) -> bytes:
+        if number == 0:
+            for request in requests:
+                lock.future(request).add_done_callback(acquired.put)
+        return release(acquired.get(timeout=60).result())
+
+    def lead(_: int) -> bytes:
+        response: bytes = campaign(pb.CampaignRequest(name=b"election", lease=10_001, value=b"first"))
+        leader = pb.CampaignResponse.FromString(response).leader
+        proclaim(pb.ProclaimRequest(leader=leader, value=b"second"))
+        resign(pb.ResignRequest(leader=leader))
+        return response
+
+    acquired: SimpleQueue[Any] = SimpleQueue()
+    timer.run("a lock and its release", 200, lambda _: release(lock(requests[0])), b"mutex/")
+    timer.run("a lock that is passed on, among 200 contenders", len(requests), pass_on, b"mutex/")
+    timer.run("a campaign, a proclamation and a resignation", 200, lead, b"election/")
+
+
+def measure_authentication(runner: asyncio.Runner, root: RemoteClient, timer: Timer, endpoint: str) -> None:
+    """Enables authentication. The user gets the role of `measure_calls`."""
+    for user, role in (("root", "root"), ("user", "role")):
+        runner.run(root.user_add(user, "password"))
+        runner.run(root.user_grant_role(user, role))
+    runner.run(root.auth_enable())
+    client = runner.run(connect(f"http://{endpoint}", user="user", password="password"))
+    gets = [RangeOp(b"%d/key" % number) for number in range(timer.scale(100))]
+
+    def call(title: str, repeats: int, start: Callable[[], Coroutine[Any, Any, object]], expect: bytes) -> None:
+        timer.run(title, repeats, lambda _: repr(runner.run(start())).encode(), expect)
+
+    call("a login with a password", 5, lambda: client.authenticate("user", "password"), b".")
+    call("a put with a token", 300, lambda: client.put(b"1/key", b"secret"), b"revision")
+    call("a get with a token", 300, lambda: client.get(b"1/key"), b"secret")
+    call("a transaction of 100 gets, by a user with 200 permissions", 50, lambda: client.txn(success=gets), b"secret")
+    runner.run(client.close())
+
+
 def measure_snapshots(side: Side, server: Server) -> Figures:
     def run(program: str, *arguments: str) -> tuple[float, float]:
         command = [find_binary(program)] if side.packages is None else [*python_with(side.packages), "-m", "kvcluster"]
@@ -182,6 +250,9 @@ def measure(side: Side) -> Figures:
         with closing(Connection(HTTPConnection(server.endpoint))) as connection:
             measure_gateway(connection, timer, pairs)
         measure_calls(runner, client, timer, pairs)
+        with grpc.insecure_channel(server.endpoint) as channel:
+            measure_locks(channel, timer)
+        measure_authentication(runner, client, timer, server.endpoint)
         runner.run(client.close())
     with start_store(side.packages) as server, asyncio.Runner() as runner:
         client = runner.run(connect(f"http://{server.endpoint}"))

@@ -120,13 +120,16 @@ class _Parameters(dict[str, Any]):
         self._names = kinds.keys()
         self.accepted: set[tuple[str, type]] = set()
         """The parameters and types that have passed, and whose values have no parts to check. Later calls skip them."""
+        self._hints: dict[str, _Hint] = {}
 
     def check(self, name: str, value: object) -> None:
-        hint = self[name]
-        if problem := find_mismatch(name, value, hint):
-            raise TypeError(problem)
-        if name in self._names and (name == "self" or _is_decided_by_type(value, hint)):
-            self.accepted.add((name, type(value)))
+        hint = self._hints.get(name) or _Hint(self[name])
+        if problem := hint.find_mismatch(value):
+            raise TypeError(name + problem)
+        if name in self._names:
+            self._hints[name] = hint
+            if name == "self" or type(value) in hint.accepted:
+                self.accepted.add((name, type(value)))
 
     def __missing__(self, name: str) -> Any:
         if name not in self._names:
@@ -161,19 +164,95 @@ def _read_fields(record_type: type) -> dict[str, Any]:
 
 def find_mismatch(name: str, value: Any, hint: Any) -> str:
     """Returns a message if a value, or a part of it, does not have the type of a hint; otherwise ""."""
-    choices = _list_choices(hint)
-    problem = ""
-    for choice in choices:
-        if _has_outer_type(value, choice):
-            parts = _list_parts(name, value, choice) or ()
-            problem = next(filter(None, (find_mismatch(*part) for part in parts)), "")
-            if not problem:
+    problem = _Hint(hint).find_mismatch(value)
+    return problem and name + problem
+
+
+class _Hint:
+    """A hint that is taken apart only once, however many values and elements it checks.
+
+    Attributes:
+        accepted: The types that have passed, and whose values have no parts to check.
+    """
+
+    def __init__(self, hint: Any) -> None:
+        self._choices = [_Choice(choice) for choice in _list_choices(hint)]
+        self.accepted: set[type] = set()
+
+    def find_mismatch(self, value: Any) -> str:
+        """Returns what follows the value's name in the message, such as "[2].key 7: expected bytes"; or ""."""
+        problem = ""
+        for choice in self._choices:
+            if not choice.has_outer_type(value):
+                continue
+            parts = choice.list_parts(value)
+            if parts is None and isinstance(value, PLAIN_TYPES):
+                self.accepted.add(type(value))
+            for key, part, hint in parts or ():
+                if type(part) not in hint.accepted and (problem := hint.find_mismatch(part)):
+                    problem = (f".{key}" if choice.is_named_tuple else f"[{key!r}]") + problem
+                    break
+            else:
                 return ""
-    if problem:
-        return problem
-    shown = repr(value)
-    shown = shown if len(shown) <= MAX_VALUE_CHARS else f"{shown[:MAX_VALUE_CHARS]}…"
-    return f"{name} {shown}: expected {' or '.join(dict.fromkeys(map(_describe, choices)))}"
+        if problem:
+            return problem
+        shown = repr(value)
+        shown = shown if len(shown) <= MAX_VALUE_CHARS else f"{shown[:MAX_VALUE_CHARS]}…"
+        return f" {shown}: expected {' or '.join(dict.fromkeys(choice.describe() for choice in self._choices))}"
+
+
+class _Choice:
+    """One alternative of a hint. The hints of its parts are read on first use, because a type may contain itself."""
+
+    def __init__(self, hint: Any) -> None:
+        self._origin = get_origin(hint)
+        self._expected = self._origin or hint
+        self._arguments = get_args(hint)
+        self._is_typed_dict = is_typeddict(self._expected)
+        self._is_container = self._expected in CONTAINERS
+        self.is_named_tuple = isinstance(hint, type) and issubclass(hint, tuple) and hasattr(hint, "_fields")
+
+    @functools.cached_property
+    def _fields(self) -> dict[str, _Hint]:
+        return {name: _Hint(hint) for name, hint in _read_fields(self._expected).items()}
+
+    @functools.cached_property
+    def _elements(self) -> list[_Hint]:
+        return [_Hint(hint) for hint in self._arguments]
+
+    def has_outer_type(self, value: object) -> bool:
+        expected = self._expected
+        if expected is int or expected is float:
+            is_number = isinstance(value, numbers.Integral if expected is int else numbers.Real)
+            return is_number and not isinstance(value, bool)
+        if self._is_container:
+            return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping)
+        if expected is dict or self._is_typed_dict:
+            return isinstance(value, Mapping)
+        try:
+            return isinstance(value, expected)
+        except TypeError:  # Any, a type variable or a protocol
+            return True
+
+    def list_parts(self, value: Any) -> Iterable[tuple[object, object, _Hint]] | None:
+        """Returns the key, the value and the hint of each element or field. An iterator is not consumed.
+
+        Returns None if no value of this type has parts to check.
+        """
+        origin, types = self._origin, self._arguments
+        if self.is_named_tuple:
+            return [(key, getattr(value, key), hint) for key, hint in self._fields.items()]
+        if self._is_typed_dict and origin is None:
+            return [(key, field, self._fields[key]) for key, field in value.items() if key in self._fields]
+        if origin in (Mapping, dict) and types and types[1] is not Any:
+            return [(key, element, self._elements[1]) for key, element in value.items()]
+        if origin in CONTAINERS and types and isinstance(value, list | tuple | set | frozenset):
+            hints = self._elements if origin is tuple and types[-1] is not ... else self._elements[:1] * len(value)
+            return zip(range(len(value)), value, hints, strict=False)
+        return None
+
+    def describe(self) -> str:
+        return "a dict" if self._is_typed_dict else NAMES.get(self._expected) or self._expected.__name__
 
 
 def _list_choices(hint: Any) -> Sequence[Any]:
@@ -186,47 +265,3 @@ def _list_choices(hint: Any) -> Sequence[Any]:
     if origin in (Union, UnionType):
         return [choice for member in get_args(hint) for choice in _list_choices(member)]
     return [NoneType if hint is None else os.PathLike if hint is Path else hint]
-
-
-def _has_outer_type(value: object, hint: Any) -> bool:
-    expected = get_origin(hint) or hint
-    if expected in (int, float):
-        return isinstance(value, numbers.Integral if expected is int else numbers.Real) and not isinstance(value, bool)
-    if expected in CONTAINERS:
-        return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping)
-    if expected is dict or is_typeddict(expected):
-        return isinstance(value, Mapping)
-    try:
-        return isinstance(value, expected)
-    except TypeError:  # Any, a type variable or a protocol
-        return True
-
-
-def _list_parts(name: str, value: Any, hint: Any) -> list[tuple[str, object, Any]] | None:
-    """Returns the name, the value and the type of each element or field. An iterator is not consumed.
-
-    Returns None if no value of this type has parts to check.
-    """
-    origin, types = get_origin(hint), get_args(hint)
-    if is_typeddict(hint):
-        return [(f"{name}[{key!r}]", field, _read_fields(hint).get(key, Any)) for key, field in value.items()]
-    if origin is None and isinstance(hint, type) and issubclass(hint, tuple) and hasattr(hint, "_fields"):
-        return [(f"{name}.{key}", getattr(value, key), field) for key, field in _read_fields(hint).items()]
-    if origin in (Mapping, dict) and types and types[1] is not Any:
-        return [(f"{name}[{key!r}]", element, types[1]) for key, element in value.items()]
-    if origin in CONTAINERS and types and isinstance(value, list | tuple | set | frozenset):
-        types = types if origin is tuple and types[-1] is not ... else types[:1] * len(value)
-        return [(f"{name}[{index}]", *pair) for index, pair in enumerate(zip(value, types, strict=False))]
-    return None
-
-
-def _is_decided_by_type(value: object, hint: Any) -> bool:
-    """Returns whether a hint accepts all values of this value's type, and that type is plain data."""
-    return isinstance(value, PLAIN_TYPES) and any(
-        _has_outer_type(value, choice) and _list_parts("", value, choice) is None for choice in _list_choices(hint)
-    )
-
-
-def _describe(hint: Any) -> str:
-    expected = get_origin(hint) or hint
-    return "a dict" if is_typeddict(expected) else NAMES.get(expected) or expected.__name__

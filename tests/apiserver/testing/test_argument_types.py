@@ -14,9 +14,10 @@ from apiserver.features import find_features, using_features
 from apiserver.scheduler import PluginError, ProfileConfig, SchedulerConfig, check_config
 from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.runtime.plugin_checks import ATTRIBUTES, METHODS
-from kvcluster import AsyncCluster, Cluster, ProcessCluster, Session, TlsFiles, connect
+from kvcluster import AsyncCluster, Cluster, ProcessCluster, PutOp, RemoteClient, Session, TlsFiles, connect
 from kvcluster.support.configuration.argument_types import check_types, checked
 from kvcluster.support.configuration.arguments import list_arguments
+from tests.helpers.call_counter import calls_of
 
 MISTAKES = {
     "LocalCluster(nodes=True)": "nodes True: expected a whole number",
@@ -202,3 +203,14 @@ def test_whatever_serves_the_purpose_passes():
     for names in (("a",), {"a"}, iter("a"), {"a": 1}.keys()):
         assert function(names, 1, Path(), 1, 2, anything=b"") == ["a"]
     check_types(function, (), {"unknown": 1})
+
+
+def test_the_elements_of_a_long_list_are_checked_with_few_calls():
+    def check(*ops):
+        check_types(RemoteClient.txn, (), {"success": ops})
+
+    puts = [PutOp(b"key", b"value")] * 100
+    check(*puts)
+    assert len(calls_of(lambda: check(*puts))) < 5 * len(puts)
+    with pytest.raises(TypeError, match=r"success\[100\]\.lease True: expected a whole number"):
+        check(*puts, PutOp(b"key", b"value", lease=True))

@@ -8,7 +8,7 @@ Upstream: client/v3/op.go and compare.go.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from kvcluster import pb
 from kvcluster.client.interface import (
@@ -60,11 +60,13 @@ def build_range(key: bytes, range_end: bytes, options: RangeOptions) -> pb.Range
 
 
 def build_txn(compare: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]) -> pb.TxnRequest:
-    return pb.TxnRequest(
-        compare=[_build_compare(one) for one in compare],
-        success=[_build_op(op) for op in success],
-        failure=[_build_op(op) for op in failure],
-    )
+    """Builds a transaction. It is filled in place, because a constructor copies each nested message."""
+    request = pb.TxnRequest(compare=[_build_compare(one) for one in compare])
+    for op in success:
+        _add_op(request.success.add, op)
+    for op in failure:
+        _add_op(request.failure.add, op)
+    return request
 
 
 def build_put_if(key: bytes, value: bytes, mod_revision: int, lease: int) -> pb.TxnRequest:
@@ -106,18 +108,17 @@ def _build_compare(compare: Compare) -> pb.Compare:
     return built
 
 
-def _build_op(op: Op) -> pb.RequestOp:
+def _add_op(add: Callable[..., pb.RequestOp], op: Op) -> None:
     if isinstance(op, PutOp):
-        put = pb.PutRequest(key=op.key, value=op.value, lease=op.lease, prev_kv=op.prev_kv)
-        return pb.RequestOp(request_put=put)
-    if isinstance(op, DeleteOp):
-        delete = pb.DeleteRangeRequest(key=op.key, range_end=op.range_end, prev_kv=op.prev_kv)
-        return pb.RequestOp(request_delete_range=delete)
-    if isinstance(op, RangeOp):
-        return pb.RequestOp(request_range=build_range(op.key, op.range_end, op.options))
-    if isinstance(op, TxnOp):
-        return pb.RequestOp(request_txn=build_txn(op.compare, op.success, op.failure))
-    raise ValueError(f"{op!r} is not a transaction operation")
+        add(request_put={"key": op.key, "value": op.value, "lease": op.lease, "prev_kv": op.prev_kv})
+    elif isinstance(op, DeleteOp):
+        add(request_delete_range={"key": op.key, "range_end": op.range_end, "prev_kv": op.prev_kv})
+    elif isinstance(op, RangeOp):
+        add(request_range=build_range(op.key, op.range_end, op.options))
+    elif isinstance(op, TxnOp):
+        add(request_txn=build_txn(op.compare, op.success, op.failure))
+    else:
+        raise ValueError(f"{op!r} is not a transaction operation")
 
 
 # -- responses ------------------------------------------------------------------------------------------------------

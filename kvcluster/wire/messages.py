@@ -105,7 +105,7 @@ def _split(data: bytes | bytearray, max_bytes: int, is_encoded: bool) -> tuple[l
         if end - at < size:
             return messages, at - 5
         start = at - 5 if is_encoded else at
-        messages.append(bytes(data[start : at + size]))
+        messages.append(memoryview(data)[start : at + size].tobytes())  # a slice of a bytearray would be a second copy
         at += size
     return messages, at
 

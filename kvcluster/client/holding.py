@@ -23,7 +23,7 @@ Held = TypeVar("Held", Lock, Election)
 MIN_FIRST_TRY_S = 1.0
 """The first try gets this much time even with a shorter `timeout_s`, so that a short limit does not miss a free lock.
 
-A try is five requests. It takes milliseconds on a healthy store, and longer than this during an election.
+A try is four requests. It takes milliseconds on a healthy store, and longer than this during an election.
 """
 
 

@@ -15,7 +15,6 @@ from kvcluster.client.concurrency.keys import (
     has_key,
     leave_queue,
     own_key,
-    read_oldest_contender,
     wait_deleted,
     wait_first_in_queue,
 )
@@ -109,13 +108,12 @@ async def _win(session: Session, claim: Claim, prefix: bytes, value: bytes, *, w
     if not await _take_turn(session, claim, prefix, waits=waits):
         return 0
     try:
-        revision = await enter_queue(session, claim.key, value)
+        revision, is_first = await enter_queue(session, prefix, claim.key, value)
     except LeaseNotFoundError:
         raise session._record_gone() from None
-    if waits:
-        return await wait_first_in_queue(session.client, prefix, claim.key, revision)
-    first = await read_oldest_contender(session.client, prefix)
-    return first.kvs[0].create_revision if first.kvs and first.kvs[0].key == claim.key else 0
+    if is_first:
+        return revision
+    return await wait_first_in_queue(session.client, prefix, claim.key, revision) if waits else 0
 
 
 def _start_cleanup(session: Session, claim: Claim) -> asyncio.Task[Exception | None] | None:

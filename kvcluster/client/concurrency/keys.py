@@ -12,13 +12,17 @@ failed writes the fence key, which expires with the lease. Without a failure, th
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import cast
 
 from kvcluster.client.claims import Claim
 from kvcluster.client.concurrency.session import Session, SessionExpired
 from kvcluster.client.interface import (
     Client,
     Compare,
+    Op,
     PutOp,
+    RangeOp,
+    RangeOptions,
     RangeResult,
     TxnResult,
     prefix_end,
@@ -29,12 +33,14 @@ from kvcluster.errors import (
     PermissionDeniedError,
 )
 
+_OLDEST: RangeOptions = {"sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1}
+
 # ---- the queue in the store ----
 
 
 async def read_oldest_contender(client: Client, prefix: bytes) -> RangeResult:
     """Reads the oldest contender: the holder of the lock, or the leader."""
-    return await client.range(prefix, prefix_end(prefix), sort_target="CREATE", sort_order="ASCEND", limit=1)
+    return await client.range(prefix, prefix_end(prefix), **_OLDEST)
 
 
 async def wait_deleted(client: Client, prefix: bytes, max_create_revision: int) -> None:
@@ -72,36 +78,36 @@ def _fence_keys(key: bytes) -> list[bytes]:
     return [b".fence-" + key.replace(b"/", b"-"), parent + slash + b".fence-" + base_name + b"-" + lease]
 
 
-async def enter_queue(session: Session, key: bytes, value: bytes) -> int:
-    """Puts the session's key, and returns its create revision, which is its place in the queue.
+async def enter_queue(session: Session, prefix: bytes, key: bytes, value: bytes) -> tuple[int, bool]:
+    """Puts the session's key. Returns its create revision, which is its place in the queue, and whether it is the first.
 
     An existing key keeps its place. It is written too, so that a delayed deletion by `leave_queue` no longer matches.
+    As in clientv3, the same transaction reads the oldest contender, so a free lock needs no further request.
     """
-    put = PutOp(key, value, session.lease)
+    ops: list[Op] = [PutOp(key, value, session.lease), RangeOp(prefix, prefix_end(prefix), **_OLDEST)]
     while True:
         read = await session.client.get(key)
         if read.kv is None:
-            result = await _create_key(session, put, read.revision)
-            if result.succeeded:
-                return result.revision
+            result = await _create_key(session, key, ops, read.revision)
         else:
-            result = await session.client.txn([Compare(key, "mod", "==", read.kv.mod_revision)], [put])
-            if result.succeeded:
-                return read.kv.create_revision
+            result = await session.client.txn([Compare(key, "mod", "==", read.kv.mod_revision)], ops)
+        if result.succeeded:
+            oldest = cast(RangeResult, result.results[1]).kvs[0]
+            return result.revision if read.kv is None else read.kv.create_revision, oldest.key == key
 
 
-async def _create_key(session: Session, put: PutOp, read_revision: int) -> TxnResult:
-    """Creates a contender's key that was absent at `read_revision`, unless it exists or its fence key was written since."""
-    is_absent = Compare(put.key, "create", "==", 0)
+async def _create_key(session: Session, key: bytes, ops: list[Op], read_revision: int) -> TxnResult:
+    """Runs the `ops` that create `key`, unless it exists or its fence key was written after `read_revision`."""
+    is_absent = Compare(key, "create", "==", 0)
     try:
-        for fence_key in _fence_keys(put.key):
+        for fence_key in _fence_keys(key):
             is_not_fenced = Compare(fence_key, "mod", "<", read_revision + 1)
             with suppress(PermissionDeniedError):
-                return await session.client.txn([is_absent, is_not_fenced], [put])
+                return await session.client.txn([is_absent, is_not_fenced], ops)
         # etcd's locks need a permission only for the queue's prefix. Such a user has no fence.
-        return await session.client.txn([is_absent], [put])
+        return await session.client.txn([is_absent], ops)
     except BaseException:
-        session._unconfirmed_keys.add(put.key)
+        session._unconfirmed_keys.add(key)
         raise
 
 

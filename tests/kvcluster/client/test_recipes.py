@@ -7,6 +7,7 @@ import hashlib
 import inspect
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -101,8 +102,16 @@ async def test_try_acquire_does_not_wait(client: Any, key: Key):
         assert await second.try_acquire()
 
 
+async def test_a_free_lock_costs_one_read_and_one_transaction(client: Any, key: Key):
+    spy = mock.Mock(wraps=client)
+    async with Session(client) as session:
+        session.client = spy
+        await Lock(session, key("lock")).acquire()
+        assert [name for name, _, _ in spy.method_calls] == ["get", "txn"]
+
+
 async def test_failed_try_acquire_leaves_no_key(client: Any, key: Key):
-    async with Session(LosingClient(client, "range")) as one, Session(client) as other:
+    async with Session(LosingClient(client, "txn")) as one, Session(client) as other:
         with pytest.raises(ConnectionLostError):
             await Lock(one, key("lock")).try_acquire()
         assert await Lock(other, key("lock")).try_acquire()
@@ -124,12 +133,11 @@ async def test_cancelled_acquire_removes_its_key(client: Any, key: Key):
         assert (await client.range(key("lock"), prefix_end(key("lock")))).count == 1
 
 
-async def test_try_acquire_fails_if_its_key_is_deleted_meanwhile(client: Any, key: Key):
-    held = DelayingClient(client, "range")
+async def test_try_acquire_fails_if_the_lock_is_taken_meanwhile(client: Any, key: Key):
+    held = DelayingClient(client, "txn")
     async with Session(held) as one, Session(client) as other:
         trying = asyncio.create_task(Lock(one, key("lock")).try_acquire())
         await held.is_held.wait()
-        await client.delete(key("lock"), prefix_end(key("lock")))
         async with Lock(other, key("lock")):
             held.proceed.set()
             assert not await trying
@@ -140,8 +148,9 @@ async def test_waiter_whose_key_was_created_again_waits_at_its_new_place():
         client = cluster.client()
         held = DelayingClient(client, "range")
         async with Session(held) as one, Session(client) as other:
-            waiting = asyncio.create_task(Lock(one, b"lock").acquire())
-            await held.is_held.wait()
+            async with Lock(other, b"lock"):
+                waiting = asyncio.create_task(Lock(one, b"lock").acquire())
+                await held.is_held.wait()
             own_key = b"lock/%x" % one.lease
             await client.delete(own_key)  # as by a cancelled task of the same session
             async with Lock(other, b"lock"):

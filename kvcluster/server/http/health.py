@@ -107,7 +107,8 @@ class HealthChecks:
         self._driver.wake()
         try:
             # During a stall, the read fails with the request timeout, as etcd's does.
-            return await asyncio.wait_for(done, None if member.is_storage_stalled else HEALTH_TIMEOUT_S)
+            async with asyncio.timeout(None if member.is_storage_stalled else HEALTH_TIMEOUT_S):
+                return await done
         except TimeoutError:
             return RequestTimeoutError()
 

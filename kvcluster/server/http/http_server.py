@@ -90,6 +90,7 @@ class HttpServer:
         self._driver = driver
         self._methods = methods
         self._metrics = metrics
+        self._has_loaded_metrics = False
         self._backlog = backlog
         self._intake = intake
         self._meters: dict[Any, RequestMeter] = {}
@@ -318,7 +319,9 @@ class HttpServer:
             body = json.dumps(versions, separators=(",", ":")).encode()
             return Response(200, {"Content-Type": "application/json"}, body)
         if path == "/metrics":
-            await asyncio.to_thread(import_module, "kvcluster.server.metrics")
+            if not self._has_loaded_metrics:
+                await asyncio.to_thread(import_module, "kvcluster.server.metrics")
+                self._has_loaded_metrics = True
             body, content_type = self._metrics()
             return Response(200, {"Content-Type": content_type}, body)
         if path == "/debug/vars":

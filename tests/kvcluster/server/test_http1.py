@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import aiohttp
 import grpc
@@ -57,6 +58,14 @@ async def test_version_has_etcds_fields(server: MemberServer, session: aiohttp.C
         version = json.loads(await response.text())
     assert set(version) == {"etcdserver", "etcdcluster", "storage"}
     assert all(part.isdigit() for text in version.values() for part in text.split("."))
+
+
+async def test_only_the_first_request_for_metrics_needs_a_thread(server: MemberServer, session: aiohttp.ClientSession):
+    (await session.get(f"{server.client_url}/metrics")).release()
+    with mock.patch("asyncio.to_thread", wraps=asyncio.to_thread) as to_thread:
+        async with session.get(f"{server.client_url}/metrics") as response:
+            assert "etcd_server_has_leader 1" in await response.text()
+    to_thread.assert_not_called()
 
 
 async def test_metrics_have_the_members_values(server: MemberServer, session: aiohttp.ClientSession):

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Literal, cast
 
@@ -98,16 +99,19 @@ class Topology:
         self.services = {key_of(service): service for service in (cast(api.Service, DNS_SERVICE), *services)}
         self._pods = [pod for pod in pods if list_addresses(pod) and not is_finished(pod)]
         self._owners = owners
-        self._pods_by_address = {
-            ip_address(address): pod
-            for pod in self._pods
-            if not pod["spec"].get("hostNetwork")
-            for address in list_addresses(pod)
-        }
         self._node_names = {
             entry["address"]: node["metadata"]["name"]
             for node in nodes
             for entry in (node.get("status") or {}).get("addresses") or ()
+        }
+
+    @cached_property
+    def _pods_by_address(self) -> dict[Address, api.Pod]:
+        return {
+            ip_address(address): pod
+            for pod in self._pods
+            if not pod["spec"].get("hostNetwork")
+            for address in list_addresses(pod)
         }
 
     def judge(self, source: End, destination: End, port: int, protocol: str) -> ConnectionVerdict:
@@ -249,12 +253,12 @@ async def load_topology(client: Client) -> Topology:
     resources = (api.NETWORK_POLICIES, api.NAMESPACES, api.NODES, api.PODS, api.SERVICES, api.ENDPOINT_SLICES)
     owner_resources = [resource for kind, resource in WORKLOADS.items() if kind != "Pod"]
 
-    async def read(resource: str, *, metadata_only: bool = False) -> list[Object]:
-        return (await client.list_all(resource, metadata_only=metadata_only))[0]
+    async def read_metadata(resource: str) -> list[Object]:
+        return (await client.list_all(resource, metadata_only=True))[0]
 
     lists = await run_all(
-        *(read(cast(str, resource)) for resource in resources),
-        *(read(resource, metadata_only=True) for resource in owner_resources),
+        *(client.list_shared(cast(str, resource)) for resource in resources),
+        *(read_metadata(resource) for resource in owner_resources),
         expected=ORDINARY_ERRORS,
     )
     owners = [owner for of_kind in lists[len(resources) :] for owner in of_kind]

@@ -5,22 +5,30 @@ from __future__ import annotations
 from contextlib import suppress
 from ipaddress import ip_address
 
-from apiserver.client import key_of
+from apiserver.client import Client, key_of
 from apiserver.diagnosis.connections import DNS_SERVICE, ConnectionVerdict, End, load_topology
 from apiserver.objects.placement.network_policies import MAX_PORT, PROTOCOLS
 from apiserver.testing.objects import ObjectCommands
 
 
 async def can_connect(
-    objects: ObjectCommands, source: tuple[str, str], destination: tuple[str, str], port: int, protocol: str
+    objects: ObjectCommands,
+    reader: Client,
+    source: tuple[str, str],
+    destination: tuple[str, str],
+    port: int,
+    protocol: str,
 ) -> ConnectionVerdict:
-    """Each end is a reference or an address, and a namespace. See `LocalCluster.can_connect`."""
+    """Each end is a reference or an address, and a namespace. See `LocalCluster.can_connect`.
+
+    `reader` lists the objects of the whole cluster. It shares them with the server, so that no call decodes all pods.
+    """
     if protocol not in PROTOCOLS:
         raise ValueError(f"protocol is {protocol!r}; it must be one of: {', '.join(PROTOCOLS)}")
     if not 1 <= port <= MAX_PORT:
         raise ValueError(f"port is {port}; it must be between 1 and {MAX_PORT}")
     ends = await _read_end(objects, *source), await _read_end(objects, *destination)
-    return (await load_topology(objects.client)).judge(*ends, port, protocol)
+    return (await load_topology(reader)).judge(*ends, port, protocol)
 
 
 async def _read_end(objects: ObjectCommands, text: str, namespace: str) -> End:

@@ -624,7 +624,9 @@ class LocalBackend:
         from apiserver.testing.connections import can_connect  # noqa: PLC0415 - few tests need the diagnosis
 
         target = destination, namespace if destination_namespace is None else destination_namespace
-        return await can_connect(self.objects, (source, namespace), target, port, protocol)
+        transport = InProcessTransport(self.planes.listener.switch, self._loop, shares_objects=True)
+        reader = Client(transport, clock=self.timers, user_agent=TEST_AGENT)
+        return await can_connect(self.objects, reader, (source, namespace), target, port, protocol)
 
     async def route_service(self, name: str, url: str) -> None:
         """Makes the API server send its requests for a Service to a URL. See `LocalCluster.route_service`."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from unittest import mock
 
 import pytest
 
 from apiserver import ConnectionVerdict, LocalCluster
+from apiserver.client import Client
 from tests.helpers.builders import container, deployment, network_policy, peer, pod, service
 
 DNS_RULE = {"ports": [{"port": 53, "protocol": "UDP"}]}
@@ -58,6 +60,13 @@ def test_without_a_policy_everything_is_allowed(kube):
     assert kube.can_connect("pod/db", "203.0.113.9", 53, protocol="UDP") == ConnectionVerdict(
         "allowed", (), "no NetworkPolicy forbids pod/db to connect to 203.0.113.9 on port 53/UDP"
     )
+
+
+def test_a_question_decodes_no_list_of_pods(kube):
+    with mock.patch.object(Client, "list", autospec=True, side_effect=Client.list) as decoded_list:
+        assert kube.can_connect("pod/db", "deployment/web", 80)
+    resources = {call.args[1] for call in decoded_list.call_args_list}
+    assert resources and "pods" not in resources
 
 
 def test_a_denial_names_the_policies_of_each_end_that_denies(kube):

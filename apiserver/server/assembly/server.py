@@ -432,12 +432,13 @@ class ApiServer:
         """The credentials for the administrator's kubeconfig. Certificates are issued on first use, after `start`."""
         return self._listener.credentials
 
-    async def _check_store(self) -> StoreHealth:
+    async def _check_store(self, needs_writes: bool = False) -> StoreHealth:
         await self.may_be_healthy.wait()
         try:
             async with asyncio.timeout(STORE_CHECK_S):
                 await self._kv.get(b"/registry/health")
-                return StoreHealth(serves_reads=True, serves_writes=not (await self._kv.status()).errors)
+                serves_writes = needs_writes and not (await self._kv.status()).errors
+                return StoreHealth(serves_reads=True, serves_writes=serves_writes)
         except STORE_ERRORS:
             return StoreHealth(serves_reads=False, serves_writes=False)
 

@@ -105,7 +105,7 @@ class Pipeline:
         self,
         registry: Registry,
         address: str,
-        check_store: Callable[[], Awaitable[StoreHealth]],
+        check_store: Callable[[bool], Awaitable[StoreHealth]],
         auth: AuthChain,
         *,
         handlers: Callable[[], Handlers],

@@ -42,7 +42,10 @@ CHECKS = {
 
 
 class StoreHealth(NamedTuple):
-    """The state of the store. With an alarm or a full disk, it serves only reads."""
+    """The state of the store. With an alarm or a full disk, it serves only reads.
+
+    The question for writes costs a second request. So `serves_writes` is true only if the check was told that it is needed.
+    """
 
     serves_reads: bool
     serves_writes: bool
@@ -58,7 +61,7 @@ class HealthChecks:
 
     def __init__(
         self,
-        check_store: Callable[[], Awaitable[StoreHealth]],
+        check_store: Callable[[bool], Awaitable[StoreHealth]],
         has_task_failed: Callable[[], bool],
         is_store_watch_missing: Callable[[], bool],
     ) -> None:
@@ -106,7 +109,7 @@ class HealthChecks:
     async def _find_failed(self, checks: Sequence[str]) -> Collection[str]:
         results = {}
         if "etcd" in checks or "etcd-readiness" in checks:
-            store = await self._check_store()
+            store = await self._check_store("etcd-readiness" in checks)
             results = {"etcd": store.serves_reads, "etcd-readiness": store.serves_writes}
         results[_INFORMERS_SYNCED] = not self._is_store_watch_missing()
         return [check for check in checks if not results.get(check, True)]

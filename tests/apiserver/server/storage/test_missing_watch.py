@@ -21,6 +21,14 @@ async def list_failed_checks(client: Client, path: str = "/readyz") -> list[str]
 
 
 @virtual_time
+async def test_only_the_readiness_asks_for_the_status_of_the_store():
+    async with run_servers() as setup:
+        await setup.etcd.hang(method="Status")
+        assert await list_failed_checks(setup.client, "/livez") == []
+        assert "etcd-readiness" in await list_failed_checks(setup.client)
+
+
+@virtual_time
 async def test_a_store_that_serves_everything_but_watches_fails_the_readiness(caplog: pytest.LogCaptureFixture):
     async with run_servers() as setup:
         await setup.etcd.hang(method="Watch")

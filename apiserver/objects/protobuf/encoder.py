@@ -207,6 +207,7 @@ def _put_list(number: int, make: Body) -> Put:
 def _put_map(number: int, make: Body) -> Put:
     """Returns the encoder of a map, which is a list of messages with a key (1) and a value (2)."""
     heads, key_heads, value_heads = field_headers(number), field_headers(1), field_headers(2)
+    tag, value_tag = tag_of(number, BYTES), tag_of(2, BYTES)
 
     def put(values: Object, chunks: Chunks) -> None:
         for key, value in values.items():
@@ -215,8 +216,9 @@ def _put_map(number: int, make: Body) -> Put:
             size = len(key_body) + len(value_body) + 4
             if size < 128:  # hot path: each length is one byte
                 chunks += (heads[size], key_heads[len(key_body)], key_body, value_heads[len(value_body)], value_body)
-            else:
-                chunks.append(delimited(number, delimited(1, key_body) + delimited(2, value_body)))
+            else:  # the value is not copied, because that of a Secret can be large
+                head = delimited(1, key_body) + value_tag + encode_varint(len(value_body))
+                chunks += (tag, encode_varint(len(head) + len(value_body)), head, value_body)
 
     return put
 

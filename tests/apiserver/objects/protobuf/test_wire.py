@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import tracemalloc
+from base64 import b64encode
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -145,3 +148,17 @@ def test_number_of_items_in_a_list_is_limited():
     for name, item in (("meta.v1.ObjectMeta", b"\x72\x01a"), ("core.v1.PodSecurityContext", b"\x20\x01")):
         with pytest.raises(ProtobufError, match="has more than 20000 items"):
             decode_message(name, item * 20_001)
+
+
+def test_a_large_value_of_a_map_is_copied_only_into_its_message():
+    size = 500_000
+    secret = {"data": {"release": b64encode(bytes(size)).decode()}}
+    encode_message("core.v1.Secret", secret)
+    tracemalloc.start()
+    try:
+        encoded = encode_message("core.v1.Secret", secret)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert encoded.endswith(b"release\x12\xa0\xc2\x1e" + bytes(size))
+    assert peak < 2.6 * size

@@ -9,6 +9,7 @@ import time
 from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -139,7 +140,7 @@ def build_plugins(url: str, bundle: str) -> Iterator[list[tuple[str, Object]]]:
 
 
 def measure_admission(admin: Connection, timer: Timer, url: str, bundle: str) -> None:
-    def create(path: str, obj: Object) -> bytes:
+    def create(path: str, obj: Object, _: int = 0) -> bytes:
         return admin.send("POST", f"{path}?dryRun=All", obj)
 
     def create_denied() -> bytes:
@@ -147,20 +148,16 @@ def measure_admission(admin: Connection, timer: Timer, url: str, bundle: str) ->
 
     data = {f"key-{number}": f"value {number}" for number in range(KEYS)}
     config_map = {"metadata": {"name": "admitted", "labels": {"app": "bench"}}, "data": data}
-    requests = ((PODS_PATH, json.loads(build_pod("admitted")), 50), (CONFIG_MAPS_PATH, config_map, 5))
+    requests = ((PODS_PATH, json.loads(build_pod("admitted")), 30), (CONFIG_MAPS_PATH, config_map, 3))
     for plugin, objects in zip(PLUGINS, build_plugins(url, bundle), strict=True):
         for resource, obj in objects:
             admin.send("POST", f"{ADMISSION}/{resource}", obj)
         wait_for_outcome(admin, create_denied, is_allowed=False)
         for noun, (path, obj, repeats) in zip(NOUNS, requests, strict=True):
             create(path, obj)
+            title = f"a dry run of creating {noun}, with {plugin}"
             expect = b'"webhook":"admitted"' if "mutating" in plugin else b'"uid"'
-            timer.run(
-                f"a dry run of creating {noun}, with {plugin}",
-                repeats,
-                lambda _, path=path, obj=obj: create(path, obj),
-                expect,
-            )  # type: ignore[misc]
+            timer.run(title, repeats, partial(create, path, obj), expect)
         for resource, obj in objects:
             admin.send("DELETE", f"{ADMISSION}/{resource}/{obj['metadata']['name']}")
         wait_for_outcome(admin, create_denied, is_allowed=True)

@@ -34,7 +34,7 @@ TITLES = [
 
 def measure(side: Side) -> Figures:
     script = Path(__file__).with_name("features_clients_process.py")
-    figures = {}
+    figures: Figures = {}
     with start_api_server(ROOT) as plane:
         # aetcd and etcd-sdk-python cannot be imported together, so each client has its own process.
         for client in PEERS if side.packages is None else OURS:

@@ -126,6 +126,7 @@ def measure_gateway(connection: Connection, timer: Timer, pairs: list[tuple[byte
         b"succeeded",
     )
     post("a lease's keep-alive", 100, "lease/keepalive", lambda _: {"ID": 7}, b"TTL")
+    connection.send("GET", "/metrics")  # the first request also loads code
     timer.run("`/health`", 100, lambda _: connection.send("GET", "/health"), b"true")
     timer.run("`/metrics`", 20, lambda _: connection.send("GET", "/metrics"), b"etcd_server_has_leader")
 

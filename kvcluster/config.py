@@ -321,6 +321,9 @@ class ServerConfig:
             raise ConfigError("--transport: grpcio (for comparison only) does not support TLS; use native")
         if self.transport == "grpcio" and any(map(find_socket_path, self.listen_client_urls)):
             raise ConfigError("--transport: grpcio (for comparison only) does not support Unix sockets; use native")
+        if self.transport == "grpcio" and (self.listen_metrics_urls or self.listen_client_http_urls):
+            flag = "--listen-metrics-urls" if self.listen_metrics_urls else "--listen-client-http-urls"
+            raise ConfigError(f"--transport: grpcio (for comparison only) does not support {flag}; use native")
         for flag in ("listen-metrics-urls", "listen-client-http-urls"):
             for url in self._value(flag):
                 check_url(flag, url)

@@ -58,6 +58,8 @@ def test_members_derive_the_same_ids_from_the_initial_cluster():
         ),
         ({"listen_peer_urls": ("unix:///x",)}, '--listen-peer-urls: "unix:///x" is not of the form http://HOST:PORT'),
         ({"listen_client_urls": ("unix:///x",), "transport": "grpcio"}, "does not support Unix sockets; use native"),
+        ({"listen_metrics_urls": ("http://127.0.0.1:1",), "transport": "grpcio"}, "not support --listen-metrics-urls"),
+        ({"listen_client_http_urls": ("http://127.0.0.1:1",), "transport": "grpcio"}, "not support --listen-client-h"),
         ({"listen_peer_urls": ("http://127.0.0.1:99999",)}, "--listen-peer-urls: "),
         ({"advertise_client_urls": ("http://x",)}, "--advertise-client-urls: "),
         ({"initial_cluster": "nonsense"}, '--initial-cluster: "nonsense" is not of the form NAME=URL'),

@@ -201,8 +201,8 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 # An etcd on the user's PATH comes before the old one in $(BIN).
 bench: export ETCD ?= $(shell command -v etcd)
 
-bench: $(INTEGRATION_STAMP)  ## Compare with etcd and Kubernetes (NAME=ordinary or all, PAIRS=3, BEFORE=COMMIT; without NAME, it lists the cases)
-	@$(if $(filter all kubernetes% tail scale startup% growth%,$(NAME)),$(BIN)/python tools/binaries kube-apiserver kube-controller-manager kube-scheduler || true)
+bench: $(INTEGRATION_STAMP) $(if $(filter all compiled,$(NAME)),fast)  ## Compare with etcd and Kubernetes (NAME=ordinary or all, PAIRS=3, BEFORE=COMMIT; without NAME, it lists the cases)
+	@$(if $(filter all kubernetes% features% tail scale startup% growth%,$(NAME)),$(BIN)/python tools/binaries kube-apiserver kube-controller-manager kube-scheduler || true)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks $(or $(NAME),--help) $(PAIRS:%=--pairs %) $(BEFORE:%=--before %) $(ARGS)
 
 sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)

@@ -2,11 +2,13 @@
 
 from benchmarks.cases import (
     catch_up,
+    compiled,
     features_apiserver,
     features_clients,
     features_fixtures,
     features_store,
     fleet,
+    generator,
     growth_apiserver,
     growth_store,
     kubernetes,
@@ -21,6 +23,7 @@ from benchmarks.cases import (
     simulate,
     startup,
     tail,
+    transports,
     watchers,
 )
 
@@ -31,6 +34,7 @@ CASES = (
     replication.CASE,
     memory.CASE,
     large_store.CASE,
+    transports.CASE,
     features_store.CASE,
     *kubernetes.CASES,
     lists.CASE,
@@ -44,6 +48,8 @@ CASES = (
     resets.CASE,
     features_fixtures.CASE,
     features_clients.CASE,
+    generator.CASE,
+    compiled.CASE,
     growth_store.CASE,
     growth_apiserver.CASE,
 )

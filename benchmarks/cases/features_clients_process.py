@@ -189,17 +189,17 @@ async def measure_etcd(client: SimpleNamespace, timer: Timer) -> None:
         await resolve(client.put(b"watched", SMALL))
         return await resolve(receive(1))
 
-    await timer.run("a put", 1000, lambda _: client.put(b"small", SMALL), bool)
-    await timer.run("a get", 1000, lambda _: client.get(b"small"), SMALL.__eq__)
+    await timer.run("a put", 500, lambda _: client.put(b"small", SMALL), bool)
+    await timer.run("a get", 500, lambda _: client.get(b"small"), SMALL.__eq__)
     await timer.run("a put of 1 MB", 20, lambda _: client.put(b"large", LARGE), bool)
     await timer.run("a get of 1 MB", 20, lambda _: client.get(b"large"), LARGE.__eq__)
     await timer.run("a transaction of 100 puts", 49, put_all, bool)
     await timer.run("a range of 1,000 keys", 50, lambda _: client.range(prefix), ([SMALL] * min(changes, 1000)).__eq__)
-    await timer.run("a watch of 5,000 past changes", 10, catch_up, ([SMALL] * changes).__eq__)
+    await timer.run("a watch of 5,000 past changes", 5, catch_up, ([SMALL] * changes).__eq__)
     receive, close = await resolve(client.watch(b"watched", 0))
-    await timer.run("a put and its watch event", 500, put_and_receive, [SMALL].__eq__)
+    await timer.run("a put and its watch event", 200, put_and_receive, [SMALL].__eq__)
     await resolve(close())
-    await timer.run("a lock and its release", 200, lambda _: client.lock(), bool)
+    await timer.run("a lock and its release", 100, lambda _: client.lock(), bool)
     await resolve(client.close())
 
 
@@ -254,8 +254,8 @@ async def measure_kubernetes(client: SimpleNamespace, timer: Timer) -> None:
     await resolve(client.create("secret", {"metadata": {"name": "large"}, "data": {"release": RELEASE}}))
     await timer.run("create a pod", 199, lambda n: client.create("pod", pods[n]), lambda pod: pod["metadata"]["uid"])
     await timer.run("get a pod", 300, lambda _: client.get("pod", "pod-0"), lambda pod: pod["metadata"]["uid"])
-    await timer.run("list 200 pods", 20, lambda _: client.list(), lambda page: len(page["items"]) == len(pods))
-    await timer.run("watch 200 pods", 10, lambda _: client.watch(len(pods)), lambda found: found[-1]["spec"])
+    await timer.run("list 200 pods", 10, lambda _: client.list(), lambda page: len(page["items"]) == len(pods))
+    await timer.run("watch 200 pods", 5, lambda _: client.watch(len(pods)), lambda found: found[-1]["spec"])
     await timer.run(
         "get a Secret of 400 KB",
         50,

@@ -11,6 +11,7 @@ import kvcluster  # it loads AsyncCluster and the network client only when they 
 from apiserver.cluster.store_access import StoreAccess
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
+from kvcluster.client.endpoints import parse_endpoints
 from kvcluster.support.files.user_files import read_file
 from kvcluster.virtual_time.virtual_clock import VirtualClock
 
@@ -32,6 +33,7 @@ class StoreSettings(NamedTuple):
     etcd_servers: Sequence[str]
     tune_gc: bool
     insecure: bool = False
+    etcd_tls: TlsConfig = TlsConfig()
 
 
 class OpenStore(NamedTuple):
@@ -73,6 +75,11 @@ class ClusterStore:
         for name in is_given:
             if is_given[name] and settings.etcd_servers:
                 raise ValueError(f"{name} configures the embedded store, so it has no effect with etcd_servers")
+        if any(settings.etcd_tls):
+            # Otherwise the settings would be ignored, and the caller would take a plain connection for an encrypted one.
+            endpoints = parse_endpoints(settings.etcd_servers, is_tls=True) if settings.etcd_servers else []
+            if not any(endpoint.is_tls for endpoint in endpoints):
+                raise ValueError("etcd_tls has no effect without an https:// URL in etcd_servers")
         self.settings = settings
         self.adopted: OpenStore | None = None
         self.single_tick_ms = 100
@@ -97,7 +104,7 @@ class ClusterStore:
     def client_tls(self) -> TlsConfig:
         """The client certificate files for `urls`; empty if they require none."""
         if self._access is None:
-            return TlsConfig()
+            return self.settings.etcd_tls
         return self._access.client_tls
 
     async def open(self, clock: VirtualClock | None, seed: int | None) -> KvClient:
@@ -116,7 +123,7 @@ class ClusterStore:
             from apiserver.server import connect_to_store  # noqa: PLC0415 - it loads the whole API server
 
             self.urls = list(settings.etcd_servers)
-            return await connect_to_store(settings.etcd_servers)
+            return await connect_to_store(settings.etcd_servers, settings.etcd_tls)
 
         server = kvcluster.ServerConfig(quota_backend_bytes=-1)
         if settings.members == 1:
@@ -163,7 +170,7 @@ class ClusterStore:
 
         if self.adopted is not None:
             return await endpoint_status(self.adopted.endpoints, self.adopted.tls)
-        return await endpoint_status(self.settings.etcd_servers)
+        return await endpoint_status(self.settings.etcd_servers, self.settings.etcd_tls)
 
     async def close(self) -> None:
         """Stops an embedded store, and removes its certificates. Idempotent."""

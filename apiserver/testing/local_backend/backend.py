@@ -134,6 +134,7 @@ class LocalBackend:
         socket_dir: str | Path | None = None,
         snapshot: str | Path | None = None,
         etcd_servers: Sequence[str] = (),
+        etcd_tls: TlsConfig = TlsConfig(),
         scheduler: SchedulerConfig | None = SchedulerConfig(),
         controllers: Iterable[str | type[Controller[Any]]] | None = ("*",),
         cloud: Cloud | CloudProvider = "simulated",
@@ -192,6 +193,8 @@ class LocalBackend:
             snapshot: A snapshot file of etcd or kvcluster to restore at startup. It may be from a real cluster.
             etcd_servers: The URLs of an external etcd v3 to use instead of the embedded store. It cannot be combined
                 with `members`, `store_port`, `socket_dir`, `snapshot` or `tune_gc`, which configure the embedded store.
+            etcd_tls: The CA, the client certificate and its key for `etcd_servers`, as a `kvcluster.TlsConfig`. They are
+                the flags --etcd-cafile, --etcd-certfile and --etcd-keyfile of `apiserver serve`.
             scheduler: The scheduler's configuration. None disables it, so that another scheduler, such as
                 kube-scheduler, can take its place.
             controllers: The controllers to run: names, as for kube-controller-manager's --controllers, and subclasses
@@ -294,7 +297,9 @@ class LocalBackend:
         """A future, created by `start`, that receives the error of a component that has failed permanently."""
         sockets = None if socket_dir is None else Path(socket_dir)
         self.cluster_store = ClusterStore(
-            StoreSettings(members, store_port, sockets, snapshot, list(etcd_servers), tune_gc, access.is_exposed)
+            StoreSettings(
+                members, store_port, sockets, snapshot, list(etcd_servers), tune_gc, access.is_exposed, etcd_tls
+            )
         )
         self.cluster_store.is_secured = not access.is_open
         virtual_clock = find_clock(time)

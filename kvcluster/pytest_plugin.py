@@ -29,8 +29,9 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack, suppress
+from functools import partial
 from importlib import import_module
 from itertools import pairwise
 from types import ModuleType
@@ -48,9 +49,10 @@ __all__ = [
 
 
 if TYPE_CHECKING:
-    from apiserver import LocalCluster
+    from apiserver import KubeCluster, LocalCluster
     from apiserver.testing.real import RealSession, RunHooks
     from apiserver.testing.session import SessionScopes
+    from apiserver.testing.session_users import SessionUsers
     from kvcluster import Cluster
 
 KUBECONFIG, CONTEXT, VERSION = "--kvcluster-kubeconfig", "--kvcluster-context", "--kvcluster-version"
@@ -67,8 +69,10 @@ TEST_ENV: pytest.StashKey[tuple[dict[str, str], ExitStack]] = pytest.StashKey()
 """The stash key, in a test, for the variables from before it, and for the end of its default `kube.env()`."""
 IS_GUARDED: pytest.StashKey[bool] = pytest.StashKey()
 """The stash key, in a test, for whether `kube` or a fixture before it has begun to keep clients from the user's clusters."""
-SESSION_USERS: pytest.StashKey[dict[str, LocalCluster]] = pytest.StashKey()
-"""The stash key for the cluster of `kube_session`, by the name of that fixture and of each wider one that depends on it."""
+SESSION_USERS: pytest.StashKey[SessionUsers | None] = pytest.StashKey()
+"""The stash key for the cluster of `kube_session` and the wider fixtures that depend on it, while there is one."""
+WIDER_SETUPS: pytest.StashKey[list[tuple[Any, pytest.FixtureRequest, ExitStack]]] = pytest.StashKey()
+"""The stash key for the wider fixtures whose setup is running. Each one has requested the next one from `getfixturevalue`."""
 
 
 # -- options and markers ------------------------------------------------------------------------------------------------
@@ -197,39 +201,58 @@ def _import_apiserver(module: str) -> ModuleType:
 
 
 @pytest.hookimpl(hookwrapper=True)  # unlike `wrapper`, it adds no frame to the errors of other projects' fixtures
-def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Iterator[None]:
+def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Generator[None, Any, None]:
     stash = request.config.stash
+    users = stash.get(SESSION_USERS, None)
+    if users is not None and "request" in fixturedef.argnames:
+        users.follow(request, partial(_on_session_requested, request.config))
     if request.scope == "function":
-        _begin_test(request.node, request)
+        _begin_test(request.node)
         _guard_early_fixture(fixturedef, request.node)
+        if users is not None and users.includes(request, *fixturedef.argnames):  # the test may have got it by name
+            _on_session_requested(request.config)
         yield
         _register_checks(request.config)
-        _redirect_to_session(request.node, request)  # the fixture may have called `getfixturevalue`
         return
-    scopes, was_requested = stash.get(SESSION_SCOPES, None), "kube_session" in request.fixturenames
-    with nullcontext() if scopes is None else scopes.keeping_changes(), _redirecting_fixture(fixturedef, request):
-        yield
+
+    scopes, setups = stash.get(SESSION_SCOPES, None), stash.setdefault(WIDER_SETUPS, [])
+    lost: list[str] = []
+    with ExitStack() as setup:
+        if scopes is not None:
+            lost = setup.enter_context(scopes.keeping_changes())
+        if users is not None and users.includes(request, *fixturedef.argnames):
+            users.add(fixturedef, request, setup)
+        setups.append((fixturedef, request, setup))
+        setup.callback(setups.pop)
+        outcome = yield
     _register_checks(request.config)
+
     test, started = stash.get(RUNNING_TEST, None), stash.get(SESSION_SCOPES, None)
     if test is not None and scopes is None and started is not None:
         started.begin_test(test, request)
-    if started is not None and not was_requested and "kube_session" in request.fixturenames:
-        started.hidden_dependents.add(str(request.fixturename))
-    if test is not None:
-        _redirect_to_session(test, request)
+    if (
+        users is None and stash.get(SESSION_USERS, None) is not None
+    ):  # the requests that have started it are not followed
+        _add_session_users(request.config)
+    if lost and test is not None:
+        # Its changes are undone with those of the test, so the next test that needs the fixture must set it up again.
+        test.addfinalizer(partial(fixturedef.finish, request))
+        if outcome.exception is None:
+            outcome.force_exception(_import_apiserver("testing.session").reject_late_fixture(fixturedef.argname, lost))
 
 
-def pytest_fixture_post_finalizer(request: pytest.FixtureRequest) -> None:
-    if request.scope != "function":
-        request.config.stash.get(SESSION_USERS, {}).pop(str(request.fixturename), None)
-    if request.scope != "function" and (scopes := request.config.stash.get(SESSION_SCOPES, None)) is not None:
+def pytest_fixture_post_finalizer(fixturedef: Any, request: pytest.FixtureRequest) -> None:
+    if request.scope == "function":
+        return
+    if (users := request.config.stash.get(SESSION_USERS, None)) is not None:
+        users.discard(fixturedef)
+    if (scopes := request.config.stash.get(SESSION_SCOPES, None)) is not None:
         scopes.on_wider_fixture()
-        scopes.hidden_dependents.discard(str(request.fixturename))
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
-    _begin_test(item, getattr(item, "funcargs", {}).get("request"))
+    _begin_test(item)
     test_case: Any = getattr(item, "instance", None)
     if hasattr(test_case, "_has_verbose_reports"):  # a ClusterTestCase, which this module is too early to import
         test_case._has_verbose_reports = import_module("kvcluster.testing.reports").is_verbose(item.config)
@@ -249,15 +272,49 @@ def _register_checks(config: pytest.Config) -> None:
         import_module("kvcluster.testing.unused_faults").register(config)
 
 
-def _begin_test(test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
+def _begin_test(test: pytest.Item) -> None:
     stash = test.config.stash
-    if stash.get(RUNNING_TEST, None) is not test:
-        stash[RUNNING_TEST] = test
-        if not {"kube", "kube_session", "request"}.isdisjoint(getattr(test, "fixturenames", ())):
-            _prepare_env(test)
-        if (scopes := stash.get(SESSION_SCOPES, None)) is not None:
-            scopes.begin_test(test, request)
-        _redirect_to_session(test, request)
+    if stash.get(RUNNING_TEST, None) is test:
+        return
+    stash[RUNNING_TEST] = test
+    if not {"kube", "kube_session", "request"}.isdisjoint(getattr(test, "fixturenames", ())):
+        _prepare_env(test)
+    users, request = stash.get(SESSION_USERS, None), getattr(test, "_request", None)
+    if users is None or not request:  # the items of some plugins have no fixtures
+        return
+    uses_session = "kube_session" in request.fixturenames or users.includes(request, *request.fixturenames)
+    if uses_session:
+        _request_session(test)
+    if (scopes := stash.get(SESSION_SCOPES, None)) is not None:
+        scopes.begin_test(test, request)
+    if uses_session:
+        _redirect_test(test, users.cluster)
+    if "request" in request.fixturenames:
+        users.follow(request, partial(_on_session_requested, test.config))
+
+
+def _request_session(test: Any) -> None:
+    """Tells pytest that a test depends on `kube_session`, so that `kube` is that cluster, and the test's changes are undone."""
+    if "kube_session" not in test._request.fixturenames:
+        test._request.getfixturevalue("kube_session")
+
+
+def _on_session_requested(config: pytest.Config) -> None:
+    """Called when `getfixturevalue` returns `kube_session`, or a wider fixture that depends on it."""
+    if (test := config.stash.get(RUNNING_TEST, None)) is not None:
+        _request_session(test)
+    _add_session_users(config)
+
+
+def _add_session_users(config: pytest.Config) -> None:
+    """Applies `kube.env()` to the test and the wider fixtures that are running, because they have got `kube_session`."""
+    users = config.stash.get(SESSION_USERS, None)
+    if users is None:
+        return
+    if (test := config.stash.get(RUNNING_TEST, None)) is not None:
+        _redirect_test(test, users.cluster)
+    for fixturedef, request, setup in config.stash.get(WIDER_SETUPS, []):
+        users.add(fixturedef, request, setup)
 
 
 # -- the default `kube.env()` -------------------------------------------------------------------------------------------
@@ -273,7 +330,7 @@ def _prepare_env(test: pytest.Item) -> tuple[dict[str, str], ExitStack]:
     return test.stash[TEST_ENV]
 
 
-def _redirect_test(test: pytest.Item, cluster: LocalCluster) -> None:
+def _redirect_test(test: pytest.Item, cluster: KubeCluster) -> None:
     _import_apiserver("testing.default_env").redirect(test, cluster, *_prepare_env(test))
 
 
@@ -301,24 +358,6 @@ def _has_our_kube(test: Any) -> bool:
 
 def _module_of(fixturedef: Any) -> str:
     return getattr(fixturedef.func, "__module__", None) or ""
-
-
-def _redirect_to_session(test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
-    """Applies `kube.env()` to a test that depends on `kube_session`, if that cluster has started."""
-    cluster = test.config.stash.get(SESSION_USERS, {}).get("kube_session")
-    if cluster is not None and "kube_session" in getattr(request or test, "fixturenames", ()):
-        _redirect_test(test, cluster)
-
-
-def _redirecting_fixture(fixturedef: Any, request: pytest.FixtureRequest) -> AbstractContextManager[None]:
-    """Applies `kube.env()` to the setup and the teardown of a wider fixture, if it depends on `kube_session`."""
-    users = request.config.stash.get(SESSION_USERS, {})
-    if users.keys().isdisjoint(fixturedef.argnames):
-        return nullcontext()
-    cluster = users[fixturedef.argname] = users["kube_session"]
-    default_env = _import_apiserver("testing.default_env")
-    redirecting: AbstractContextManager[None] = default_env.redirecting_fixture(request, cluster, dict(os.environ))
-    return redirecting
 
 
 # -- fixtures -----------------------------------------------------------------------------------------------------------
@@ -378,9 +417,10 @@ def kube_session(request: pytest.FixtureRequest, kube_arguments: dict[str, Any])
     """
     with _build_kube_fixtures(request, kube_arguments).open_session() as (cluster, scopes):
         request.config.stash[SESSION_SCOPES] = scopes
-        request.config.stash[SESSION_USERS] = {"kube_session": cluster}
+        users = _import_apiserver("testing.session_users").SessionUsers(cluster, request._fixturedef)  # type: ignore[attr-defined]
+        request.config.stash[SESSION_USERS] = users
         yield cluster
-        request.config.stash[SESSION_USERS] = {}
+        request.config.stash[SESSION_USERS] = None
         request.config.stash[SESSION_SCOPES] = None
 
 

@@ -11,23 +11,32 @@ The hooks of kvcluster/pytest_plugin.py tell the scopes apart, so the order of a
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
+from http import HTTPStatus
 from itertools import count
 from typing import Any, TypeVar
 
 import pytest
 
 from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.server.fault_injection.request_log import LoggedRequest
+from apiserver.server.http import is_builtin_component
 from apiserver.testing.access import arguments_of, backend_of, thread_of
 from apiserver.testing.env_blocks import EnvBlock, end_env_blocks
 from apiserver.testing.local import LocalCluster
 from apiserver.testing.local_backend import LocalBackend
+from apiserver.testing.local_backend.commands import TEST_AGENT
+from kvcluster.support.wording import join_first
 from kvcluster.testing.fixture import read_markers
 from kvcluster.testing.unused_faults import check_faults_of
 
 FIXTURE = "kube_session"
+MAX_NAMED = 5
+"""The objects that an error message lists. Further ones are counted."""
+_BACKGROUND_RESOURCES = ("events", "leases")
+"""A client that runs beside a fixture writes these at any time, for example for its leader election."""
 Key = TypeVar("Key")
 Value = TypeVar("Value")
 
@@ -62,12 +71,6 @@ class SessionScopes:
         """The state to restore after the running test; None between tests."""
         self._restored: ClusterSnapshot | None = None
         """The state that was restored after the last test; None if a wider fixture has run since."""
-        self.hidden_dependents: set[str] = set()
-        """The names of the wider fixtures that got the cluster from `getfixturevalue` instead of an argument.
-
-        pytest knows of such a dependency only in the test that sets the fixture up. Later tests that use the fixture
-        depend on the cluster too, so the names are kept here.
-        """
         self._uid_series = count(1)
         self._periods_began_s = 0.0
         """The monotonic time of the virtual clock at the start or the last restore, from which heartbeats and resyncs count."""
@@ -76,19 +79,18 @@ class SessionScopes:
         self._wider_expected_errors: tuple[type[Exception], ...] = ()
         """The errors that wider fixtures have declared as expected. They outlast the running test too."""
 
-    def begin_test(self, test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
+    def begin_test(self, test: pytest.Item, request: pytest.FixtureRequest) -> None:
         """Saves the state, before the first function fixture or the test runs.
 
         Args:
             test: The test that begins.
-            request: The request of the test or of one of its fixtures, if there is one.
+            request: The request of the test or of one of its fixtures.
         """
         declared = getattr(test, "fixturenames", ())
-        if request is not None and not self.hidden_dependents.isdisjoint(declared):
-            request.getfixturevalue(FIXTURE)  # so that `kube` is this cluster
+        uses_cluster = FIXTURE in request.fixturenames
 
         # A test that has the fixture `request` may still get the cluster later, from `getfixturevalue`.
-        may_use_cluster = FIXTURE in declared or "request" in declared
+        may_use_cluster = uses_cluster or "request" in declared
         if not self._thread.is_running or not may_use_cluster:
             return
         if self._before_test is None:
@@ -105,7 +107,6 @@ class SessionScopes:
         # the previous test permanent, for example one by its operator.
         if self._restored is None or self._restored is not self._cluster.snapshots.baseline:
             self._thread.run(self._cluster.snapshots.set_baseline)
-            uses_cluster = not {FIXTURE, *self.hidden_dependents}.isdisjoint(declared)
             if self._before_test is None and uses_cluster and self._have_periods_shifted():
                 self._restore_before(test)
         self._before_test = self._cluster.snapshots.baseline
@@ -134,18 +135,16 @@ class SessionScopes:
             error.add_note(f"This happened when {FIXTURE} restored its cluster before the test.")
             test.addfinalizer(partial(_raise, error))
 
-    def _end_test(self, request: pytest.FixtureRequest | None) -> None:
+    def _end_test(self, request: pytest.FixtureRequest) -> None:
         """Restores the state that `begin_test` has saved, if the test has used the cluster."""
         before_test = self._before_test
         self._before_test = None
         if not self._thread.is_running:
             return
         end_env_blocks(set(self._environment.list_unentered_blocks()) - self._wider_env_blocks)
-        if request is not None:
-            # Unlike the test, the request also knows the fixtures that `getfixturevalue` has added.
-            fixtures_with_cluster = {FIXTURE, *self.hidden_dependents}
-            if fixtures_with_cluster.isdisjoint(request.fixturenames):
-                return
+        # Unlike the test, the request also knows the fixtures that `getfixturevalue` has added.
+        if FIXTURE not in request.fixturenames:
+            return
         self._restore(before_test)
         # The next test must not be warned of this one's pods.
         self._thread.run(self._cluster.reports.take_new_assumptions)
@@ -174,11 +173,18 @@ class SessionScopes:
         self._restored = None
 
     @contextmanager
-    def keeping_changes(self) -> Iterator[None]:
-        """Surrounds the setup of a wider fixture, which `getfixturevalue` may start in the middle of a test."""
+    def keeping_changes(self) -> Iterator[list[str]]:
+        """Surrounds the setup of a wider fixture, which `getfixturevalue` may start in the middle of a test.
+
+        Yields:
+            A list that afterward names the objects that both the test and the fixture have changed. If there are any, none
+            of the fixture's changes is kept, and the caller must reject the fixture.
+        """
         self.on_wider_fixture()
-        if self._before_test is None or not self._thread.is_running:
-            yield
+        lost: list[str] = []
+        before_test = self._before_test  # a fixture that this one requests replaces the attribute
+        if before_test is None or not self._thread.is_running:
+            yield lost
             return
 
         # The controllers must first react to the test's own writes. Otherwise their reactions would count as changes of
@@ -188,16 +194,81 @@ class SessionScopes:
         ledger = self._cluster.ledger
         rules_of_test = self._thread.run(set, ledger.unchecked)
         earlier_env_blocks = set(self._environment.list_unentered_blocks())
-        yield
+        with self._recording_writes() as writes:
+            yield lost
+        after_setup = self._thread.run(self._cluster.snapshots.save)
+        lost += self._thread.run(self._find_lost_writes, writes, before_test, before_setup, after_setup)
+        if lost:
+            return
         self._wider_env_blocks |= set(self._environment.list_unentered_blocks()) - earlier_env_blocks
         self._thread.run(ledger.waive, except_for=rules_of_test)  # the test need not hit the fixture's faults
-        after_setup = self._thread.run(self._cluster.snapshots.save)
 
         # If the test has set a baseline of its own, that baseline stays until the test ends.
         is_baseline = self._cluster.snapshots.baseline is self._before_test
-        self._before_test = add_changes(self._before_test, before_setup, after_setup)
+        self._before_test = add_changes(before_test, before_setup, after_setup)
         if is_baseline:
             self._cluster.snapshots.baseline = self._before_test
+
+    @contextmanager
+    def _recording_writes(self) -> Iterator[list[LoggedRequest]]:
+        """Yields the writes of a fixture. Components and operators only react, and react again after a restore."""
+        injector = self._thread.run(lambda: self._cluster.fault_injector)
+        writes: list[LoggedRequest] = []
+
+        def record(request: LoggedRequest) -> None:
+            if request.method == "GET" or "dryRun" in request.query or request.resource in _BACKGROUND_RESOURCES:
+                return
+            is_component = is_builtin_component(request.user_agent) and request.user_agent != TEST_AGENT
+            is_operator = request.process.startswith(tuple(injector.operator_prefixes))
+            # A fixture may ignore that an object exists already, and then relies on the test's object.
+            is_existing = request.verb == "create" and request.status == HTTPStatus.CONFLICT
+            if not is_component and not is_operator and (request.status < HTTPStatus.BAD_REQUEST or is_existing):
+                writes.append(request)
+
+        self._thread.run(injector.requests.listeners.append, record)
+        try:
+            yield writes
+        finally:
+            self._thread.run(injector.requests.listeners.remove, record)
+
+    def _find_lost_writes(
+        self, writes: Iterable[LoggedRequest], base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSnapshot
+    ) -> list[str]:
+        """Names the objects of `writes` whose state after the setup `add_changes` cannot keep. See there for the states."""
+        registry = self._cluster.planes.current.server.registry
+        written = set()
+        for write in writes:
+            namespace = "" if write.resource == "namespaces" else write.namespace
+            written.add((write.group, write.resource, namespace, write.name))
+        lost = []
+        for key in sorted(_find_changed_keys(base, before) & _find_changed_keys(base, after)):
+            resource = registry.find_stored(key)
+            if resource is None:
+                continue
+            *_, parent, name = key.decode().split("/")
+            namespace = parent if resource.namespaced else ""
+            # A request without a name deletes a collection.
+            if not written.isdisjoint((resource.group, resource.plural, namespace, each) for each in (name, "")):
+                lost.append(f"{resource.plural}/{name}" + (f" in the namespace {namespace}" if namespace else ""))
+        return lost
+
+
+def reject_late_fixture(name: str, objects: Sequence[str]) -> BaseException:
+    """Returns the failure of a test in which a wider fixture has changed the same objects as the test."""
+    return pytest.fail.Exception(
+        f"getfixturevalue started the fixture `{name}` in the middle of this test, and the fixture wrote objects that "
+        f"had changed since the test began: {join_first(objects, MAX_NAMED)}. The fixture's changes must stay after "
+        f"the test, and the test's changes must be undone. Add `{name}` to the arguments of the test, or request it "
+        "before the test changes anything",
+        pytrace=False,
+    )
+
+
+def _find_changed_keys(old: ClusterSnapshot, new: ClusterSnapshot) -> set[bytes]:
+    """Returns the keys whose values differ. Their revisions do not count, because a restore gives new ones."""
+    old_values = {key: record.value for key, record in old.store.records.items()}
+    new_values = {key: record.value for key, record in new.store.records.items()}
+    return {key for key, _ in old_values.items() ^ new_values.items()}
 
 
 def _raise(error: Exception) -> None:
@@ -207,15 +278,18 @@ def _raise(error: Exception) -> None:
 def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSnapshot) -> ClusterSnapshot:
     """Adds what a wider fixture has changed in the middle of a test to the state from before that test.
 
-    If both the test and the fixture have changed an object, the result has the object as it was before the test.
+    If an object has changed both before and during the setup, the result has the object as it was before the test.
 
     Args:
         base: The state before the test.
         before: The state when the setup of the fixture began.
         after: The state when that setup had ended.
     """
+    keys_of_test = _find_changed_keys(base, before)
+    records = {key: record for key, record in after.store.records.items() if key not in keys_of_test}
+    records |= {key: record for key, record in base.store.records.items() if key in keys_of_test}
     store = after.store._replace(
-        records=_merge(base.store.records, before.store.records, after.store.records),
+        records=records,
         ttls_s={**base.store.ttls_s, **after.store.ttls_s},
     )
     new_keys = [key for key in after.server.token_keys if key not in before.server.token_keys]

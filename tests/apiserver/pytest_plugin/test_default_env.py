@@ -114,6 +114,47 @@ class TestSession:
         indirect.stop()
 """
 
+BY_NAME = """
+import os
+
+def check(cluster):
+    assert os.environ["KUBECONFIG"] == str(cluster.kubeconfig_path)
+
+@pytest.fixture(scope="class", autouse=True)
+def nothing_leaks():
+    yield
+    assert os.environ["KUBECONFIG"] == "own"
+
+def get_by_name(request):
+    cluster = request.getfixturevalue("kube_session")
+    check(cluster)
+    yield cluster
+    check(cluster)
+
+narrow = pytest.fixture(get_by_name, name="narrow")
+wide = pytest.fixture(get_by_name, name="wide", scope="module")
+
+@pytest.fixture
+def static(kube_session):
+    check(kube_session)
+    return kube_session
+
+def test_it_starts_the_session(request):
+    check(request.getfixturevalue(FIRST))
+
+@pytest.mark.parametrize("name", ["kube_session", "narrow", "wide", "static"])
+def test_by_name(request, name):
+    assert os.environ["KUBECONFIG"] == "own"
+    check(request.getfixturevalue(name))
+
+def test_by_argument(wide):
+    check(wide)
+
+@pytest.mark.own_clusters
+def test_marker(request):
+    request.getfixturevalue("kube_session")
+    assert os.environ["KUBECONFIG"] == "own"
+"""
 LIBRARY = """
 from kubernetes import client, config
 
@@ -167,6 +208,16 @@ def test_only_code_that_has_a_cluster_gets_its_kubeconfig(tmp_path: Path, monkey
     monkeypatch.delenv("KUBE_CTX", raising=False)
     report = run_pytest(tmp_path, SUITE, "-p", "no:randomly")
     assert "13 passed" in report and report.endswith("exit code 0"), report
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("first", ["kube_session", "narrow", "wide"])
+def test_code_that_gets_the_session_by_name_gets_its_kubeconfig(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str
+):
+    monkeypatch.setenv("KUBECONFIG", "own")
+    report = run_pytest(tmp_path, f"FIRST = {first!r}{BY_NAME}", "-p", "no:randomly")
+    assert "7 passed" in report and report.endswith("exit code 0"), report
 
 
 @pytest.mark.integration

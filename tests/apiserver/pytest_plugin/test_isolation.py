@@ -208,6 +208,111 @@ def test_also_if_the_test_gets_it_by_name(request, run):
     check_passes(tmp_path, suite, 6)
 
 
+@pytest.mark.integration
+def test_a_dependency_by_name_is_found_although_the_first_test_has_the_session_anyway(tmp_path: Path):
+    suite = """
+@pytest.fixture(scope="session")
+def operator(request):
+    return request.getfixturevalue("kube_session")
+
+@pytest.fixture(scope="session")
+def indirect(request):
+    return request.getfixturevalue("operator")
+
+@pytest.fixture(scope="session")
+def unrelated(request):
+    return request.getfixturevalue("tmp_path_factory")
+
+def test_first(kube_session, operator, indirect, unrelated): ...
+
+def test_kube_is_its_cluster(operator, kube):
+    assert kube is operator
+
+@twice
+def test_a_write_is_undone(indirect, run):
+    indirect.create(config_map("settings"))
+
+def test_another_fixture_does_not_depend_on_it(unrelated, kube, request):
+    assert "kube_session" not in request.fixturenames
+
+def test_too_late(kube, request):
+    request.getfixturevalue("operator")
+"""
+    report = run_pytest(tmp_path, HELPERS + suite, "-p", "no:randomly")
+    assert "6 passed, 1 error" in report and "ERROR at teardown of test_too_late" in report, report
+    assert "add kube_session to the arguments of the test" in report
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "write",
+    [
+        'kube_session.apply(config_map("shop"))',
+        'kube_session.patch("configmap/shop", {"data": {"a": "b"}})',
+        'with suppress(StatusError): kube_session.create(config_map("shop"))',
+    ],
+)
+def test_a_wider_fixture_that_writes_an_object_of_the_running_test_is_rejected(tmp_path: Path, write: str):
+    suite = f"""
+from contextlib import suppress
+
+@pytest.fixture(scope="session")
+def shop(kube_session):
+    kube_session.create(config_map("other"))
+    if "shop" not in names(kube_session):
+        kube_session.create(config_map("shop"))
+    {write}
+
+def test_first(kube_session, request):
+    kube_session.apply(config_map("shop"))
+    request.getfixturevalue("shop")
+
+def test_nothing_is_left(kube_session):
+    assert not names(kube_session)
+
+@twice
+def test_the_fixture_is_set_up_again(kube, shop, run):
+    assert names(kube) == {{"shop", "other"}}
+"""
+    report = run_pytest(tmp_path, HELPERS + suite, "-p", "no:randomly")
+    assert "1 failed, 3 passed in" in report, report
+    assert "configmaps/shop in the namespace default" in report and "Add `shop` to the arguments of the test" in report
+
+
+@pytest.mark.integration
+def test_changes_of_controllers_of_earlier_tests_and_of_nested_fixtures_are_no_conflict(tmp_path: Path):
+    suite = """
+@pytest.fixture(scope="session")
+def kube_arguments():
+    return {"time": "manual", "apply": [config_map("shared")]}
+
+@pytest.fixture(scope="session")
+def inner(kube_session):
+    kube_session.create(config_map("inner"))
+
+@pytest.fixture(scope="session")
+def outer(kube_session, request):
+    request.getfixturevalue("inner")
+    for name in ("inner", "shared"):
+        kube_session.patch(f"configmap/{name}", {"data": {"by": "outer"}})
+    kube_session.advance(minutes=10)  # the test's pod ends, and the node sends heartbeats
+
+def test_earlier(kube_session):
+    kube_session.patch("configmap/shared", {"data": {"by": "test"}})
+
+def test_first(kube_session, request):
+    kube_session.apply({**POD, "spec": {**POD["spec"], "activeDeadlineSeconds": 700}})
+    kube_session.advance(minutes=10)
+    request.getfixturevalue("outer")
+    assert kube_session.get("pod/web")["status"]["phase"] == "Failed"
+
+def test_second(kube, outer):
+    assert [kube.get(f"configmap/{name}")["data"]["by"] for name in ("inner", "shared")] == ["outer", "outer"]
+    assert not kube.list("pods")
+"""
+    check_passes(tmp_path, suite, 3)
+
+
 def test_a_write_between_two_tests_does_not_become_part_of_the_session(tmp_path: Path):
     suite = """
 clusters = []

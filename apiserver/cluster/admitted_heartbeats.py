@@ -117,7 +117,7 @@ class AdmittedHeartbeats:
     def _trace(self, attributes: Attributes, before: Stored) -> AdmissionTrace | None:
         """Registers a heartbeat before its admission, so that a change during the admission resets it too."""
         resource, options = attributes.resource, attributes.options
-        if resource.is_custom or options.dry_run:
+        if resource.is_custom or options.dry_run or not options.is_admitted:
             return None
         assert isinstance(options, WriteOptions)
         is_from_node = options.user.name == LOOPBACK_USER.name and options.manager == "kubelet"

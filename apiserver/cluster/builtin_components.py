@@ -439,6 +439,12 @@ class BuiltinComponents:
         transport = self.server.in_process_transport(shares_objects=shares_objects, running=running)
         return Client(transport, clock=self.clock, user_agent=user_agent)
 
+    def _connect_for_late_heartbeats(self) -> Client:
+        """Returns a client of the nodes that bypasses admission, which would judge a past heartbeat by the present rules."""
+        transport = self.server.in_process_transport(running=self.supervisor.running[NODES])
+        transport.is_admitted = False
+        return Client(transport, clock=self.clock, user_agent=NODES_AGENT)
+
     # -- building -------------------------------------------------------------------------------------------------------
 
     def _choose_controllers(self) -> dict[str, Factory]:
@@ -515,6 +521,7 @@ class BuiltinComponents:
             node_specs=node_specs,
             renew_leases=self._renew_leases,
             skipper=self._skipper,
+            late_client=self._connect_for_late_heartbeats(),
             ledger=self.ledger,
             version=features.version,
             feature_gates=features.overrides,

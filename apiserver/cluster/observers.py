@@ -122,7 +122,7 @@ class Observers:
             if method == "GET":
                 if self._is_served_from_outside(request):
                     return True
-            elif self._is_watched(request.info) or self._is_reviewed(request.info):
+            elif self._is_watched(request.info) or not work.is_late and self._is_reviewed(request.info):
                 return True
         return False
 

@@ -39,11 +39,13 @@ class PeriodicWork(NamedTuple):
         period_s: The time between two runs, in seconds.
         user_agent: The client that sends the requests.
         requests: The method and the path of each request.
+        is_late: Whether this is a skipped run that is made up for afterward.
     """
 
     period_s: float
     user_agent: str = ""
     requests: tuple[tuple[str, str], ...] = ()
+    is_late: bool = False
 
 
 Resume = Callable[[float, bool], object]
@@ -67,8 +69,8 @@ class Skipper:
         is_observed: Returns whether a client would notice that the work is missing. Call `interrupt` if that may have changed.
 
     Attributes:
-        on_beats_skipped: Called at the end of a beat's skip, with the beat's key and the monotonic time of its last run. It
-            is for a monitor of the beats, to which the skipped ones count as received.
+        on_beats_skipped: Called at the end of a beat's skip, and before a skipped run is made up for, with the beat's key and
+            the monotonic time of its last run. It is for a monitor of the beats, to which the skipped ones count as received.
     """
 
     def __init__(

@@ -84,6 +84,22 @@ class NodeRegistration:
         self._lease = lease
         self._has_renewed = True
 
+    async def renew_late(self, at_s: float, client: Client) -> None:
+        """Writes a renewal of the past with another client. Unlike `renew`, it does not create a deleted Lease before its time.
+
+        If another client has changed the cached Lease, the next `renew` still gets its conflict.
+        """
+        patch: AnyObject = {"spec": {"renewTime": format_micro_time(at_s)}}
+        if self._lease is not None:
+            metadata = {"resourceVersion": self._lease["metadata"]["resourceVersion"]}
+            with ignoring("Conflict"):
+                self._lease = await client.patch(
+                    api.LEASES, self._name, {**patch, "metadata": metadata}, LEASE_NAMESPACE
+                )
+                self._lease["metadata"].pop("managedFields", None)
+                return
+        await client.patch(api.LEASES, self._name, patch, LEASE_NAMESPACE)
+
     def invalidate_lease(self) -> None:
         """Drops the cached Lease. It must be called when the Lease was renewed in another way."""
         self._lease = None
@@ -94,13 +110,16 @@ class NodeRegistration:
         """Whether a periodic status report is due, even if nothing has changed."""
         return self._clock.monotonic_s() - self.reported_s >= REPORT_INTERVAL_S
 
-    async def report(self, node: api.Node, status: api.NodeStatus) -> api.Node:
-        """Writes fields of the Node's status, and returns the Node. Conditions keep their timestamps from `node`."""
+    async def report(self, node: api.Node, status: api.NodeStatus, client: Client | None = None) -> api.Node:
+        """Writes fields of the Node's status, and returns the Node. Conditions keep their timestamps from `node`.
+
+        `client` sends this request instead of the registration's own client.
+        """
         preserve_transition_times(status, node.get("status") or {})
         patch: AnyObject = status
         if "addresses" in status:  # A strategic merge would merge addresses of the same type.
             patch = {**status, "addresses": [{"$patch": "replace"}, *status["addresses"]]}
-        node = await self._client.patch_status(api.NODES, self._name, {"status": patch})
+        node = await (client or self._client).patch_status(api.NODES, self._name, {"status": patch})
         self.reported_s = self._clock.monotonic_s()
         return node
 

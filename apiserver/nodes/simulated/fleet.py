@@ -99,6 +99,7 @@ class Fleet:
         node_specs: The result of `node_specs()` of an earlier fleet, to simulate its nodes instead of new ones.
         renew_leases: Renews the leases of many nodes in one call, if the API server is in this process.
         skipper: Skips unobserved heartbeats during an `advance`. A fake cluster sets it.
+        late_client: Writes a skipped heartbeat afterward, without admission. A fake cluster sets it with `skipper`.
         ledger: The ledger of a fake cluster, for unused pod rules and for failures of the simulation. By default, the
             fleet has one of its own, in which all rules are optional.
         version: The Kubernetes version to behave like, which should be that of the API server.
@@ -131,6 +132,7 @@ class Fleet:
         node_specs: Sequence[NodeSpec] | None = None,
         renew_leases: RenewLeases = renew_none,
         skipper: Skipper | None = None,
+        late_client: Client | None = None,
         ledger: Ledger | None = None,
         version: str = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
@@ -162,6 +164,7 @@ class Fleet:
             self._features,
             variant,
             self._skipper,
+            late_client=late_client or client,
             are_reactions_delayed=DELAY_TABLES[delays].controller_reaction_s > 0,
         )
         if node_specs is not None:

@@ -144,6 +144,7 @@ class InProcessTransport:
             client must not change them. This saves time and memory for clients that cache everything.
         running: While this event is not set, new requests and watch events wait, as if SIGSTOP had stopped the client.
             Only the cluster's own components have one.
+        is_admitted: Whether creates and updates pass admission. The late writes of skipped heartbeats do not.
         explain_held_pod: Says which plugin of the cluster's scheduler keeps a pod out of its queue, or returns "".
             The API does not show that, so the diagnosis asks here.
     """
@@ -154,6 +155,7 @@ class InProcessTransport:
     _: KW_ONLY
     shares_objects: bool = False
     running: asyncio.Event | None = None
+    is_admitted: bool = True
     explain_held_pod: Callable[[Any], str] | None = None
     _deadlines: _Deadlines = field(default_factory=_Deadlines, init=False)
 
@@ -174,6 +176,7 @@ class InProcessTransport:
             return error_response(error), None
         request.shares_objects = shares_objects
         request.is_from_component = self.running is not None
+        request.is_admitted = self.is_admitted
         limit = RequestTimeout(request_timeout_s(values))
         self._deadlines.add(limit, self.loop)
         try:

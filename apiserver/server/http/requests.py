@@ -139,6 +139,7 @@ class Request:
         certificate: The client certificate (DER), verified by TLS; b"" without one.
         is_from_pod: Whether a process in a pod on this host sent the request.
         is_from_component: Whether the scheduler, a controller or a node in the server's process sent the request.
+        is_admitted: Whether a create or update passes admission. Only the in-process transport can turn that off.
         is_during_startup: Whether to respond as a server that is still starting. The fault injector sets it.
         auth: The server's authenticator and authorizer, set by the pipeline.
         info: The parsed verb, resource and object.
@@ -175,6 +176,7 @@ class Request:
         "shares_objects",
         "impersonation_constraint",
         "is_from_component",
+        "is_admitted",
         "process",
         "transport",
         "http2_connection",
@@ -214,6 +216,7 @@ class Request:
         self.certificate = certificate
         self.is_from_pod = False
         self.is_from_component = False
+        self.is_admitted = True
         self.is_during_startup = False
         self.unread = unread
         self.auth: AuthChain

@@ -23,6 +23,7 @@ from apiserver.server.configuration.plugins import StoredWebhooks
 from kvcluster.virtual_time.virtual_clock import VirtualClock
 from tests.apiserver.cluster.heartbeat_admission import (
     GUARDED,
+    LEASE_NAMESPACE,
     build_label,
     build_mutation,
     build_parameter,
@@ -32,10 +33,10 @@ from tests.apiserver.cluster.heartbeat_admission import (
 from tests.apiserver.cluster.test_skipping_oracle import START_S, remove_heartbeats
 from tests.helpers.repetitions import slow_after
 
-CI_SEEDS = (3, 5, 7, 37)
+CI_SEEDS = (3, 5, 7, 37, 47)
 """They fail if skipping overlooks the call of a webhook, a new policy, an expression that reads the time, or a changed object.
 
-Only the last one fails if skipping overlooks a new label of the Namespace.
+Only 37 fails if skipping overlooks a new label of the Namespace, and only 47 if a late renewal spares the next one a conflict.
 """
 SEEDS = slow_after(len(CI_SEEDS), dict.fromkeys([*CI_SEEDS, *range(int(os.environ.get("SKIPPING_SEEDS", "30")))]))
 ADVANCE_S = 600
@@ -58,11 +59,15 @@ class Scenario(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """The objects after each `advance`, the time and the name of each Lease that a webhook got, and the last revision."""
+    """The objects after each `advance`, the time and the name of each Lease that a webhook got, and the last revision.
+
+    `renewals` has the `renewTime` of the Lease after each `advance`, and of each `oldObject` that a webhook got.
+    """
 
     states: list[dict[str, Any]]
     reviews: list[tuple[float, str]]
     revision: int
+    renewals: list[str]
 
 
 def generate_deadline(random: Random) -> str:
@@ -131,11 +136,13 @@ async def advance(kube: LocalCluster, clock: VirtualClock, changes: list[Change]
 
 def run_scenario(scenario: Scenario, monkeypatch: pytest.MonkeyPatch) -> Outcome:
     clock = VirtualClock("manual", start_s=START_S)
-    states, reviews = [], []
+    states, reviews, renewals = [], [], []
 
     async def call(self: StoredWebhooks, client: Object, review: Object, *_: object, **__: object) -> object:
         if review["request"]["kind"]["kind"] == "Lease":
             reviews.append((round(clock.now_s() - START_S, 3), review["request"]["name"]))
+            if review["request"]["object"]["spec"] != review["request"]["oldObject"]["spec"]:
+                renewals.append(review["request"]["oldObject"]["spec"]["renewTime"])
         raise CallError("connection refused")
 
     monkeypatch.setattr(StoredWebhooks, "call", call)
@@ -146,7 +153,8 @@ def run_scenario(scenario: Scenario, monkeypatch: pytest.MonkeyPatch) -> Outcome
             asyncio.run_coroutine_threadsafe(advance(kube, clock, changes), clock.loop).result()
             objects = [obj for resource in ("nodes", "leases", "events") for obj in kube.list(resource)]
             states.append({f"{obj['kind']}/{obj['metadata']['name']}": remove_heartbeats(obj) for obj in objects})
-        return Outcome(states, reviews, max(int(obj["metadata"]["resourceVersion"]) for obj in objects))
+            renewals.append(kube.get("lease/node-0", namespace=LEASE_NAMESPACE)["spec"]["renewTime"])
+        return Outcome(states, reviews, max(int(obj["metadata"]["resourceVersion"]) for obj in objects), renewals)
 
 
 @pytest.mark.integration
@@ -158,5 +166,6 @@ def test_skipping_changes_neither_the_nodes_nor_the_calls_of_webhooks(seed: int,
     reference = run_scenario(scenario, monkeypatch)
     assert skipping.states == reference.states, scenario
     assert skipping.reviews == reference.reviews, scenario
+    assert skipping.renewals == reference.renewals, scenario
     if "renewTime" not in str(scenario.objects):  # a policy that reads the time gets every renewal from the start
         assert skipping.revision < reference.revision, "nothing was skipped"

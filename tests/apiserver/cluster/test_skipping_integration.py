@@ -74,6 +74,10 @@ def advance_with(kube: LocalCluster, clock: VirtualClock, after_s: float, act: C
     asyncio.run_coroutine_threadsafe(advance(), clock.loop).result()
 
 
+def find_renewal_age_s(kube: LocalCluster) -> float:
+    return kube.now_s() - parse_time(kube.get(LEASE, namespace="kube-node-lease")["spec"]["renewTime"])
+
+
 def assert_heartbeats_are_fresh(kube: LocalCluster) -> None:
     lease, node = kube.get(LEASE, namespace="kube-node-lease"), kube.get("node/node-0")
     assert 0 <= kube.now_s() - parse_time(lease["spec"]["renewTime"]) <= 10
@@ -259,6 +263,44 @@ def test_a_change_that_denies_skipped_renewals_makes_the_node_not_ready_in_time(
     kube.apply([build_parameter("yes"), *admission])
     advance_with(kube, clock, 1730, lambda _: kube.aio.apply(change))  # 70 s before the end; the grace period is 50 s
     assert not is_ready(kube)
+    assert 70 <= find_renewal_age_s(kube) <= 80  # the last renewal before the change
+
+
+@pytest.mark.parametrize("before_end_s", [3, 9.95, 14, 19])
+@pytest.mark.parametrize("action", ["deny", "fail"])
+def test_the_last_renewal_is_written_if_renewals_stop_near_the_end_of_a_skip(
+    kube: LocalCluster, clock: VirtualClock, action: str, before_end_s: float
+):
+    kube.apply([build_parameter("yes"), *build_policy("leases", "params.data.allowed == 'yes'")])
+    node = kube.aio.node("node-0")
+    stop = {"deny": lambda _: kube.aio.apply(build_parameter("no")), "fail": lambda _: node.fail()}[action]
+    advance_with(kube, clock, 1800 - before_end_s, stop)
+    kube.settle()
+    assert before_end_s - 0.01 <= find_renewal_age_s(kube) <= before_end_s + 10.01
+
+
+@pytest.mark.parametrize("watched", ["/api/v1/pods", "/api/v1/nodes", LEASES])
+def test_the_last_renewal_and_report_are_written_before_a_policy_denies_both(
+    kube: LocalCluster, clock: VirtualClock, watched: str
+):
+    policy = build_policy("*/*", "params.data.allowed == 'yes'", condition="request.resource.resource != 'configmaps'")
+    kube.apply([build_parameter("yes"), *policy])
+    with urlopen(f"{kube.url}{watched}?watch=true&timeoutSeconds=9999"):
+        advance_with(kube, clock, 1770, lambda _: kube.aio.apply(build_parameter("no")))
+    assert 30 <= find_renewal_age_s(kube) <= 40
+    reported = kube.get("node/node-0")["status"]["conditions"][0]["lastHeartbeatTime"]
+    assert 30 <= kube.now_s() - parse_time(reported) <= 340
+
+
+def test_an_update_of_a_node_during_a_skip_gets_no_conflict(kube: LocalCluster, clock: VirtualClock):
+    kube.apply([build_parameter("yes"), *build_policy("*/*", "params.data.allowed == 'yes'")])
+
+    async def label(_: object) -> None:
+        version = (await kube.aio.get("node/node-0"))["metadata"]["resourceVersion"]
+        await kube.aio.patch("node/node-0", {"metadata": {"resourceVersion": version, "labels": {"guarded": "yes"}}})
+
+    advance_with(kube, clock, 1000, label)
+    assert kube.get("node/node-0")["metadata"]["labels"]["guarded"] == "yes"
 
 
 def test_changes_that_admission_does_not_read_keep_the_heartbeats_skipped(kube: LocalCluster, clock: VirtualClock):
@@ -275,7 +317,8 @@ def test_changes_that_admission_does_not_read_keep_the_heartbeats_skipped(kube: 
 
     advance_with(kube, clock, 1000, apply_and_cancel)
     kube.settle()
-    assert_heartbeats_are_fresh(kube)  # the last skipped heartbeat is written only if it is still repeatable
+    assert_heartbeats_are_fresh(kube)
+    assert len(kube.history(LEASE, namespace="kube-node-lease", since=kube.now_s() - 999)) <= 2
 
 
 def test_a_node_whose_reports_are_denied_stays_ready_by_its_renewals(kube: LocalCluster):

@@ -6,7 +6,8 @@ holds the numbers of the groups that are due, and the names of nodes that need i
 a renewal that the batch left out.
 
 During an `advance`, the renewals and the periodic status reports that nobody observes are skipped (decision 0061). The node
-then stays in the rhythm of its group.
+then stays in the rhythm of its group. It remembers what it has left out of its last heartbeat, and writes that afterward if
+the next heartbeat may not replace it: because the skip has ended early, the node has failed, or admission may now deny it.
 
 A node whose Node object is deleted is no longer simulated: its lease is not renewed, and its pods are left to the pod
 garbage collector. The simulation resumes if a Node of that name is created, or if the node is restarted. A node restores
@@ -61,7 +62,6 @@ from apiserver.nodes.simulated.node.node_specs import (
     draw_renewal_delay_s,
 )
 from apiserver.objects import api
-from apiserver.objects.meta import format_micro_time
 from apiserver.protocols.kubelet_socket import socket_annotations
 from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import FirstFailure, run_all
@@ -101,6 +101,14 @@ class SkippedHeartbeat(NamedTuple):
     name: str
 
 
+class Unwritten(NamedTuple):
+    """What a node has left out of its last heartbeat, whose monotonic time is `at_s`."""
+
+    at_s: float
+    has_renewal: bool
+    has_report: bool
+
+
 class SimulatedNode:
     """The state of one simulated node.
 
@@ -122,7 +130,7 @@ class SimulatedNode:
         reboots: How often it has rebooted.
         lost_sandboxes: The UIDs of the pods that have lost their sandbox in a reboot, and have no new one yet.
         group: The group with which it renews its lease next; None if it has none.
-        unwritten_s: The monotonic time of a skipped heartbeat that is still to be written, or None.
+        unwritten: The skipped parts of its last heartbeat, or None.
         detection_timer: A timer that fires when the control plane has noticed the failure.
     """
 
@@ -145,7 +153,7 @@ class SimulatedNode:
         "registration",
         "taints",
         "uid",
-        "unwritten_s",
+        "unwritten",
     )
 
     def __init__(self, spec: NodeSpec, registration: NodeRegistration, variant: int) -> None:
@@ -163,7 +171,7 @@ class SimulatedNode:
         self.pressure = spec.pressure
         self.reboots, self.lost_sandboxes = spec.reboots, spec.lost_sandboxes
         self.group: int | None = None
-        self.unwritten_s: float | None = None
+        self.unwritten: Unwritten | None = None
         self.detection_timer: TimerHandle | None = None
         self.uid = ""
 
@@ -227,6 +235,7 @@ class SimulatedNodes:
         features: The version and the features that the nodes report.
         variant: Selects the address at which each node starts to allocate pod IPs.
         skipper: Skips heartbeats, by the names of the nodes.
+        late_client: Writes skipped heartbeats afterward, without admission.
         are_reactions_delayed: Whether the controllers see each write a moment later.
     """
 
@@ -244,9 +253,11 @@ class SimulatedNodes:
         variant: int,
         skipper: Skipper,
         *,
+        late_client: Client,
         are_reactions_delayed: bool,
     ) -> None:
         self._skipper = skipper
+        self._late_client = late_client
         self._are_reactions_delayed = are_reactions_delayed
         self._client = client
         self._variant = variant
@@ -445,8 +456,11 @@ class SimulatedNodes:
         node, stored = self.find(key), self._informer.get(key)
         if node is None:
             return
-        self.end_skip(node)
-        node.unwritten_s = None  # this heartbeat replaces it
+        self._skipper.end_beat_skip(node.name)
+        if self._may_be_denied(node):
+            await self._write_skipped(node.name)
+        node.unwritten = None  # this heartbeat replaces it
+        has_omitted_renewal = False
         if stored is not None and "capacity" not in (stored.get("status") or {}):
             await node.registration.register(
                 lambda: self._build(node), preserve_existing=True
@@ -458,13 +472,14 @@ class SimulatedNodes:
             # A report is a heartbeat too. So while only the reports are observed, they need no renewals.
             if is_report_due and self._can_omit(self._describe_renewal(node)):
                 await self._report_or_renew(node, stored)
+                has_omitted_renewal = True
             else:
                 await node.registration.renew(stored)
                 if node.name in self._overwritten or is_report_due:
                     await self._report(node, stored, self._clock.now_s())
             if node.published != node.uid:
                 await self.publish_devices(node)
-        self._schedule_next(node)
+        self._schedule_next(node, has_omitted_renewal=has_omitted_renewal)
 
     async def _report_or_renew(self, node: SimulatedNode, stored: api.Node) -> None:
         """Reports the status in place of a renewal. If that fails, it renews the Lease to stay Ready, and raises."""
@@ -474,12 +489,12 @@ class SimulatedNodes:
             await node.registration.renew(stored)
             raise
 
-    async def _report(self, node: SimulatedNode, stored: api.Node, at_s: float) -> None:
+    async def _report(self, node: SimulatedNode, stored: api.Node, at_s: float, client: Client | None = None) -> None:
         conditions = build_node_conditions(at_s, pressure=node.pressure)
         status: api.NodeStatus = {"conditions": conditions, "addresses": build_addresses(node.name, node.address)}
         if node.reboots:
             status["nodeInfo"] = {"bootID": node.boot_id}
-        await node.registration.report(stored, status)
+        await node.registration.report(stored, status, client)
 
     def reboot(self, node: SimulatedNode) -> asyncio.Event:
         """Gives a node a new boot ID for its next heartbeat. Returns an event that is set when its Node has that ID."""
@@ -510,48 +525,74 @@ class SimulatedNodes:
     def _is_report_due(self, node: SimulatedNode) -> bool:
         return node.registration.is_report_due and not self._can_omit(self._describe_report(node))
 
-    def _schedule_next(self, node: SimulatedNode) -> None:
+    def _schedule_next(self, node: SimulatedNode, *, has_omitted_renewal: bool = False) -> None:
         """Schedules the heartbeat after a successful one, or begins to skip the heartbeats."""
+        node.unwritten = None
         if self._skipper.is_active and self._is_in_order(node):
-            until_s = inf
-            if self._skipper.is_observed(self._describe_report(node)):
-                until_s = node.registration.reported_s + REPORT_INTERVAL_S
             now_s = self._clock.monotonic_s()
-            work, resume = self._describe_renewal(node), partial(self._resume, node, now_s)
+            skips_reports = not self._skipper.is_observed(self._describe_report(node))
+            has_omitted_report = skips_reports and node.registration.is_report_due
+            if has_omitted_renewal or has_omitted_report:
+                node.unwritten = Unwritten(now_s, has_omitted_renewal, has_omitted_report)
+            until_s = inf if skips_reports else node.registration.reported_s + REPORT_INTERVAL_S
+            work, resume = self._describe_renewal(node), partial(self._resume, node, now_s, skips_reports)
             find_last_s = partial(self._group_times.find_last_renewal_s, now_s)
             if self._skipper.skip_beats(node.name, work, resume, until_s=until_s, find_last_run_s=find_last_s):
                 node.group = None  # a pending group of this node leaves it out
                 return
         self._renew_after(node, RENEW_INTERVAL_S)
 
-    def _resume(self, node: SimulatedNode, written_s: float, last_s: float, is_early: bool) -> None:
+    def _resume(
+        self, node: SimulatedNode, written_s: float, skips_reports: bool, last_s: float, is_early: bool
+    ) -> None:
         self._join_group(node, self._group_times.find_group(last_s + RENEW_INTERVAL_S))
-        # The clock may stand still before the next heartbeat, so the last skipped one is written. But after a cancelled
-        # `advance`, a delayed reaction to that write would move the clock.
-        if is_early and last_s > written_s and (self._skipper.is_active or not self._are_reactions_delayed):
-            node.unwritten_s = last_s
-            self.queue.add(SkippedHeartbeat(node.name))
+        if last_s > written_s:
+            was_report_due = last_s - node.registration.reported_s >= REPORT_INTERVAL_S
+            node.unwritten = Unwritten(last_s, has_renewal=True, has_report=skips_reports and was_report_due)
+        if is_early:  # the clock may stand still before the next heartbeat
+            self._enqueue_skipped(node)
 
     def end_skip(self, node: SimulatedNode) -> None:
         """Ends the skipping of a node's heartbeats. Call it when the node stops sending them."""
         self._skipper.end_beat_skip(node.name)
+        self._enqueue_skipped(node)
+
+    def _enqueue_skipped(self, node: SimulatedNode) -> None:
+        # After a cancelled `advance`, a delayed reaction to the write would move the clock.
+        if node.unwritten is not None and (self._skipper.is_active or not self._are_reactions_delayed):
+            self.queue.add(SkippedHeartbeat(node.name))
+
+    def _may_be_denied(self, node: SimulatedNode) -> bool:
+        """Returns whether a skipped part of the last heartbeat has got an observer since, such as a policy."""
+        unwritten, is_observed = node.unwritten, self._skipper.is_observed
+        if unwritten is None:
+            return False
+        if unwritten.has_renewal and is_observed(self._describe_renewal(node)):
+            return True
+        return unwritten.has_report and is_observed(self._describe_report(node))
 
     async def _write_skipped(self, name: str) -> None:
-        """Writes a skipped heartbeat with its own time, even if the node has failed since. An observer must not see that."""
+        """Writes a skipped heartbeat with its own time, even if the node has failed since. An observer must not see that.
+
+        The write bypasses admission. The heartbeat was skipped only because it would have passed at its own time, and the
+        webhooks and policies may have changed since.
+        """
         node, stored = self.find_present(name), self._informer.get(name)
-        if node is None or stored is None or node.unwritten_s is None or name in self._overwritten:
+        if node is None or stored is None or node.unwritten is None:
             return
-        at_s = self._clock.now_s() - (self._clock.monotonic_s() - node.unwritten_s)
-        node.unwritten_s = None
+        unwritten, node.unwritten = node.unwritten, None
+        at_s = self._clock.now_s() - (self._clock.monotonic_s() - unwritten.at_s)
+        self._skipper.on_beats_skipped(name, unwritten.at_s)  # or the write would count as a new heartbeat
+        renewal = self._describe_renewal(node)._replace(is_late=True)
+        report = self._describe_report(node)._replace(is_late=True)
         with suppress(StatusError, ServerUnreachableError):  # a retry would come after the next heartbeat
-            if not self._skipper.is_observed(self._describe_renewal(node)):
-                # Unlike a renewal, a patch does not create a deleted Lease before its time.
-                node.registration.invalidate_lease()
-                await self._client.patch(
-                    api.LEASES, name, {"spec": {"renewTime": format_micro_time(at_s)}}, LEASE_NAMESPACE
-                )
-            if node.registration.is_report_due and not self._skipper.is_observed(self._describe_report(node)):
-                await self._report(node, stored, at_s)
+            if unwritten.has_renewal and not self._skipper.is_observed(renewal):
+                if not self._skipper.is_observed(self._describe_renewal(node)):
+                    node.registration.invalidate_lease()  # as the batch of its group would have done
+                await node.registration.renew_late(at_s, self._late_client)
+            # A report that changes more than its time must pass admission, so it is left to the next heartbeat.
+            if unwritten.has_report and name not in self._overwritten and not self._skipper.is_observed(report):
+                await self._report(node, stored, at_s, self._late_client)
 
     # -- changes of nodes, and groups -------------------------------------------------------------------------------------
 

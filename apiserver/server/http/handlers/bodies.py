@@ -106,6 +106,7 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
         annotations=request.annotations,
         verb=request.info.verb,
         query=query,
+        is_admitted=request.is_admitted,
         content_type=request.headers.get("content-type", ""),
         body=request.body,
     )

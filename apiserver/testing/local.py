@@ -413,8 +413,8 @@ class LocalCluster(KubeCluster):
         role, 503 for custom resources, and discovery without their groups. Then their first list or watch gets 429.
 
         Args:
-            optional: Accepted as by every fault. An outage needs no hit even without it, because the server cannot
-                count refused connections.
+            optional: Accepted as by every fault. Even without it, an outage does not fail the test if no request
+                was affected, because the server cannot count refused connections.
 
         Returns:
             The active rule, whose `hits` counts the streams and requests that it has ended. Use it as a context manager,

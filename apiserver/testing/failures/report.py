@@ -37,7 +37,8 @@ MAX_DIAGNOSIS_S = GRACE_S + SEARCH_TIMEOUT_S
 CLIENT_LIBRARIES = ("kubernetes", "kubernetes_asyncio", "kr8s", "lightkube", "pykube", "kopf", "openshift", "pyhelm3")
 NO_CLIENT_REASONS = (
     "- The code calls load_incluster_config(), which needs a pod. Fall back to load_kube_config(), or use kube.run_operator.",
-    "- The client has read another kubeconfig. Create it inside `with kube.env():`, or pass kube.kubeconfig_path.",
+    "- The client has read another kubeconfig. Pass it kube.kubeconfig_path, or create it later: in a test that has the "
+    "fixture `kube`, or else inside `with kube.env():`.",
     "- The client was never started: a coroutine was not awaited, or a thread or a process has failed before.",
 )
 

@@ -132,6 +132,11 @@ def test_a_reset_begins_a_new_account_of_the_clients(kube):
     assert "no client" not in report_of(kube)
 
 
+def test_the_hint_for_another_kubeconfig_does_not_ask_for_a_block_that_the_fixture_has_begun(kube):
+    with kube.env():
+        assert "create it later: in a test that has the fixture `kube`" in report_of(kube)
+
+
 def test_the_milliseconds_of_an_error_are_no_status():
     assert find_last_error(["[2027-01-04 10:00:02,403] ERROR no image"]).endswith("no image")
 

@@ -57,7 +57,7 @@ def find_obstacle(network: NodeNamespace | BareNode) -> str:
     """Returns why nodes with this network can never enforce policies; "" if they can."""
     if not isinstance(network, NodeNamespace):
         return "that needs user namespaces, and does not work with --runtime-socket"
-    return "that needs `nft` of the package nftables" if network.limitations else ""
+    return "" if network.has_nftables else "that needs `nft` of the package nftables"
 
 
 class PolicyFilter:

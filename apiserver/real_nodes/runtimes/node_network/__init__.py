@@ -34,6 +34,14 @@ from apiserver.real_nodes.runtimes.node_network.namespace import (
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from apiserver.sandbox.conntrack import UdpFlow
 
+_TRIAL_RULES = b"""
+table ip trial {
+    chain translate { type nat hook prerouting priority 0; fib daddr type local dnat to 192.0.2.1; }
+    chain deny { type filter hook forward priority 0; reject; }
+}
+"""
+"""Rules with the statements that egress needs, except `log`. They are only checked, and never installed."""
+
 
 async def open_node() -> NodeNamespace | BareNode:
     """Starts a node with namespaces, or without them if the host forbids them. `limitations` then lists what does not work."""
@@ -52,7 +60,19 @@ async def open_namespace(*, runs_images: bool = False) -> NodeNamespace:
     try:
         await forward_egress(node)
     except (OSError, subprocess.CalledProcessError) as error:
+        await _record_limitations(node, error)
+    return node
+
+
+async def _record_limitations(node: NodeNamespace, egress_error: Exception) -> None:
+    """Finds out whether only egress is lost. Services and NetworkPolicies need fewer modules of the kernel."""
+    try:
+        await node.run("nft", "--check", "-f", "-", stdin=_TRIAL_RULES)
+    except (OSError, subprocess.CalledProcessError) as error:
         missing = missing_packages("process")
         hint = f"apt-get install {' '.join(missing)}" if missing else f"cannot run `nft`: {error}"
+        node.has_nftables = False
         node.limitations = f"Services have no addresses, and pods cannot reach other networks: {hint}"
-    return node
+    else:
+        modules = "the kernel modules nft_log and nfnetlink_log"
+        node.limitations = f"Pods cannot reach other networks, which needs {modules}: {egress_error}"

@@ -93,6 +93,7 @@ class NodeNamespace:
         pod_cidr: IPv4Network = POD_CIDR,
     ) -> None:
         self.limitations = ""  # a message for users about what does not work on the host
+        self.has_nftables = True  # False if `nft` is missing, or the kernel rejects its rules
         # What is closed with the node.
         self.servers: list[asyncio.Server | asyncio.BaseTransport | contextlib.ExitStack] = []
         self.host_ports: set[tuple[str, int, str]] = set()  # open on the host: (address, port, protocol)

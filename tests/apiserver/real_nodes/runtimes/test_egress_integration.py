@@ -14,7 +14,8 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 
 from apiserver.protocols.forwarding import connect_socket
-from apiserver.real_nodes.runtimes.node_network import forward_egress, handshakes
+from apiserver.real_nodes.policies import find_obstacle
+from apiserver.real_nodes.runtimes.node_network import forward_egress, handshakes, open_namespace, packets
 from kvcluster.support.concurrency.tasks import Nursery, run_all
 from tests.apiserver.real_nodes.markers import needs_nftables
 from tests.apiserver.real_nodes.runtimes.conftest import find_user
@@ -146,3 +147,11 @@ async def test_simultaneous_connections_reach_their_own_destinations(new_socket,
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         sock.bind(("0.0.0.0", 40000))
     await run_all(*(talk(sock, OUTSIDE, port) for port, sock in enumerate(sockets, 1)))
+
+
+async def test_a_kernel_without_the_log_of_netfilter_loses_only_egress(monkeypatch):
+    monkeypatch.setattr(packets, "read_error_number", lambda acknowledgment: errno.EINVAL)
+    node = await open_namespace()
+    await node.close()
+    assert find_obstacle(node) == ""  # NetworkPolicies are still enforced
+    assert node.limitations.startswith("Pods cannot reach other networks, which needs the kernel modules nft_log and")

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from apiserver import LocalCluster
+from apiserver.real_nodes.policies import find_obstacle
 from apiserver.real_nodes.runtimes import requirements
 from apiserver.real_nodes.runtimes.node_network import BareNode, open_node
 from apiserver.sandbox import kernel
@@ -94,3 +95,4 @@ async def test_processes_run_as_pods_without_nftables_but_have_no_services(binar
         pytest.skip(node.limitations)
     install = "apt-get install nftables"
     assert node.limitations == f"Services have no addresses, and pods cannot reach other networks: {install}"
+    assert "nftables" in find_obstacle(node)

@@ -73,6 +73,8 @@ SESSION_USERS: pytest.StashKey[SessionUsers | None] = pytest.StashKey()
 """The stash key for the cluster of `kube_session` and the wider fixtures that depend on it, while there is one."""
 WIDER_SETUPS: pytest.StashKey[list[tuple[Any, pytest.FixtureRequest, ExitStack]]] = pytest.StashKey()
 """The stash key for the wider fixtures whose setup is running. Each one has requested the next one from `getfixturevalue`."""
+WIDER_REQUESTS: pytest.StashKey[dict[Any, pytest.FixtureRequest]] = pytest.StashKey()
+"""The stash key for the `request` of each wider fixture that has one. A factory can still use it in a later test."""
 
 
 # -- options and markers ------------------------------------------------------------------------------------------------
@@ -216,6 +218,8 @@ def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Gen
         return
 
     scopes, setups = stash.get(SESSION_SCOPES, None), stash.setdefault(WIDER_SETUPS, [])
+    if "request" in fixturedef.argnames:
+        stash.setdefault(WIDER_REQUESTS, {})[fixturedef] = request
     lost: list[str] = []
     with ExitStack() as setup:
         if scopes is not None:
@@ -230,9 +234,8 @@ def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Gen
     test, started = stash.get(RUNNING_TEST, None), stash.get(SESSION_SCOPES, None)
     if test is not None and scopes is None and started is not None:
         started.begin_test(test, request)
-    if (
-        users is None and stash.get(SESSION_USERS, None) is not None
-    ):  # the requests that have started it are not followed
+    # The requests that have started the cluster were not yet followed.
+    if users is None and stash.get(SESSION_USERS, None) is not None:
         _add_session_users(request.config)
     if lost and test is not None:
         # Its changes are undone with those of the test, so the next test that needs the fixture must set it up again.
@@ -244,6 +247,7 @@ def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Gen
 def pytest_fixture_post_finalizer(fixturedef: Any, request: pytest.FixtureRequest) -> None:
     if request.scope == "function":
         return
+    request.config.stash.get(WIDER_REQUESTS, {}).pop(fixturedef, None)
     if (users := request.config.stash.get(SESSION_USERS, None)) is not None:
         users.discard(fixturedef)
     if (scopes := request.config.stash.get(SESSION_SCOPES, None)) is not None:
@@ -419,6 +423,8 @@ def kube_session(request: pytest.FixtureRequest, kube_arguments: dict[str, Any])
         request.config.stash[SESSION_SCOPES] = scopes
         users = _import_apiserver("testing.session_users").SessionUsers(cluster, request._fixturedef)  # type: ignore[attr-defined]
         request.config.stash[SESSION_USERS] = users
+        for earlier in request.config.stash.get(WIDER_REQUESTS, {}).values():
+            users.follow(earlier, partial(_on_session_requested, request.config))
         yield cluster
         request.config.stash[SESSION_USERS] = None
         request.config.stash[SESSION_SCOPES] = None

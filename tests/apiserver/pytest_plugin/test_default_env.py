@@ -155,6 +155,20 @@ def test_marker(request):
     request.getfixturevalue("kube_session")
     assert os.environ["KUBECONFIG"] == "own"
 """
+FACTORY = """
+import os
+
+@pytest.fixture(scope="session")
+def get_cluster(request):
+    return lambda: request.getfixturevalue("kube_session")
+
+@pytest.mark.parametrize("attempt", range(3))
+def test_factory(get_cluster, attempt):
+    assert os.environ["KUBECONFIG"] == "own"
+    cluster = get_cluster()
+    cluster.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "of-the-test"}})
+    assert os.environ["KUBECONFIG"] == str(cluster.kubeconfig_path)
+"""
 LIBRARY = """
 from kubernetes import client, config
 
@@ -218,6 +232,15 @@ def test_code_that_gets_the_session_by_name_gets_its_kubeconfig(
     monkeypatch.setenv("KUBECONFIG", "own")
     report = run_pytest(tmp_path, f"FIRST = {first!r}{BY_NAME}", "-p", "no:randomly")
     assert "7 passed" in report and report.endswith("exit code 0"), report
+
+
+@pytest.mark.integration
+def test_a_factory_from_before_the_session_gives_later_tests_its_kubeconfig_and_a_restored_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setenv("KUBECONFIG", "own")
+    report = run_pytest(tmp_path, FACTORY, "-p", "no:randomly")
+    assert "3 passed" in report and report.endswith("exit code 0"), report
 
 
 @pytest.mark.integration

@@ -43,6 +43,9 @@ from kvcluster.support.files.private_files import open_private_file
 from kvcluster.support.files.user_files import open_file
 from kvcluster.support.terminal import echo
 
+MAX_BUMP = 10**18
+"""Revisions are signed 64-bit integers. This limit leaves room for those of the snapshot, and for later writes."""
+
 snapshots = Group("snapshot", help="Save the store to a file, and start a new cluster from it.")
 
 file_argument = positional("file", type=PATH, help="The snapshot.")
@@ -137,7 +140,7 @@ def save(file: Path, connection: ConnectionFlags, state_dir: Path | None) -> Non
 )
 @option(
     "--bump-revision",
-    type=click.IntRange(min=0),
+    type=click.IntRange(min=0, max=MAX_BUMP),
     default=0,
     help="Increase the revision by this amount, so that watchers notice the restore.",
 )

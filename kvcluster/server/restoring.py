@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -23,6 +23,7 @@ from kvcluster.server.data_dir import DataDir
 from kvcluster.server.snapshot_file import HASH_BYTES, WRONG_HASH, SnapshotFile, has_hash
 from kvcluster.support.files.hidden_paths import hide_from_pods
 from kvcluster.support.files.own_dir import check_not_link, make_data_dir
+from kvcluster.support.files.private_files import DISK_IS_FULL
 from kvcluster.support.files.user_files import open_file
 from kvcluster.wal import find_snapshot, is_snapshot
 
@@ -80,6 +81,20 @@ def restore_snapshot(config: ServerConfig, database: bytes | SnapshotFile, *, bu
     """
     config.validate()
     target = Path(config.data_dir)
+    new_parents = [path for path in target.absolute().parents if not path.exists()]
+    try:
+        _write_data_dir(config, database, bump_revision)
+    except BaseException as error:
+        for parent in new_parents:
+            with suppress(OSError):  # It was not created, or another member has been restored into it meanwhile.
+                parent.rmdir()
+        if isinstance(error, OSError) and error.errno in DISK_IS_FULL:
+            raise OSError(error.errno, error.strerror, str(target)) from error  # not the name of a temporary file
+        raise
+
+
+def _write_data_dir(config: ServerConfig, database: bytes | SnapshotFile, bump_revision: int) -> None:
+    target = Path(config.data_dir)
     is_new = not target.exists()
     if is_new:
         unfinished = target.with_name(f"{target.name}.unfinished")
@@ -96,8 +111,10 @@ def restore_snapshot(config: ServerConfig, database: bytes | SnapshotFile, *, bu
     with TemporaryFile(dir=existing, buffering=0) as scratch:
         state = convert_backup(database, member.members, bump_revision, scratch)
         _remove(unfinished)
-        directory = DataDir(replace(config, data_dir=str(unfinished)))
-        try:
+        with ExitStack() as stack:
+            stack.callback(_remove, unfinished)  # first, because a full disk may have no room for the lock file
+            directory = DataDir(replace(config, data_dir=str(unfinished)))
+            stack.callback(directory.close)
             log = directory.open_log(member, identity)
             log.apply_snapshot(Snapshot(1, 1, ConfState(tuple(sorted(record.id for record in member.members))), state))
             log.set_hard_state(HardState(term=1, commit=1))
@@ -107,9 +124,6 @@ def restore_snapshot(config: ServerConfig, database: bytes | SnapshotFile, *, bu
             else:
                 hide_from_pods(target)
                 directory.move_to_parent()
-        finally:
-            directory.close()
-            _remove(unfinished)
 
 
 def _hash_snapshot(database: bytes | SnapshotFile, bump_revision: int) -> int:

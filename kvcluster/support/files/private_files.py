@@ -31,7 +31,7 @@ def find_temp_files(path: Path) -> list[Path]:
     return list(path.parent.glob(f".{glob.escape(path.name)}.*{TEMP_SUFFIX}"))
 
 
-_DISK_IS_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+DISK_IS_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 @contextmanager
@@ -67,7 +67,7 @@ def open_private_file(path: Path) -> Iterator[BinaryIO]:
         os.replace(name, path)
     except BaseException as error:
         Path(name).unlink(missing_ok=True)
-        if isinstance(error, OSError) and error.errno in _DISK_IS_FULL and not error.filename:
+        if isinstance(error, OSError) and error.errno in DISK_IS_FULL and not error.filename:
             error.filename = str(path)
         raise
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import subprocess
 from collections.abc import Awaitable, Callable, Iterator
@@ -13,13 +14,15 @@ from pathlib import Path
 import pytest
 
 from kvcluster import ProcessCluster, connect
+from kvcluster.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import KvClusterError, NoSpaceError
-from kvcluster.server import MemberServer
+from kvcluster.server import MemberServer, restore_snapshot
 from tests.helpers.ports import free_ports
 from tests.helpers.repetitions import integration_after
 
 from .conftest import StartServer
+from .test_snapshot_file import build_database
 
 pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
 
@@ -197,3 +200,19 @@ async def test_a_cluster_spares_and_frees_the_disk_of_one_member(
     await free(full, written // 2)
     await client_of(other).put(b"a", VALUE)
     await full.stop()
+
+
+@pytest.mark.parametrize("free_bytes", [0, 400_000], ids=["for the scratch file", "for the snapshot"])
+@pytest.mark.parametrize("name", ["empty", "empty/new/parents/data"])
+def test_a_restore_without_space_names_the_directory_and_leaves_nothing(small_disk: Path, name: str, free_bytes: int):
+    (small_disk / "empty").mkdir()
+    with open(small_disk / "filler", "wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(small_disk).free - free_bytes)
+    config, database = ServerConfig(data_dir=str(small_disk / name)), build_database(10, len(VALUE), 10)
+    with pytest.raises(OSError, match=f"space left.*: '{config.data_dir}'$"):
+        restore_snapshot(config, database)
+    assert list((small_disk / "empty").iterdir()) == []
+
+    (small_disk / "filler").unlink()
+    restore_snapshot(config, database)
+    assert (small_disk / name / "member.json").exists()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import ExitStack
 from enum import Enum, auto
 from functools import partial
 from ipaddress import IPv4Address
@@ -13,6 +14,8 @@ from apiserver.objects.placement.network_policies import API_SERVER_KEY
 from apiserver.protocols.forwarding import forward
 from apiserver.real_nodes.proxy.service_ports import Endpoint, ServicePort
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace, connect_outside
+
+_Server = asyncio.Server | asyncio.BaseTransport | ExitStack
 
 
 class RelayTarget(Enum):
@@ -37,7 +40,7 @@ class Gateways:
 
     def __init__(self, node: NodeNamespace) -> None:
         self._node = node
-        self._servers: dict[str, dict[Endpoint, tuple[Endpoint, asyncio.Server | asyncio.BaseTransport]]] = {}
+        self._servers: dict[str, dict[Endpoint, tuple[Endpoint, _Server]]] = {}
 
     async def replace_outside_endpoints(self, key: str, ports: Sequence[ServicePort]) -> list[ServicePort]:
         """Returns a Service's ports with gateways in place of outside endpoints. Closes gateways that are no longer needed.
@@ -55,16 +58,26 @@ class Gateways:
             self._node.api_ports = frozenset(port for _, port in outside)
         for endpoint in servers.keys() - outside:
             servers.pop(endpoint)[1].close()
-        connect = partial(connect_outside, self._node)
         for endpoint in outside - servers.keys():
-            listener = self._node.new_socket()
-            listener.bind((self._node.address, 0))
-            servers[endpoint] = listener.getsockname(), await forward(listener, *endpoint, connect)
+            servers[endpoint] = await self._open(key, endpoint)
         if not servers:
             del self._servers[key]
             return [*ports]
         gateways = {endpoint: address for endpoint, (address, _) in servers.items()}
         return [_replace(port, gateways) for port in ports]
+
+    async def _open(self, key: str, endpoint: Endpoint) -> tuple[Endpoint, _Server]:
+        """Returns the address and the server of a new gateway. A client's `connect` ends as that of the host does.
+
+        Two kinds of gateway accept a connection first: that of the API server, which runs as long as the node does, and
+        those of a node without egress, whose kernel cannot report a SYN.
+        """
+        listener = self._node.new_socket()
+        listener.bind((self._node.address, 0))
+        address = listener.getsockname()
+        if key == API_SERVER_KEY or self._node.open_gateway is None:
+            return address, await forward(listener, *endpoint, partial(connect_outside, self._node))
+        return address, await self._node.open_gateway(listener, *endpoint)
 
     def list_relays(self) -> list[Relay]:
         return [

@@ -61,9 +61,18 @@ table ip outgoing {{
     }}
     chain rest_from_pods {{ type filter hook forward priority 20; jump reject_rest; }}
     chain rest_from_node {{ type filter hook output priority 20; jump reject_rest; }}
-    chain resets {{
-        type filter hook input priority 20
-        ip daddr {address} tcp dport {port} tcp flags & rst == rst jump report
+    chain again_to_gateways {{
+        type filter hook output priority raw
+        ip daddr {address} meta mark {{ {verdicts} }} notrack
+    }}
+    chain to_listeners {{
+        type filter hook input priority 120
+        ip daddr != {address} return
+        meta mark {verdict.CLOSED_PORT} reject with tcp reset
+        meta mark {verdict.NO_HOST} reject with icmp type host-unreachable
+        meta mark {verdict.NO_NETWORK} reject with icmp type net-unreachable
+        ct status dnat tcp flags & rst == rst jump report
+        ct status dnat tcp flags & (syn | ack | rst) == syn tcp dport != {port} jump report
     }}
 }}
 """
@@ -71,6 +80,9 @@ table ip outgoing {{
 
 The priority -90 puts the redirection after the rules of Services. The priority 20 comes after the NetworkPolicies, so the host
 never connects for a pod that may not. Nor does it connect to its own loopback, whatever address a packet has.
+
+A SYN for a gateway is reported at priority 120, when its addresses and ports are final. It is sent again in that form, so
+conntrack must not take it for another connection.
 
 The node needs a default route, or its connections would fail before any rule sees them. That route leads nowhere, so all
 other packets are rejected at once: those of UDP, and those of this process's own sockets in the node, such as probes.
@@ -130,6 +142,7 @@ async def forward_egress(node: NodeNamespace, connect: Connect | None = None) ->
             inside=f"{node.pod_cidr}, {_SERVICE_RANGE}",
             own=OWN_SOCKET_MARK,
             verdict=Verdict,
+            verdicts=", ".join(map(str, Verdict)),
             group=LOG_GROUP,
             header_bytes=MAX_HEADER_BYTES,
             address=node.address,
@@ -138,6 +151,7 @@ async def forward_egress(node: NodeNamespace, connect: Connect | None = None) ->
         await node.run("nft", "-f", "-", stdin=rules.encode())
         await node.add_route("0.0.0.0/0")
         node.servers.append(on_failure.pop_all())
+        node.open_gateway = handshakes.open_gateway
 
 
 @contextlib.asynccontextmanager

@@ -10,6 +10,10 @@ handshake before the listener learns of it.
          rejected or unreachable   the kernel responds to the pod with a reset or an ICMP error
        After any other error, such as a timeout, the pod gets no response.
 
+A Service leads to an outside endpoint through a gateway, which is a listener for that endpoint alone. There, a socket filter
+drops the SYN in step 1. A rule would also drop the new entry of conntrack, which holds the Service's choice of an endpoint
+and translates the responses.
+
 The statement `queue` of nftables could hold the SYN itself, but some kernels are built without it.
 """
 
@@ -17,13 +21,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import errno
 import os
 import socket
+import struct
 from dataclasses import dataclass
 from enum import IntEnum
 
-from apiserver.protocols.forwarding import Connect, relay
+from apiserver.protocols.forwarding import Connect, relay, serve_connections
 from apiserver.real_nodes.runtimes.node_network import packets
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
 from kvcluster.support.concurrency.tasks import Tasks
@@ -40,6 +46,7 @@ HANDSHAKE_S = 64.0
 """How long the host's connection waits for the pod to complete the handshake. Linux repeats its SYN-ACK for 63 s."""
 
 _TCP_SAVE_SYN, _TCP_SAVED_SYN = 27, 28  # linux/tcp.h
+_SO_ATTACH_FILTER = 26  # asm-generic/socket.h
 _SOL_NETLINK, _NETLINK_NO_ENOBUFS = 270, 5  # linux/netlink.h
 _LOG_BUFFER_BYTES = 1 << 22
 """Room for thousands of SYNs, if net.core.rmem_max allows it. A pod repeats a SYN that did not fit after one second."""
@@ -74,6 +81,7 @@ class _Attempt:
     """A pod's pending `connect`. `syn` is its latest SYN, and `outside` is the host's connection once that is open."""
 
     syn: packets.Segment
+    target: tuple[str, int]
     started_s: float
     task: asyncio.Task[None]
     expiry: asyncio.TimerHandle
@@ -91,6 +99,8 @@ class Handshakes:
 
     def __init__(self, node: NodeNamespace, listener: socket.socket, connect: Connect) -> None:
         self._connect = connect
+        self._node_address = node.address
+        self._gateways: dict[int, tuple[str, int]] = {}  # the outside address and port, by the port of the listener
         self._loop = asyncio.get_running_loop()
         self._attempts: dict[_Key, _Attempt] = {}
         self._tasks = Tasks(lambda error: None)  # The attempt expires, and the pod's `connect` times out.
@@ -116,8 +126,22 @@ class Handshakes:
         for key in list(self._attempts):
             self._abandon(key)
 
+    async def open_gateway(self, listener: socket.socket, host: str, port: int) -> contextlib.ExitStack:
+        """Forwards a listener on the node's address to an outside address, until the result is closed. Raises OSError."""
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(listener)
+            listener.setsockopt(socket.IPPROTO_TCP, _TCP_SAVE_SYN, 1)
+            program = ctypes.create_string_buffer(code := packets.build_syn_filter(Verdict.CONNECTED))
+            description = struct.pack("HP", len(code) // packets.INSTRUCTION.size, ctypes.addressof(program))
+            listener.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, description)
+            local_port = listener.getsockname()[1]
+            stack.callback((await serve_connections(listener, self.serve, "connection to a gateway")).close)
+            self._gateways[local_port] = host, port
+            stack.callback(self._gateways.pop, local_port)
+            return stack.pop_all()
+
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Relays between a connection of the listener and the host's connection that was opened for it."""
+        """Relays between a connection of a listener and the host's connection that was opened for it."""
         if writer.is_closing():
             return
         saved = writer.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, _TCP_SAVED_SYN, packets.MAX_HEADER_BYTES)
@@ -143,9 +167,13 @@ class Handshakes:
         key = syn.source, syn.sequence_number
         attempt = self._attempts.get(key)
         if attempt is None:
+            is_local = syn.destination == self._node_address
+            target = self._gateways.get(syn.port) if is_local else (syn.destination, syn.port)
+            if target is None:  # another listener of the node, such as the DNS server
+                return
             task = self._tasks.start(self._connect_and_respond(key), "egress connection")
             expiry = self._loop.call_later(SILENCE_S, self._abandon, key)
-            self._attempts[key] = _Attempt(syn, self._loop.time(), task, expiry)
+            self._attempts[key] = _Attempt(syn, target, self._loop.time(), task, expiry)
         elif attempt.outside is None:
             attempt.syn = syn  # The pod measures the round trip by the timestamp in the SYN.
             self._expire_after(key, self._loop.time() - attempt.started_s + SILENCE_S)
@@ -153,7 +181,7 @@ class Handshakes:
     async def _connect_and_respond(self, key: _Key) -> None:
         attempt = self._attempts[key]
         try:
-            attempt.outside = await self._connect(attempt.syn.destination, attempt.syn.port)
+            attempt.outside = await self._connect(*attempt.target)
         except OSError as error:
             self._attempts.pop(key, None)
             attempt.expiry.cancel()

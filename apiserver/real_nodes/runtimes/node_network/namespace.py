@@ -22,7 +22,7 @@ import socket
 import subprocess
 import tempfile
 from collections import deque
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from ipaddress import IPv4Network
 from typing import Any, NamedTuple
 
@@ -94,6 +94,8 @@ class NodeNamespace:
     ) -> None:
         self.limitations = ""  # a message for users about what does not work on the host
         self.has_nftables = True  # False if `nft` is missing, or the kernel rejects its rules
+        # `Handshakes.open_gateway`; None if the node has no egress.
+        self.open_gateway: Callable[[socket.socket, str, int], Awaitable[contextlib.ExitStack]] | None = None
         # What is closed with the node.
         self.servers: list[asyncio.Server | asyncio.BaseTransport | contextlib.ExitStack] = []
         self.host_ports: set[tuple[str, int, str]] = set()  # open on the host: (address, port, protocol)

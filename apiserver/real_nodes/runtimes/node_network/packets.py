@@ -1,6 +1,6 @@
 """Reads the TCP packets that the nftables statement `log group` reports, and builds a SYN that can be sent again.
 
-Numbers and layouts: RFC 791, RFC 9293, netlink(7), and linux/netfilter/nfnetlink_log.h.
+Numbers and layouts: RFC 791, RFC 9293, netlink(7), linux/filter.h, and linux/netfilter/nfnetlink_log.h.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from apiserver.sandbox.netlink import attribute, read_attributes
 NETLINK_NETFILTER = 12
 MAX_HEADER_BYTES = 120
 """An IPv4 header and a TCP header, each with the longest options."""
+INSTRUCTION = struct.Struct("HBBI")
+"""An instruction of a socket filter: the operation, how many instructions to skip if true and if false, and the operand."""
 
 _PACKET, _CONFIGURE = 0x400, 0x401  # NFNL_SUBSYS_ULOG << 8 | NFULNL_MSG_PACKET or NFULNL_MSG_CONFIG
 _REQUEST_AND_ACKNOWLEDGE = 5  # NLM_F_REQUEST | NLM_F_ACK
@@ -22,7 +24,7 @@ _BIND = attribute(1, b"\1")  # NFULA_CFG_CMD with NFULNL_CFG_CMD_BIND
 _PAYLOAD = 9  # NFULA_PAYLOAD
 _MESSAGE_HEADER_BYTES = 20  # struct nlmsghdr and struct nfgenmsg
 _MIN_TCP_HEADER_BYTES = 20
-_RST = 4
+_SYN, _RST = 2, 4
 
 
 class Segment(NamedTuple):
@@ -68,6 +70,19 @@ def build_packet(segment: Segment) -> bytes:
     checksum = -int.from_bytes(summed, "big") % 0xFFFF  # the remainder is the ones' complement sum of the 16-bit words
     ip_header = struct.pack("!B7xBB2x", 0x45, 64, socket.IPPROTO_TCP) + addresses  # version and length; time to live
     return ip_header + before + checksum.to_bytes(2, "big") + after
+
+
+def build_syn_filter(mark: int) -> bytes:
+    """Returns a filter for a TCP socket that drops each SYN without this packet mark."""
+    instructions = [
+        (0x30, 0, 0, 13),  # load the byte with the TCP flags
+        (0x45, 0, 2, _SYN),  # accept if this bit is not set
+        (0x20, 0, 0, 0xFFFFF014),  # load the mark: SKF_AD_OFF + SKF_AD_MARK
+        (0x15, 0, 1, mark),  # drop if it differs
+        (0x06, 0, 0, 0xFFFFFFFF),  # accept
+        (0x06, 0, 0, 0),  # drop
+    ]
+    return b"".join(INSTRUCTION.pack(*instruction) for instruction in instructions)
 
 
 def build_subscription(group: int) -> bytes:

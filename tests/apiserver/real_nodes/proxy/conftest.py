@@ -30,7 +30,7 @@ class World:
 
     def __init__(self, client: Client, node: NodeNamespace, proxy: ServiceProxy) -> None:
         self.client, self.node = client, node
-        self._proxy = proxy
+        self.proxy = proxy
         self._rules = NO_RULES
         self._written: asyncio.Queue[RuleSet] = asyncio.Queue()
         proxy.on_written = self._written.put_nowait
@@ -44,6 +44,10 @@ class World:
             self._addresses[name] = await self.node.add_pod(name, name)
             await self.node.pod_locations.add(name, self._addresses[name], node_address)
             await self.listen(name, 80)
+
+    def add_outside_endpoints(self, *addresses: str) -> None:
+        """Lets these addresses stand where the name of a pod chooses an endpoint."""
+        self._addresses.update({address: address for address in addresses})
 
     async def listen(self, pod: str, port: int) -> None:
         listener = self.node.new_socket(pod=pod)

@@ -18,6 +18,7 @@ class Node:
     address, pod_cidr = "127.0.0.1", IPv4Network("10.244.0.0/16")
     sockets = 0
     is_full = True
+    open_gateway = None
 
     def __init__(self) -> None:
         self.pod_locations = PodLocations()

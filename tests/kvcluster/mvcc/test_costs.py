@@ -212,6 +212,6 @@ def test_a_snapshot_step_encodes_a_limited_number_of_records():
     is_more = True
     while is_more:
         results = []
-        calls.append(calls_of(lambda results=results: results.append(encoder.step(10))).count("_encode_record"))
+        calls.append(calls_of(lambda results=results: results.append(encoder.step(10))).count("encode_record"))
         is_more = results[0]
     assert max(calls) == 10 and sum(calls) >= 500

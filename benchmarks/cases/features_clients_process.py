@@ -149,7 +149,7 @@ def adapt_our_blocking(endpoint: str) -> SimpleNamespace:
 
 
 def adapt_pyetcd(endpoint: str) -> SimpleNamespace:
-    import pyetcd  # type: ignore[import-untyped]
+    import pyetcd
 
     client = pyetcd.client(*endpoint.split(":"), grpc_options=[("grpc.max_receive_message_length", -1)])
 

@@ -323,7 +323,7 @@ kernel.mount = mount_without_overlays
 os.chdir("/opt")
 rootfs.change_root([], {})
 print(open("/opt/plain/letter").read().strip())
-for path in ("/opt/plain/letter", "/.host/opt/plain/letter", "/opt/one/nas/letter", "/sys/new", "/tmp/new"):
+for path in ("/opt/plain/letter", "/.host/opt/plain/letter", "/opt/one/nas/letter", "/sys/new", "/tmp/of-a-pod"):
     try:
         open(path, "w").close()
         print("can write", path)
@@ -339,7 +339,7 @@ def test_files_are_protected_without_overlays_and_new_system_calls(machine: Fake
     if "unshare failed" in ended.stderr:
         pytest.skip(f"the host forbids namespaces: {ended.stderr[-200:]}")
     lines = ended.stdout.splitlines()
-    assert (lines[:1], lines[-1:]) == (["important"], ["can write /tmp/new"]), ended.stderr
+    assert (lines[:1], lines[-1:]) == (["important"], ["can write /tmp/of-a-pod"]), ended.stderr
     assert len(lines) == 6 and all("Read-only file system" in line for line in lines[1:-1]), lines
 
 

@@ -113,7 +113,7 @@ async def test_files_that_a_container_writes_count_as_its_memory(pods):
     await pods.open()
     write = "dd if=/dev/zero of=%s bs=1M count=%d 2> /dev/null; echo ready; exec sleep infinity"
     limits = Limits(memory_bytes=32 << 20)
-    small = await pods.start("sh", "-c", write % ("/tmp/new", 8), name="small", limits=limits)
+    small = await pods.start("sh", "-c", write % ("/tmp/of-a-pod", 8), name="small", limits=limits)
     large = [
         await pods.start("sh", "-c", write % (f"/{directory}/new", 64), name=directory, limits=limits)
         for directory in ("usr", "run", "dev/shm")

@@ -81,7 +81,7 @@ class Case:
         metered_rows: The rows of its table with `--lockstep` or `--instructions`: the figures that `measure` reads with
             `Side.meter`. Their unit is the one that they have as CPU times: "s", "ms" or "µs".
         curves: The plots of its picture.
-        pairs: The default number of pairs. The defaults keep a run of all cases near 40 minutes on two cores.
+        pairs: The default number of pairs. The defaults keep a run of all cases near half an hour on two cores.
     """
 
     name: str

@@ -28,8 +28,11 @@ CODE_NAMES = {code.value[0]: code.name for code in grpc.StatusCode}
 
 class _SkippingSelector(selectors.DefaultSelector):
     now_s = 0.0
+    waits_for_thread = False
 
     def select(self, timeout: float | None = None) -> list[Any]:
+        if self.waits_for_thread:
+            return super().select(timeout)
         events = super().select(0)
         if not events:
             assert timeout is not None, "the test waits for something that cannot happen"
@@ -44,6 +47,11 @@ class _VirtualLoop(asyncio.SelectorEventLoop):
 
     def time(self) -> float:
         return self._skipper.now_s
+
+    async def shutdown_default_executor(self, *args: Any, **kwargs: Any) -> None:
+        """asyncio does this in a thread when the test has ended, and that thread needs real time."""
+        self._skipper.waits_for_thread = True
+        await super().shutdown_default_executor(*args, **kwargs)
 
 
 def block_loop(duration_s: float) -> None:

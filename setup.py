@@ -64,7 +64,7 @@ It needs some hundred megabytes for one. With all modules in one file, it would 
 
 MYPY_CONFIG = """
 [mypy]
-python_version = 3.11
+python_version = 3.15
 
 [mypy-apiserver.cluster,kvcluster.cluster]
 follow_imports = skip

@@ -122,7 +122,7 @@ def find_checkout() -> Version:
     """Returns the version in this checkout. Its name is the commit, and says if the packages differ from that commit."""
     try:
         commit = _git("rev-parse", "--short=8", "HEAD").decode().strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return Version("without a commit", ROOT)
     if _git("status", "--porcelain", *PACKAGES):
         return Version(f"{commit} with changes", ROOT)

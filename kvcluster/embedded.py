@@ -219,7 +219,7 @@ class EmbeddedClient(UnaryCalls):
         """Like `_host`, but it yields before it raises, so that a caller that retries at once cannot block the event loop."""
         try:
             return self._host()
-        except (ClientClosedError, StoppedError):
+        except ClientClosedError, StoppedError:
             await unpatched.sleep(0)
             raise
 
@@ -297,7 +297,7 @@ class EmbeddedClient(UnaryCalls):
             await unpatched.sleep(0)
         try:
             host = self._host()  # hot path: the usual case needs no coroutine
-        except (ClientClosedError, StoppedError):
+        except ClientClosedError, StoppedError:
             host = await self._host_for_call()
         member = host.member
         if member.is_storage_stalled:
@@ -570,7 +570,7 @@ class EmbeddedClient(UnaryCalls):
         for watcher in [watcher for watcher in self._watchers if watcher.member is None]:
             try:
                 watcher.attach(self._host())
-            except (StoppedError, ClientClosedError):
+            except StoppedError, ClientClosedError:
                 return
 
     def fail_watches(self, error: Exception) -> None:

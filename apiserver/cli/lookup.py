@@ -136,7 +136,7 @@ def _inspect_kubeconfig(path: Path) -> Target | None:
     """Returns the running cluster of this user that has reserved a kubeconfig; None if there is none."""
     try:
         note = json.loads(read_note(path))
-    except (OSError, ValueError):  # also without a note
+    except OSError, ValueError:  # also without a note
         return None
     target = Target(Origin(note.get("origin", Origin.OTHER)), path.absolute(), url=note["url"], pid=note["pid"])
     if target.origin is Origin.OTHER:

@@ -125,7 +125,7 @@ def read_retry_after_s(response: TransportResponse) -> float | None:
     headers = {name.lower(): value for name, value in response.headers.items()}
     try:
         return max(float(headers["retry-after"]), 0.0)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

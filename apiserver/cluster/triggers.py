@@ -151,7 +151,7 @@ class Ownership:
             return "deletionTimestamp" in metadata or not all(
                 self._exists(reference, namespace) for reference in metadata.get("ownerReferences") or ()
             )
-        except (ValueError, LookupError, TypeError, AttributeError):  # a deletion, or a value of another writer
+        except ValueError, LookupError, TypeError, AttributeError:  # a deletion, or a value of another writer
             return True
 
     def _exists(self, reference: dict[str, str], namespace: str) -> bool:

@@ -251,7 +251,7 @@ async def _read_recent(
                     event = await anext(events)
                 seen = _revision_of(event.object)
                 yield event
-        except (TimeoutError, StopAsyncIteration, ServerUnreachableError):
+        except TimeoutError, StopAsyncIteration, ServerUnreachableError:
             return
         except StatusError as error:
             oldest = _OLDEST.search(error.message)

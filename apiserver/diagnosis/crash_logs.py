@@ -152,7 +152,7 @@ async def _read_last_line(client: Client, pod: KubeObject, crash: Crash) -> str:
         async with response_timeout(READ_TIMEOUT_S), aclosing(lines):
             async for line in lines:
                 last = " ".join(_COLOR.sub("", line).split()) or last
-    except (StatusError, ServerUnreachableError, TimeoutError):
+    except StatusError, ServerUnreachableError, TimeoutError:
         return ""
     is_from_simulation = last == f"{crash.container} started" or last.startswith(FROM_NODE)
     if last.startswith(_LOG_UNAVAILABLE) or (is_simulated(crash.terminated) and is_from_simulation):

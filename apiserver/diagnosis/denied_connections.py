@@ -29,7 +29,7 @@ async def add_denials(client: Client, problems: Sequence[Problem]) -> Sequence[P
             return problems
         topology = await load_topology(client)
         denials = ["" if pod is None else explain_denial(topology, pod, await _read_texts(client, pod)) for pod in pods]
-    except (StatusError, ServerUnreachableError):
+    except StatusError, ServerUnreachableError:
         return problems
     return [_append(problem, denial) for problem, denial in zip(problems, denials, strict=True)]
 

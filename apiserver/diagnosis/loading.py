@@ -167,7 +167,7 @@ async def _explain_devices(client: Client, pod: api.Pod) -> str:
         for name in DEVICE_OBJECTS:
             with ignoring("NotFound"):  # older versions of Kubernetes lack DeviceTaintRules
                 others += (await client.list_all(f"resource.k8s.io/v1/{name}"))[0]
-    except (StatusError, ServerUnreachableError):
+    except StatusError, ServerUnreachableError:
         return ""
     version = None
     with suppress(StatusError, ServerUnreachableError):

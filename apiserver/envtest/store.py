@@ -42,7 +42,7 @@ async def claim_data_dir(etcd_servers: Sequence[str]) -> Path | None:
             session.get(f"http://127.0.0.1:{int(port)}/health", allow_redirects=False) as response,
         ):
             encoded_path = bytes.fromhex(response.headers[DATA_DIR_HEADER.decode()])
-    except (aiohttp.ClientError, OSError, KeyError, ValueError):
+    except aiohttp.ClientError, OSError, KeyError, ValueError:
         return None  # it is a real member, or the store's client reports the error
     data_dir = Path(os.fsdecode(encoded_path))
     check_own_dir(data_dir)  # any process can listen on that port

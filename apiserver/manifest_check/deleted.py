@@ -50,7 +50,7 @@ async def find_deleted(client: Client, manifests_of: Mapping[str, Manifest]) -> 
     for kind in sorted({_kind_of(manifest.object) for manifest in candidates.values()} & served.keys()):
         try:
             objects, _ = await client.list_all(served[kind], metadata_only=True)
-        except (StatusError, TimeoutError):  # the diagnosis reports a kind that cannot be listed
+        except StatusError, TimeoutError:  # the diagnosis reports a kind that cannot be listed
             continue
         existing = {obj["metadata"]["uid"] for obj in objects}
         findings += [

@@ -47,7 +47,7 @@ def has_kubelet(node: Object) -> bool:
             status = node["status"]
             address = status["addresses"][0]["address"], status["daemonEndpoints"]["kubeletEndpoint"]["Port"]
             socket.create_connection(address, PROBE_S).close()
-    except (OSError, LookupError):
+    except OSError, LookupError:
         return False
     return True
 

@@ -110,7 +110,7 @@ class WebSocket:
             async with asyncio.timeout(LINGER_S):
                 while await self.read() is not None:
                     pass
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             pass
         finally:
             self._connection.writer.close()

@@ -160,7 +160,7 @@ def _copy(source: Path, path: PurePosixPath, tree: Path, keep: Filter) -> Iterat
             yield Entry(path)
             for child in sorted(source.iterdir()):
                 yield from _copy(child, path / child.name, tree, keep)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return
 
 

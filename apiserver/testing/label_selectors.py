@@ -92,7 +92,7 @@ def _read_pod_selector(kind: str, obj: Object) -> str:
             is_map_of_labels = all(isinstance(value, str) for value in selector.values())  # as in a Service
             selector = serialize_label_selector({"matchLabels": selector} if is_map_of_labels else selector)
         parse_label_selector(selector)  # It may be another kind of selector, such as one of CSS.
-    except (AttributeError, TypeError, StatusError):
+    except AttributeError, TypeError, StatusError:
         return ""
     return selector
 

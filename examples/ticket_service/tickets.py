@@ -37,9 +37,9 @@ async def take_ticket(client: Client, request_id: bytes) -> bytes:
         try:
             async with asyncio.timeout(ATTEMPT_S):
                 return await run_stm(client, take)
-        except (StoppedError, ClientClosedError):
+        except StoppedError, ClientClosedError:
             raise
-        except (EtcdError, TimeoutError):
+        except EtcdError, TimeoutError:
             # The write may have been applied nevertheless. Then the next attempt finds its ticket.
             await asyncio.sleep(BACKOFF_S)
 
@@ -49,7 +49,7 @@ async def respond(client: Client, reader: asyncio.StreamReader, writer: asyncio.
         if request_id := (await reader.readline()).strip():
             try:
                 writer.write(await take_ticket(client, request_id) + b"\n")
-            except (StoppedError, ClientClosedError):
+            except StoppedError, ClientClosedError:
                 pass  # the connection closes without a response, and the client asks another process
 
 
@@ -86,7 +86,7 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=0, help="the port for clients; by default a free one")
     try:
         asyncio.run(serve(parser.parse_args()))
-    except (asyncio.CancelledError, KeyboardInterrupt):
+    except asyncio.CancelledError, KeyboardInterrupt:
         pass  # SIGTERM or Ctrl-C
 
 

@@ -64,7 +64,7 @@ def read_trace(path: Path) -> list[Job]:
         for row in rows:
             try:
                 job = Job(round(float(row["submit_s"])), round(float(row["duration_s"])), int(row["gpus"]))
-            except (KeyError, OverflowError, TypeError, ValueError):
+            except KeyError, OverflowError, TypeError, ValueError:
                 raise ValueError(f"{path}:{rows.line_num}: expected numbers in {', '.join(Job._fields)}") from None
             if job.duration_s < 1 or not 1 <= job.gpus <= GPUS_PER_NODE:
                 raise ValueError(f"{path}:{rows.line_num}: a job needs 1 to {GPUS_PER_NODE} GPUs for at least 1 s")

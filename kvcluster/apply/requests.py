@@ -111,7 +111,7 @@ def parse_put(data: bytes, at: int = 0, end: int = 0) -> PutFields:
             and lease < _NEGATIVE
         ):
             return _new(PutFields, (data[at + 2 : key_end], data[value_at:value_end], lease, False, False, False))
-    except (IndexError, OverflowError):
+    except IndexError, OverflowError:
         pass
     return put_fields(pb.PutRequest.FromString(data[at:end]))
 
@@ -149,6 +149,6 @@ def parse_compare(data: bytes, at: int, end: int) -> ParsedCompare:
             expected, stop = read_varint(data, key_end + 1)
             if stop == end and expected < _NEGATIVE:
                 return _new(ParsedCompare, (data[at + 2 : key_end], b"", target, result, expected))
-    except (IndexError, OverflowError):
+    except IndexError, OverflowError:
         pass
     return convert_compare(pb.Compare.FromString(data[begin:end]))

@@ -159,7 +159,7 @@ async def watch_status(cluster: ProcessCluster, *, as_json: bool, with_timeline:
     """
     try:
         await _show_updates(_poll(cluster), as_json=as_json, with_timeline=with_timeline)
-    except (ClusterError, FileNotFoundError):
+    except ClusterError, FileNotFoundError:
         await asyncio.sleep(REFRESH_S)  # `down` removes the list of members last
         if cluster.members:
             raise

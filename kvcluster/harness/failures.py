@@ -46,7 +46,7 @@ def read_source(test: Any) -> str:
     """Returns the source code of a test function; "" if there is none."""
     try:
         return inspect.getsource(test)
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return ""
 
 

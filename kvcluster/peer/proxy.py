@@ -92,7 +92,7 @@ class Proxy:
             writers.append(target_writer)
             target_writer.write(hello)
             await race(self._forward_messages(sender, target, reader, target_writer), _copy(target_reader, writer))
-        except (OSError, ValueError, KeyError, asyncio.IncompleteReadError):
+        except OSError, ValueError, KeyError, asyncio.IncompleteReadError:
             pass  # a member that is not running, or a client that is not a member
         finally:
             for open_writer in writers:
@@ -113,7 +113,7 @@ class Proxy:
             try:
                 header = await reader.readexactly(LENGTH.size)
                 message = header + await reader.readexactly(LENGTH.unpack(header)[0])
-            except (OSError, asyncio.IncompleteReadError):
+            except OSError, asyncio.IncompleteReadError:
                 # The end of the connection arrives only after the held messages.
                 await self._wait_healed(sender, target)
                 return

@@ -66,7 +66,7 @@ class RaftLog:
         """Returns whether the entry at `index` has that term; then all entries before it match too (log matching)."""
         try:
             return self.term(index) == term
-        except (LogCompacted, LogUnavailable):
+        except LogCompacted, LogUnavailable:
             return False
 
     def contradicts(self, index: int, term: int) -> bool:
@@ -101,7 +101,7 @@ class RaftLog:
         while index > 0:
             try:
                 own_term = self.term(index)
-            except (LogCompacted, LogUnavailable):
+            except LogCompacted, LogUnavailable:
                 return index, 0
             if own_term <= term:
                 return index, own_term

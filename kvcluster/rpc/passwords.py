@@ -78,7 +78,7 @@ def check_password(password: str, hashed: bytes) -> bool:
         if not _HASH_FORMAT.fullmatch(bcrypt_hash):
             return False  # for a short salt, bcrypt 4.0 raises a BaseException instead of ValueError
         return bool(bcrypt.checkpw(password.encode()[:MAX_PASSWORD_BYTES], bcrypt_hash))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return False
 
 

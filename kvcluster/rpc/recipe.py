@@ -178,7 +178,7 @@ class RecipeSession:
         """Resumes the coroutine. Returns its next step, or None if it has finished."""
         try:
             return coroutine.throw(error) if error is not None else coroutine.send(value)
-        except (StopIteration, CallCancelled):
+        except StopIteration, CallCancelled:
             self._finish()
         except DeadlineExceededError as timeout:
             self._finish()

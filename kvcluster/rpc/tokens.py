@@ -173,7 +173,7 @@ class JwtTokens:
                 token, key, algorithms=[self._algorithm], options={"require": ["exp"], "verify_exp": False}
             )
             return AuthInfo(str(claims["username"]), int(claims["revision"])), int(claims["exp"])
-        except (jwt.PyJWTError, KeyError, OverflowError, TypeError, ValueError):
+        except jwt.PyJWTError, KeyError, OverflowError, TypeError, ValueError:
             return None
 
     def must_wait_for(self, token: str) -> bool:

@@ -76,5 +76,5 @@ def _is_reusable(transport: asyncio.Transport | None) -> bool:
         with selectors.DefaultSelector() as selector:
             selector.register(transport.get_extra_info("socket"), selectors.EVENT_READ)
             return not selector.select(timeout=0)
-    except (OSError, ValueError):  # the socket below a TLS transport is already closed
+    except OSError, ValueError:  # the socket below a TLS transport is already closed
         return False

@@ -62,7 +62,7 @@ def find_parameter_mismatch(callback: Callable[..., object], arguments: Sequence
     try:
         # A decorator may add or remove arguments, as `mock.patch` does. So only the parameters of its wrapper count.
         signature = inspect.signature(callback, follow_wrapped=False)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return ""
     try:
         signature.bind(*arguments)

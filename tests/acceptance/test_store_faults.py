@@ -60,7 +60,7 @@ class Informer:
                 if not self._version:
                     await self._list()
                 await self._watch()
-            except (aiohttp.ClientError, TimeoutError):
+            except aiohttp.ClientError, TimeoutError:
                 await asyncio.sleep(RETRY_INTERVAL_S)
 
     async def _list(self) -> None:
@@ -145,7 +145,7 @@ class Writer:
                                 if found.status == 200:
                                     break
                         assert response.status in (409, 500, 503, 504), created
-                except (aiohttp.ClientError, TimeoutError):
+                except aiohttp.ClientError, TimeoutError:
                     pass
                 await asyncio.sleep(RETRY_INTERVAL_S)
         self.acknowledged[name] = int(created["metadata"]["resourceVersion"])

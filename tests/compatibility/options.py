@@ -217,5 +217,5 @@ async def probe_options(prober: Prober) -> dict[str, dict[str, str]]:
 async def _try(probe: Probe, prober: Prober) -> str:
     try:
         return yes_or_no(await probe(prober))
-    except (KeyError, IndexError):  # the response lacks what the option adds
+    except KeyError, IndexError:  # the response lacks what the option adds
         return NO

@@ -104,7 +104,7 @@ def _wait(port: int, process: subprocess.Popen[bytes], log: Path) -> None:
             connection.request("GET", "/health")
             if connection.getresponse().status == 200:
                 return
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             pass
         finally:
             connection.close()

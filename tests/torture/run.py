@@ -260,7 +260,7 @@ def _read_metrics(url: str) -> tuple[int, int]:
             metrics = dict(
                 re.findall(r"(?m)^etcd_debugging_mvcc_(\w+) (\S+)$", connection.getresponse().read().decode())
             )
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return 0, 0
     return int(float(metrics["current_revision"])), int(float(metrics["slow_watcher_total"]))
 

@@ -55,7 +55,7 @@ def version_of(binary: str) -> tuple[int, ...]:
     command = [binary, "version", *(["--client"] if Path(binary).name == "kubectl" else [])]
     try:
         output = subprocess.run(command, capture_output=True, text=True, timeout=VERSION_TIMEOUT_S).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ()
     found = re.search(r"(\d+)\.(\d+)\.\d+", output)
     return tuple(map(int, found.groups())) if found else ()

@@ -158,7 +158,7 @@ def _read(path: Path) -> yaml.MappingNode:
         root = yaml.compose(read_file(path), yaml.SafeLoader)
     except FileNotFoundError:
         root = None
-    except (yaml.YAMLError, RecursionError):
+    except yaml.YAMLError, RecursionError:
         raise KindError(f"{path} is not valid YAML") from None  # PyYAML's message would quote the credentials
     if root is None or _is_null(root):
         return yaml.MappingNode(yaml.SafeLoader.DEFAULT_MAPPING_TAG, [])

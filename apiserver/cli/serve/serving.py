@@ -167,7 +167,7 @@ async def _write_default_kubeconfig(server: ApiServer, stack: AsyncExitStack) ->
         try:
             path = await choose_default_kubeconfig(name_lock)
             _write_admin_kubeconfig(path, server, stack)
-        except (KvClusterError, OSError, UsageError):  # a service may run in a directory that it cannot write to
+        except KvClusterError, OSError, UsageError:  # a service may run in a directory that it cannot write to
             path = Path(stack.enter_context(PrivateDir()), "kubeconfig")
             _write_admin_kubeconfig(path, server, stack)
     stack.callback(remove_kubeconfig, path, server.url)

@@ -187,7 +187,7 @@ def _parse(request: api.CertificateSigningRequest) -> Any:
 
     try:
         return parse_request(b64decode(request["spec"].get("request") or ""))
-    except (PkiError, Base64Error):
+    except PkiError, Base64Error:
         return None
 
 

@@ -90,7 +90,7 @@ def _has_precondition(request: LoggedRequest) -> bool:
     """Returns whether a patch or a delete names a resourceVersion. A UID conflicts only if the object was replaced."""
     try:
         body: Any = request.json()
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return False
     if isinstance(body, list):  # a failed "test" has status 422
         return any(

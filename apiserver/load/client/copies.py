@@ -391,6 +391,6 @@ def _set_next_value(obj: Object, change: FieldChange) -> tuple[Any, Any]:
         present = parent.get(name) if isinstance(parent, dict) else parent[name]
         position = change.values.index(present) + 1 if present in change.values else 0
         parent[name] = change.values[position % len(change.values)]
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return None, None
     return present, parent[name]

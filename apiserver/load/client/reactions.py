@@ -314,7 +314,7 @@ class ClientRequests:
 def _read_body(request: LoggedRequest) -> Any:
     try:
         return request.json()
-    except (LookupError, ValueError):  # a delete need not have a body
+    except LookupError, ValueError:  # a delete need not have a body
         return {}
 
 

@@ -136,7 +136,7 @@ def parse_incidents(load: ClientLoad) -> list[Incident]:
         try:
             at_s = float(time.removesuffix("s")) if has_time else load.duration_s / 2
             incident = Incident(at=at_s, action=ACTIONS[name])
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             message = f"the incident {text!r} must be drop, expire or restart, or have a time, as in expire@5"
             raise PlanError(message) from None
         if not 0 <= at_s < load.duration_s:

@@ -109,7 +109,7 @@ class EventParser:
             return DAMAGED
         try:
             return self._check(obj, key)
-        except (AttributeError, TypeError):  # a field has the wrong type
+        except AttributeError, TypeError:  # a field has the wrong type
             return DAMAGED
 
     def _check(self, obj: Object, key: int) -> int:
@@ -169,7 +169,7 @@ def _matches(actual: Any, sent: Any, kept: Any) -> bool:
         return False
     try:
         return all(_matches(actual[child], sent[child], parts) for child, parts in kept.items())
-    except (KeyError, IndexError):
+    except KeyError, IndexError:
         return False
 
 

@@ -137,7 +137,7 @@ def _build_template(manifest: Object, run_id: str, padding_bytes: int) -> Object
         remove_allocations(template)
         isolate(template, run_id)
         keep_off_nodes(template)
-    except (AttributeError, TypeError, ValueError):
+    except AttributeError, TypeError, ValueError:
         raise LoadError("the manifest's metadata, labels, annotations, selectors and ports must be mappings") from None
     return template
 

@@ -171,7 +171,7 @@ async def _resize(stream: Stream, process: AttachedStreams) -> None:
         try:
             size = json.loads(data)
             process.resize(int(size["Width"]), int(size["Height"]))
-        except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
+        except ValueError, LookupError, TypeError, OverflowError, RecursionError:
             continue  # the terminal keeps its size
 
 

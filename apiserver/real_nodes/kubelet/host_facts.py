@@ -57,7 +57,7 @@ def read_node_info(name: str, runtime: str) -> api.NodeSystemInfo:
 def _system_name() -> str:
     try:
         return platform.freedesktop_os_release()["PRETTY_NAME"]
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return platform.platform(terse=True)
 
 

@@ -101,7 +101,7 @@ def _credentials(secret: api.Secret) -> dict[str, PullSecret]:
         else:
             by_registry = json.loads(b64decode(data[".dockercfg"]))
         return {registry: _parse_credential(credential) for registry, credential in by_registry.items()}
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return {}
 
 

@@ -212,7 +212,7 @@ class ApiAggregator:
             url = find_openapi_url(index, path)
             document = await read_json(upstream, "/openapi/v2", remote.tls)
             openapi = await asyncio.to_thread(read_openapi, document)  # the document may be large
-        except (ConnectionError, StatusError):
+        except ConnectionError, StatusError:
             pass
         remote.openapi_url, remote.openapi = url, openapi
 

@@ -189,6 +189,6 @@ class NodePortAllocator:
             if record.get("range") != self._range_text:
                 return None
             bits = int.from_bytes(b64decode(record.get("data") or ""), "big")
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             return None
         return bits if bits.bit_length() <= len(self.ports) else None

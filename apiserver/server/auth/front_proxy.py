@@ -135,6 +135,6 @@ def _is_issued_by(certificate: Any, authorities: Sequence[Any]) -> bool:
         try:
             certificate.verify_directly_issued_by(authority)
             return True
-        except (ValueError, TypeError, InvalidSignature):
+        except ValueError, TypeError, InvalidSignature:
             continue
     return False

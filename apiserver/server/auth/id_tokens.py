@@ -80,7 +80,7 @@ def check_token(issuer: Issuer, token: str, claims: Claims, now_s: float) -> str
     """Makes the checks that need no key. Returns the ID of the token's key, or "". Raises InvalidTokenError."""
     try:
         header = jwt.get_unverified_header(token)
-    except (jwt.PyJWTError, RecursionError, TypeError, ValueError):
+    except jwt.PyJWTError, RecursionError, TypeError, ValueError:
         raise verification_error("oidc: malformed jwt") from None
     for name in ("sub", "nonce", "at_hash"):
         _read_string(claims.get(name), _UNMARSHAL, f"struct field idToken.{name}")
@@ -123,7 +123,7 @@ def is_signed_by(token: str, key_id: str, keys: Iterable[IssuerKey]) -> bool:
         for algorithm in key.algorithms:
             try:
                 jwt.decode(token, bind_key(key.key, algorithm), algorithms=[algorithm], options=SIGNATURE_ONLY)
-            except (jwt.PyJWTError, RecursionError, ValueError):
+            except jwt.PyJWTError, RecursionError, ValueError:
                 continue
             return True
     return False

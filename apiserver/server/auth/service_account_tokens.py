@@ -176,7 +176,7 @@ class ServiceAccountTokens:
 
         try:
             claims = jwt.decode(token, options={"verify_signature": False})
-        except (jwt.PyJWTError, RecursionError, ValueError):
+        except jwt.PyJWTError, RecursionError, ValueError:
             return False
         issuer = claims.get("iss")
         return isinstance(issuer, str) and (issuer == LEGACY_ISSUER or issuer in self._issuers)
@@ -222,7 +222,7 @@ class ServiceAccountTokens:
             raise InvalidTokenError("invalid signature")
         try:
             wanted = jwt.get_unverified_header(token).get("kid")
-        except (jwt.PyJWTError, RecursionError, ValueError):
+        except jwt.PyJWTError, RecursionError, ValueError:
             raise InvalidTokenError("invalid token header") from None
         keys = [key for key in self.keys.public if not wanted or key.id == wanted] or self.keys.public
         for key in keys:
@@ -230,7 +230,7 @@ class ServiceAccountTokens:
                 public_key = bind_key(key.key, key.algorithm)
                 claims: Claims = jwt.decode(token, public_key, algorithms=[key.algorithm], options=SIGNATURE_ONLY)
                 return claims
-            except (jwt.PyJWTError, RecursionError, ValueError):
+            except jwt.PyJWTError, RecursionError, ValueError:
                 continue
         raise InvalidTokenError("invalid signature")
 

@@ -195,5 +195,5 @@ def _lifetime_s(headers: Mapping[str, str], now_s: float) -> float:
             return int(match[1])
     try:
         return parsedate_to_datetime(headers.get("Expires", "")).timestamp() - now_s
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return 0

@@ -312,7 +312,7 @@ class ApiFaults:
 
         try:
             held.start_with(self._add_trigger("hold_events", action, after))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             held.waive()
             held.stop()
             raise

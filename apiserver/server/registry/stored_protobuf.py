@@ -35,7 +35,7 @@ def convert_stored(catalog: Catalog, value: bytes) -> bytes | None:
         if resource is None:
             return None
         obj = decode_message(resource.schema_name, envelope.message)
-    except (ProtobufError, StatusError):
+    except ProtobufError, StatusError:
         return None
     obj = {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": {}, **obj}
     obj = resource.as_stored(obj)
@@ -68,6 +68,6 @@ def _find_reason(catalog: Catalog, value: bytes) -> str:
     try:
         api_version, kind, _ = open_envelope(value)
         is_served = catalog.find_kind(*split_api_version(api_version), kind) is not None
-    except (ProtobufError, StatusError):
+    except ProtobufError, StatusError:
         return "corrupt"
     return "" if is_served or kind in INTERNAL_KINDS else f"{api_version} {kind} is not served"

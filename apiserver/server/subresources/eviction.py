@@ -177,7 +177,7 @@ def _selects(pdb: Object, labels: Object) -> bool:
     selector = (pdb.get("spec") or {}).get("selector")
     try:
         return selector is not None and label_selector_of(selector).matches(labels)
-    except (StatusError, ValueError):
+    except StatusError, ValueError:
         return False  # a selector that cannot be read selects nothing
 
 

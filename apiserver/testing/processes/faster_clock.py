@@ -79,7 +79,7 @@ def is_go(executable: str) -> bool:
     try:
         with open(shutil.which(executable) or "", "rb") as file:
             content = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     with content:
         return content.find(GO_MARKER) >= 0

@@ -156,7 +156,7 @@ class RevisionReader:
             if self._before_revision and response.startswith(self._before_revision):
                 return read_varint(response, len(self._before_revision))[0]
             header = pb.CompactionResponse.FromString(response).header  # it has only the field that all responses have
-        except (DecodeError, IndexError, OverflowError):
+        except DecodeError, IndexError, OverflowError:
             return 0
         ids = pb.ResponseHeader(cluster_id=header.cluster_id, member_id=header.member_id).SerializeToString()
         if header.revision:

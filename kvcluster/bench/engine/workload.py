@@ -260,7 +260,7 @@ class ModelWorkload(BenchWorkload):
             try:
                 async with asyncio.timeout(timeout_s):
                     newest = await self._driver.revision()
-            except (LoadError, TimeoutError):
+            except LoadError, TimeoutError:
                 unconfirmed = sum(1 for log in logs for listing in log.listings() if listing.revision > self._revision)
             if newest >= highest:  # a watcher may have listed again since the server's response
                 newest = math.inf

@@ -99,7 +99,7 @@ class Codec:
                 if at + size == len(body):
                     return self.convert((pb.Event.FromString(body[at:]),))
             response = pb.WatchResponse.FromString(body)
-        except (DecodeError, IndexError, OverflowError):
+        except DecodeError, IndexError, OverflowError:
             return None
         if len(response.ListFields()) != 1:
             return None

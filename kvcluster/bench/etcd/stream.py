@@ -151,7 +151,7 @@ class WatchStream:
                 at += 2
             else:
                 watch_id, at = read_varint(payload, at + 1)
-        except (IndexError, OverflowError):
+        except IndexError, OverflowError:
             watch_id = None
         if watch_id in self._by_id:
             body = payload[at:]

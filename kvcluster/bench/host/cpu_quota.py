@@ -68,5 +68,5 @@ def _read_quota(cgroup: Path) -> CpuQuota | None:
             return None
         counters = dict(line.split() for line in (cgroup / "cpu.stat").read_text().splitlines())
         return CpuQuota(cores=int(quota_us) / int(period_us), throttled_periods=int(counters["nr_throttled"]))
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return None

@@ -77,7 +77,7 @@ async def _kubernetes_version(plan: Plan) -> str:
         text = await next(iter(readers.values()))()
     try:
         return str(json.loads(text)["gitVersion"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ""
 
 

@@ -95,7 +95,7 @@ def read_waited_s() -> float:
     """Returns the seconds this thread has spent on the run queue, or 0 on systems that do not report it."""
     try:
         return int(Path("/proc/thread-self/schedstat").read_text().split()[1]) / 1e9
-    except (OSError, IndexError, ValueError):
+    except OSError, IndexError, ValueError:
         return 0.0
 
 

@@ -153,7 +153,7 @@ class KeepAlives(Unary):
             try:
                 async with asyncio.timeout(self._context.plan.timeout_s):
                     await fill(alive[0], revokes, REVOKE)
-            except (LoadError, TimeoutError):
+            except LoadError, TimeoutError:
                 pass
         await super().close()
 

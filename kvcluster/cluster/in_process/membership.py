@@ -58,7 +58,7 @@ class Membership:
                 await self._control.exit_removed_members()  # the new member may replace one of them, on the same port
             if other_ports or port is not None:
                 await self._listeners.open(member.number, port or 0, tls=other_ports[0].tls if other_ports else None)
-        except (TimeoutError, ConfigError):
+        except TimeoutError, ConfigError:
             member.has_failed_to_join = True
             if member.driver is driver:
                 await self._control.halt(member)

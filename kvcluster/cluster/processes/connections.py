@@ -45,7 +45,7 @@ async def connect_as_admin(members: Sequence[MemberProcess], credentials: tuple[
                     if login == credentials:
                         raise ClusterError(NEEDS_ROOT) from None
                     login = credentials
-                except (AuthFailedError, ClusterError, ConfigError):
+                except AuthFailedError, ClusterError, ConfigError:
                     raise
                 except STORE_ERRORS:  # during an election, for example
                     await unpatched.sleep(POLL_S)

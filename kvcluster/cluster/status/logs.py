@@ -71,5 +71,5 @@ def _parse_line(line: str) -> tuple[float, str] | None:
             fields = json.loads(line)
             timestamp, message = fields["ts"], str(fields["msg"])
         return datetime.fromisoformat(timestamp).timestamp(), message
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None

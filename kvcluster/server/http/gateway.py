@@ -456,7 +456,7 @@ class Gateway:
         except BadRequest as error:
             self._fail(call, handler, error.code, str(error))  # etcd ignores the rest of the body silently
             return
-        except (ConnectionError, web.RequestPayloadError):
+        except ConnectionError, web.RequestPayloadError:
             self._abandon(call, handler)
             return
         if call.is_active and not count and not route.client_streams:

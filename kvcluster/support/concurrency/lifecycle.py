@@ -286,7 +286,7 @@ async def _run_steps(remaining: deque[Step], errors: list[BaseException]) -> Non
             result = remaining[0]()
             if inspect.isawaitable(result):
                 await result
-        except (asyncio.CancelledError, GeneratorExit):
+        except asyncio.CancelledError, GeneratorExit:
             raise
         except BaseException as error:  # such as that of `pytest.fail`
             errors.append(error)

@@ -68,7 +68,7 @@ def check_call(
     """
     try:
         accepted = list_arguments(function)
-    except (NameError, TypeError, ValueError):  # any name is allowed, or the signature cannot be inspected
+    except NameError, TypeError, ValueError:  # any name is allowed, or the signature cannot be inspected
         return
     if function.__name__ == "__init__":
         title = title or function.__qualname__.removesuffix(".__init__")

@@ -231,7 +231,7 @@ def _find_status(path: str) -> os.stat_result | None:
     """Returns the status of a path without following a symlink, or None if it is missing."""
     try:
         return os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

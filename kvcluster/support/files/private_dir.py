@@ -150,7 +150,7 @@ def _is_private_dir(path: Path) -> bool:
     try:
         check_private_dir(path.parent, way_out="")
         return stat.S_ISDIR(path.lstat().st_mode)
-    except (UnsafePathError, FileNotFoundError, NotADirectoryError):
+    except UnsafePathError, FileNotFoundError, NotADirectoryError:
         return False
 
 

@@ -206,7 +206,7 @@ def _check_types(value: Any, shape: Any, origin: str, path: str) -> None:
     if expected is bytes:
         try:
             decode_base64(value)
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             raise KubeconfigError(f"{origin}{path} is not base64") from None
     elif not isinstance(value, expected):
         raise KubeconfigError(f"{origin}{path} must be {_TYPE_NAMES[expected]}")

@@ -139,7 +139,7 @@ def _parse_credentials(location: str, output: bytes, api_version: str) -> Plugin
         token, certificate, key = (
             (status.get(field) or "").encode() for field in ("token", "clientCertificateData", "clientKeyData")
         )
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise KubeconfigError(f"{location} did not print an ExecCredential with a status") from None
     if (response.get("kind") or "ExecCredential", response.get("apiVersion")) != ("ExecCredential", api_version):
         raise KubeconfigError(f"{location} did not print an ExecCredential of {api_version}")
@@ -149,7 +149,7 @@ def _parse_credentials(location: str, output: bytes, api_version: str) -> Plugin
     if expiry is not None:
         try:
             parse_expiry_s(expiry)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise KubeconfigError(f"{location} printed an expirationTimestamp that is not in RFC 3339") from None
     return PluginCredentials(token.decode(), certificate, key, expiry or "")
 

@@ -116,7 +116,7 @@ def find_holder(log: str) -> Holder | None:
     try:
         pid, started = json.loads(content)
         return Holder(int(pid), str(started))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return Holder(0, "")
 
 

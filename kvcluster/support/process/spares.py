@@ -173,7 +173,7 @@ def _run_spare(channel: socket.socket) -> Never:
         from kvcluster.support.process.process_title import set_command_line  # noqa: PLC0415 - ctypes is optional
 
         set_command_line(command)
-    except (ImportError, OSError):
+    except ImportError, OSError:
         for lock in locks:
             os.set_inheritable(lock, True)
         os.execv(command[0], command)

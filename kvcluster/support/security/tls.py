@@ -118,7 +118,7 @@ def explain_rejections(context: ssl.SSLContext) -> None:
                 raise ssl.SSLError(self._failure)
             try:
                 super().do_handshake()
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            except ssl.SSLWantReadError, ssl.SSLWantWriteError:
                 raise
             except ssl.SSLError as error:
                 self._failure = str(error)

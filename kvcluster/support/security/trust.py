@@ -79,7 +79,7 @@ def load_ca_bundle(context: ssl.SSLContext, ca_bundle: bytes) -> None:
     for block in split_certificates(ca_bundle):
         try:
             context.load_verify_locations(cadata=block.decode("ascii"))
-        except (ssl.SSLError, UnicodeDecodeError):
+        except ssl.SSLError, UnicodeDecodeError:
             continue
         loaded += 1
     if not loaded:

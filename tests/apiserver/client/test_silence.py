@@ -57,7 +57,7 @@ class Link:
             try:
                 while True:
                     self.requests.put_nowait(Request(await reader.readuntil(b"\r\n\r\n"), writer))
-            except (asyncio.IncompleteReadError, OSError):
+            except asyncio.IncompleteReadError, OSError:
                 return
 
     async def call(self, coroutine) -> tuple[asyncio.Future, Request]:

@@ -96,7 +96,7 @@ async def request(kube: AsyncLocalCluster, kind: Kind, pod: str, seen: Seen) -> 
                     seen.frames.append(message.data if isinstance(message.data, bytes) else message.data.encode())
                     seen.body += seen.frames[-1]
                 seen.end = "complete" if message.type is aiohttp.WSMsgType.CLOSE else "broken"
-        except (aiohttp.ClientError, ConnectionError):
+        except aiohttp.ClientError, ConnectionError:
             seen.end = "broken"
 
 

@@ -94,7 +94,7 @@ def apply_edits(result: Result, edits: list[Edit]) -> Result | None:
         before = copy.deepcopy(content)
         try:
             edit(content)
-        except (TypeError, AttributeError, IndexError):
+        except TypeError, AttributeError, IndexError:
             return None
         if content == before:
             return None

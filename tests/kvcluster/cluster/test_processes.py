@@ -55,7 +55,7 @@ class Writer:
             self.attempts += 1
             try:
                 put = await self._client.put(self.prefix + b"%06d" % self.attempts, b"%d" % self.attempts)
-            except (KvClusterError, OSError):
+            except KvClusterError, OSError:
                 continue  # the outcome is unknown, so this key is not used again
             self.acknowledged[self.attempts] = put.revision
             self._changed.set()

@@ -485,7 +485,7 @@ class SimulatedNodes:
         """Reports the status in place of a renewal. If that fails, it renews the Lease to stay Ready, and raises."""
         try:
             await self._report(node, stored, self._clock.now_s())
-        except (StatusError, ServerUnreachableError):
+        except StatusError, ServerUnreachableError:
             await node.registration.renew(stored)
             raise
 

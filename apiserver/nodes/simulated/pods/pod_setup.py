@@ -129,7 +129,7 @@ class PodSetup:
             await self._pod.context.references.check_references(pod, retry)
         except RuntimeFailure:
             return True
-        except (StatusError, ServerUnreachableError):
+        except StatusError, ServerUnreachableError:
             self._has_checked_references = False
             return False
         self._are_references_found = True

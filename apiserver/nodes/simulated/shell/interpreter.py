@@ -148,14 +148,14 @@ def _run_to_exit(process: Process, main: Callable[[], object]) -> None:
     try:
         try:
             main()
-        except (ExitError, _ReturnError, _LoopJumpError):
+        except ExitError, _ReturnError, _LoopJumpError:
             pass
         if process.exit_trap:
             trap, status = process.exit_trap, process.status
             process.exit_trap, process.is_tested = "", False
             _run_script(process, trap)
             process.status = status
-    except (ExitError, _ReturnError, _LoopJumpError, BlockedError):
+    except ExitError, _ReturnError, _LoopJumpError, BlockedError:
         pass
 
 
@@ -167,7 +167,7 @@ def _run_child(parent: Process, child: Process, main: Callable[[], object]) -> N
         run.receiver = child
     try:
         _run_to_exit(child, main)
-    except (UnsupportedError, LimitError):  # The interpretation ends at the child's time.
+    except UnsupportedError, LimitError:  # The interpretation ends at the child's time.
         parent.now_s = child.now_s
         raise
     if run.receiver is child and run.sigterm is not None and child.now_s < run.sigterm.after_s:

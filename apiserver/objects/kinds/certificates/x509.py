@@ -98,7 +98,7 @@ def is_ca(certificate: Certificate) -> bool:
     """Returns whether the certificate is that of a certificate authority (CA)."""
     try:
         return certificate.extensions.get_extension_for_class(BasicConstraints).value.ca
-    except (ExtensionNotFound, ValueError):
+    except ExtensionNotFound, ValueError:
         return False
 
 
@@ -106,7 +106,7 @@ def public_key_or_none(source: Certificate | CertificateSigningRequest) -> Any:
     """Returns the public key, or None if its type is unsupported or its content is invalid."""
     try:
         return source.public_key()
-    except (UnsupportedAlgorithm, ValueError):
+    except UnsupportedAlgorithm, ValueError:
         return None
 
 
@@ -114,7 +114,7 @@ def is_readable(request: CertificateSigningRequest) -> bool:
     """Returns whether the key and the subject of a request can be parsed."""
     try:
         return request.subject is not None and public_key_or_none(request) is not None
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
 
 
@@ -144,7 +144,7 @@ def key_pair_error(certificates: str, key: str) -> str:
         return "x509: malformed certificate"
     try:
         public = load_der_private_key(private.content, None).public_key()
-    except (TypeError, UnsupportedAlgorithm, ValueError):
+    except TypeError, UnsupportedAlgorithm, ValueError:
         return "tls: failed to parse private key"
     return "" if public == public_key_or_none(certificate) else "tls: private key does not match public key"
 

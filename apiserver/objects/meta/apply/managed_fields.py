@@ -320,7 +320,7 @@ def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext,
     else:
         try:
             managed = decode_managed(requested) or decode_stored_entries(known)
-        except (ValueError, AttributeError, TypeError):
+        except ValueError, AttributeError, TypeError:
             managed = decode_stored_entries(known)
     if not managed:
         return []
@@ -341,7 +341,7 @@ def decode_stored_entries(entries: Any) -> Managed:
     """Decodes stored entries. Returns {} if they are invalid."""
     try:
         return decode_managed(entries, trusted=True)
-    except (ValueError, AttributeError, TypeError):
+    except ValueError, AttributeError, TypeError:
         return {}
 
 

@@ -75,7 +75,7 @@ def _check_call(node: nodes.Call) -> Iterator[Problem]:
                 compile_pattern(first.value)  # for `matches(text, pattern)`, cel-go compiles `text`, not `pattern`
             else:
                 fold_constants(node, ())
-        except (PatternError, EvaluationError):
+        except PatternError, EvaluationError:
             yield first.at, f"invalid {node.name} argument"
 
 

@@ -98,7 +98,7 @@ def all_true(programs: Iterable[Program], data: dict[str, Any], budget: Budget) 
                 return False
             if run.patterns:
                 run.patterns.clear()
-    except (CostError, EvaluationError, RecursionError):
+    except CostError, EvaluationError, RecursionError:
         return False
     budget.left -= allowed - run.left
     budget.work_left = run.work_left

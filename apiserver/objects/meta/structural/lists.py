@@ -42,7 +42,7 @@ def has_distinct_items(items: list[Any], schema: Schema) -> bool:
     """Returns true only if a set has different scalars, or a list of type `map` has objects with different, complete keys."""
     try:
         identities = set(items if schema.list_type == SET else map(itemgetter(*schema.list_keys), items))
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return False
     return len(identities) == len(items) and None not in identities
 

@@ -88,7 +88,7 @@ def _kill_children(group: int) -> None:
     while True:
         try:
             os.killpg(group, signal.SIGKILL)
-        except (ProcessLookupError, PermissionError):
+        except ProcessLookupError, PermissionError:
             pass
         for child in _children():
             os.kill(child, signal.SIGKILL)

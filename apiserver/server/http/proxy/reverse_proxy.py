@@ -101,7 +101,7 @@ class ProxiedBody:
         try:
             async with asyncio.timeout(timeout_s) as timeout:
                 chunk = await self._response.content.readany()
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             if timeout.expired():
                 return None
             self._is_broken = True

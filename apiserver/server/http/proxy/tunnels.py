@@ -71,7 +71,7 @@ class TunnelBody:
             if self._has_frames:
                 return await self._read_frame()
             return await self._reader.read(BUFFER_BYTES)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return b""
 
     async def _read_frame(self) -> bytes:

@@ -59,7 +59,7 @@ def part_of(body: Any, part: str) -> Any:
     for key in part.split("|"):
         try:
             body = body[int(key)] if isinstance(body, list) else body[key]
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             return ABSENT
     return body
 

@@ -29,14 +29,14 @@ def _theirs(environment: Any, text: str) -> Any:
     try:
         made = environment.compile(text).eval(data=DATA)
         return "error" if made.type().name() == "ERROR" else made.plain_value()
-    except (RuntimeError, ValueError, TypeError):
+    except RuntimeError, ValueError, TypeError:
         return "error"
 
 
 def _ours(text: str) -> Any:
     try:
         return compile_expression(text, dict.fromkeys(DATA, DYN)).evaluate(DATA, Budget())
-    except (CompileError, EvaluationError):
+    except CompileError, EvaluationError:
         return "error"
 
 

@@ -75,7 +75,7 @@ def test_random_expressions_raise_only_known_errors(count: int):
             estimate_cost(check_types(text, types))
             compile_expression(text, types).evaluate(DATA, Budget(50_000))
             valued += 1
-        except (CompileError, EvaluationError, CostError):
+        except CompileError, EvaluationError, CostError:
             pass
         except Exception as error:
             raise AssertionError(text) from error

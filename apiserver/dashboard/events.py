@@ -54,7 +54,7 @@ In a large cluster, the list of problems is therefore updated less often.
 Message = dict[str, Any]
 
 
-async def stream_events(client: Client, namespace: str | None = None) -> AsyncGenerator[Message, None]:
+async def stream_events(client: Client, namespace: str | None = None) -> AsyncGenerator[Message]:
     """Yields the messages for a namespace, or for all if it is None. Raises StatusError if nothing is readable."""
     failures: list[Exception] = []
     tasks = Tasks(failures.append, expected=(StatusError, ServerUnreachableError))

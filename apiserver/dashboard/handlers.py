@@ -73,7 +73,7 @@ class DashboardHandler:
         except ServerUnreachableError as error:
             return _json_response({"message": str(error)}, 502)
 
-    async def _encode_events(self) -> AsyncGenerator[bytes, None]:
+    async def _encode_events(self) -> AsyncGenerator[bytes]:
         try:
             async with aclosing(stream_events(self._client, self._namespace)) as events:
                 async for message in events:
@@ -84,7 +84,7 @@ class DashboardHandler:
             hint = "If you may read only one namespace, start the dashboard with --namespace NAME."
             raise StatusError(403, "Forbidden", f"{error.message}. {hint}", {}) from error
 
-    async def _read_log(self, key: str, container: str) -> AsyncGenerator[bytes, None]:
+    async def _read_log(self, key: str, container: str) -> AsyncGenerator[bytes]:
         namespace, name = split_key(key.partition("/")[2])
         container = container or find_default_container(await self._client.get("pods", name, namespace))
         lines = self._client.logs(name, namespace, container=container, follow=True, tail=LOG_LINES)
@@ -93,7 +93,7 @@ class DashboardHandler:
                 yield line.encode()
 
 
-async def _stream(request: web.BaseRequest, lines: AsyncGenerator[bytes, None]) -> web.StreamResponse:
+async def _stream(request: web.BaseRequest, lines: AsyncGenerator[bytes]) -> web.StreamResponse:
     """Streams lines until they end or the client disconnects. An error before the first line becomes the response."""
     if web.WebSocketResponse().can_prepare(request).ok:
         return await _stream_to_socket(request, lines)
@@ -108,7 +108,7 @@ async def _stream(request: web.BaseRequest, lines: AsyncGenerator[bytes, None]) 
     return response
 
 
-async def _stream_to_socket(request: web.BaseRequest, lines: AsyncGenerator[bytes, None]) -> web.StreamResponse:
+async def _stream_to_socket(request: web.BaseRequest, lines: AsyncGenerator[bytes]) -> web.StreamResponse:
     if request.headers.get("Origin") != f"http://{request.host}":  # browsers let every site open a WebSocket
         raise StatusError(403, "Forbidden", "the request comes from another site", {})
     socket = web.WebSocketResponse(compress=False)

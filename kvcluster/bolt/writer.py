@@ -68,7 +68,7 @@ class BoltWriter:
         del self.chunks[1:]
         return pages
 
-    def write(self, name: bytes, items: Iterable[Item | None]) -> Generator[None, None, None]:
+    def write(self, name: bytes, items: Iterable[Item | None]) -> Generator[None]:
         """Writes a bucket. Yields after each item, so that the caller can work incrementally.
 
         Args:
@@ -119,7 +119,7 @@ class BoltWriter:
                 yield
         return level[0][1]
 
-    def _branches(self, level: list[tuple[bytes, int]]) -> Generator[tuple[bytes, int], None, None]:
+    def _branches(self, level: list[tuple[bytes, int]]) -> Generator[tuple[bytes, int]]:
         node: list[tuple[bytes, int]] = []
         size = PAGE_HEADER.size
         for child in level:

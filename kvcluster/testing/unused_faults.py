@@ -63,7 +63,7 @@ def _explain_markers(test: pytest.Item) -> str:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     for checks in _list_checks(item):
         checks.begin_test()
     try:

@@ -40,7 +40,7 @@ RECORDS = pytest.StashKey[ErrorRecords]()
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None]:
     item.stash[RECORDS] = ErrorRecords()
     logging.getLogger().addHandler(item.stash[RECORDS])
     return (yield)
@@ -58,7 +58,7 @@ def collect_last_garbage() -> Iterator[None]:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
     problems: list[str] = []
     close = asyncio.Runner.close
 

@@ -201,7 +201,7 @@ class ExpectedState:
         return self._expected[name]
 
     def _compare_fields(self, name: ObjectName, run: StableState) -> Iterator[Difference]:
-        if all(map(is_, run.list_objects(name), self._references[0].list_objects(name))):
+        if all(map(is_, run.list_objects(name), self._references[0].list_objects(name), strict=False)):
             return  # the reference is an earlier state of this run, and nothing has written the objects since then
         trees = run.list_trees(self._find_root(name, run))
         mismatches = self._expect(name, run).find_mismatches(trees, ())

@@ -83,8 +83,12 @@ def find_copies(references: Sequence[Strings]) -> list[Copy]:
         if source not in copies and all(len(values) == 1 for values in runs):
             forms = [*map(_list_forms, runs)]
             for target in random:
-                if target != source and target not in copies and all(map(_all_contain, random[target], forms)):
-                    copies[target] = Copy(source, target, all(map(_all_equal, random[target], runs)))
+                if (
+                    target != source
+                    and target not in copies
+                    and all(map(_all_contain, random[target], forms, strict=False))
+                ):
+                    copies[target] = Copy(source, target, all(map(_all_equal, random[target], runs, strict=False)))
     return list(copies.values())
 
 

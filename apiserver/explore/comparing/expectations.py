@@ -223,7 +223,7 @@ class ExpectedItems:
 
     def accepts_in_order(self, nodes: Sequence[Node]) -> bool:
         """Returns whether the first node of a run meets the first expectation, the second node the second, and so on."""
-        return len(nodes) == len(self.items) and all(map(Expectation.accepts, self.items, nodes))
+        return len(nodes) == len(self.items) and all(map(Expectation.accepts, self.items, nodes, strict=False))
 
     def find_mismatches(self, nodes: Sequence[Node], path: Path) -> Iterable[Mismatch]:
         """Returns how the nodes of a run differ from the expected ones, in whatever order they come.

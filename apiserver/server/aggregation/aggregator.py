@@ -269,7 +269,9 @@ class ApiAggregator:
         """
         local = (await _get(own, "/openapi/v2")).body
         sources: list[object] = [local, *(extension.openapi for extension in extensions)]
-        if len(sources) != len(self._merged_sources) or any(map(operator.is_not, sources, self._merged_sources)):
+        if len(sources) != len(self._merged_sources) or any(
+            map(operator.is_not, sources, self._merged_sources, strict=False)
+        ):
             body = encode(add_openapi(orjson.loads(local), extensions))
             self._merged = {_JSON: kinds.OpenApiDocument(body, sha512(body).hexdigest().upper())}
             self._merged_sources = sources

@@ -82,9 +82,9 @@ def equal_values(old: Any, new: Any) -> bool:
     A float beyond 2^53 is stored with its shortest digits, and read as an integer that need not be its exact value.
     """
     if isinstance(old, dict) and isinstance(new, dict):
-        return old.keys() == new.keys() and all(map(equal_values, old.values(), map(new.get, old)))
+        return old.keys() == new.keys() and all(map(equal_values, old.values(), map(new.get, old), strict=False))
     if isinstance(old, list) and isinstance(new, list):
-        return len(old) == len(new) and all(map(equal_values, old, new))
+        return len(old) == len(new) and all(map(equal_values, old, new, strict=False))
     if type(old) in (int, float) and type(new) in (int, float) and (is_go_float(old) or is_go_float(new)):
         return float(old) == float(new)
     return equal_json(old, new)

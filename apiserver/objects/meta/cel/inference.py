@@ -38,7 +38,7 @@ def _is_as_general(one: CelType, other: CelType) -> bool:
         return True
     if one.name != other.name:
         return False
-    return one.name == TYPE.name or all(map(_is_as_general, one.parameters, other.parameters))
+    return one.name == TYPE.name or all(map(_is_as_general, one.parameters, other.parameters, strict=False))
 
 
 class Inference:
@@ -57,7 +57,7 @@ class Inference:
     def assign(self, given: Sequence[CelType], wanted: Sequence[CelType]) -> bool:
         """Returns whether each type is assignable to its counterpart. Binds type variables only if all are."""
         self._steps = 0
-        is_assignable = all(map(self._unify, given, wanted))
+        is_assignable = all(map(self._unify, given, wanted, strict=False))
         if is_assignable:
             self._bound.update(self._tentative)
         self._tentative.clear()
@@ -117,7 +117,7 @@ class Inference:
             return one.name not in _NEVER_NULL and other.name not in _NEVER_NULL and not other.is_variable
         if one.name != other.name:
             return False
-        return one.name == TYPE.name or all(map(self._unify, one.parameters, other.parameters))
+        return one.name == TYPE.name or all(map(self._unify, one.parameters, other.parameters, strict=False))
 
     def _bind(self, variable: CelType, type_: CelType) -> bool:
         """Binds a variable to a type, or to the more general type if it is bound. Returns False on a conflict."""

@@ -26,7 +26,7 @@ def deep_equal(left: Any, right: Any) -> bool:
     if left == right and orjson.dumps(left, option=sort) == orjson.dumps(right, option=sort):
         return True
     if isinstance(left, list):
-        return isinstance(right, list) and len(left) == len(right) and all(map(deep_equal, left, right))
+        return isinstance(right, list) and len(left) == len(right) and all(map(deep_equal, left, right, strict=False))
     has_same_keys = isinstance(right, dict) and left.keys() == right.keys()
     return has_same_keys and all(deep_equal(left[key], right[key]) for key in left)
 

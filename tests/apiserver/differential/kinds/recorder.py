@@ -101,7 +101,7 @@ async def _play(transport: Transport, api: Api, resource: Resource, choices: Cho
             raise AbortedError(requests) from error
         if any(_has_panicked(response) for response in responses):
             raise AbortedError(requests)
-        steps.extend(map(Step, requests, responses))
+        steps.extend(map(Step, requests, responses, strict=False))
         if previous_write_time and session.last_write_time > previous_write_time:
             _mark_new_second(steps)
         return responses

@@ -61,7 +61,7 @@ class World:
         assert status == 201, body
         return body
 
-    async def watch(self, path: str, **query: str) -> AsyncGenerator[Object, None]:
+    async def watch(self, path: str, **query: str) -> AsyncGenerator[Object]:
         """The events of a watch, which begins with the existing objects unless the query has a resourceVersion."""
         pairs = [("watch", "true"), *query.items()]
         stream = await self.server.in_process_transport(ADMIN_USER).stream("GET", path, query=pairs)

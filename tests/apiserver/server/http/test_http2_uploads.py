@@ -104,7 +104,7 @@ async def test_half_received_bodies_stay_within_the_limit_and_all_succeed(
     for _ in range(connections):
         sent |= await stall(await connect(), streams, has_length=has_length)
     assert LIMIT_BYTES < sum(sent.values()) <= 2 * LIMIT_BYTES + len(sent) * STREAM_WINDOW_BYTES
-    assert set(await asyncio.gather(*map(finish, sent, sent.values()))) == {201}
+    assert set(await asyncio.gather(*map(finish, sent, sent.values(), strict=False))) == {201}
     assert (reader.size_bytes, reader.intake.granted_bytes) == (0, 0)
 
 
@@ -154,7 +154,7 @@ async def test_the_oldest_bodies_without_a_grant_make_room_for_other_clients(
     sent = await stall(await connect(), 20)
     assert reader.size_bytes <= max_bytes
     assert await create(await connect()) == 201
-    statuses = await asyncio.gather(*map(finish, sent, sent.values()))
+    statuses = await asyncio.gather(*map(finish, sent, sent.values(), strict=False))
     assert set(statuses) == {201, 429}
     assert statuses[-1] == 201
     rejected = list(sent)[statuses.index(429)]
@@ -175,7 +175,7 @@ async def test_the_oldest_body_is_not_rejected_if_it_has_a_grant(connect: Connec
 
     assert await next(iter(fillers)).status() == 429
     assert await finish(oldest, 1 + BODY_BYTES // 2) == 201
-    assert 201 in await asyncio.gather(*map(finish, flood, flood.values()))
+    assert 201 in await asyncio.gather(*map(finish, flood, flood.values(), strict=False))
 
 
 async def post_with_httpx(http: Http, count: int) -> set[int]:

@@ -7,7 +7,6 @@ A snapshot is never changed. State that it does not name does not survive a rest
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -46,7 +45,7 @@ class ClusterSnapshot(NamedTuple):
     server: SavedServer
     components: ComponentState
     clock: ClockReading | None
-    pod_rules: Mapping[PodRule, frozenset[str]] = MappingProxyType({})
+    pod_rules: Mapping[PodRule, frozenset[str]] = frozendict()
     down_nodes: Sequence[str] = ()
     faults: Sequence[SavedFault] = ()
     kubeconfig: bytes | None = None

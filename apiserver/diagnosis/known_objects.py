@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache, cached_property
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.client import Object, ObjectT, controller_of, is_finished
@@ -101,7 +100,7 @@ class Targets(NamedTuple):
         references: The references that `objects` were read for. The target of a newer one may be newer, too.
     """
 
-    objects: Mapping[str, Collection[KubeObject]] = MappingProxyType({})
+    objects: Mapping[str, Collection[KubeObject]] = frozendict()
     namespace: str | None = None
     references: frozenset[Reference] = frozenset()
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from math import inf
-from types import MappingProxyType
 from typing import Literal, NamedTuple, get_args
 
 from apiserver.explore.differences import Difference, NotCompared
@@ -336,7 +335,7 @@ class Exploration(NamedTuple):
     claimed: Sequence[str] = ()
     obstacle: str = ""
     budget_s: float = inf
-    vacuous: Mapping[PlannedFault | Check, str] = MappingProxyType({})
+    vacuous: Mapping[PlannedFault | Check, str] = frozendict()
     stack_traces: Sequence[str] = ()
     network_note: str = ""
 

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from types import MappingProxyType
 from typing import Literal, NamedTuple, Protocol
 
 from apiserver.sandbox.masked_paths import MASKED_PATHS, READ_ONLY_PATHS
@@ -87,9 +86,9 @@ class SandboxConfig(NamedTuple):
     is_privileged: bool = False
     dns: DnsConfig = DnsConfig()
     ports: Sequence[PortMapping] = ()
-    sysctls: Mapping[str, str] = MappingProxyType({})
-    labels: Mapping[str, str] = MappingProxyType({})
-    annotations: Mapping[str, str] = MappingProxyType({})
+    sysctls: Mapping[str, str] = frozendict()
+    labels: Mapping[str, str] = frozendict()
+    annotations: Mapping[str, str] = frozendict()
     runtime_handler: str = ""
 
 
@@ -107,8 +106,8 @@ class Sandbox(NamedTuple):
     is_ready: bool
     created_s: float
     attempt: int = 0
-    labels: Mapping[str, str] = MappingProxyType({})
-    annotations: Mapping[str, str] = MappingProxyType({})
+    labels: Mapping[str, str] = frozendict()
+    annotations: Mapping[str, str] = frozendict()
     port_problems: Sequence[str] = ()
 
 
@@ -211,8 +210,8 @@ class ContainerConfig(NamedTuple):
     tty: bool = False
     stdin: bool = False
     stdin_once: bool = False
-    labels: Mapping[str, str] = MappingProxyType({})
-    annotations: Mapping[str, str] = MappingProxyType({})
+    labels: Mapping[str, str] = frozendict()
+    annotations: Mapping[str, str] = frozendict()
     target: str = ""
     oom_score: int = 0
 
@@ -232,8 +231,8 @@ class Container(NamedTuple):
     exit_code: int = 0
     reason: str = ""
     message: str = ""
-    labels: Mapping[str, str] = MappingProxyType({})
-    annotations: Mapping[str, str] = MappingProxyType({})
+    labels: Mapping[str, str] = frozendict()
+    annotations: Mapping[str, str] = frozendict()
 
 
 class ResourceUsage(NamedTuple):

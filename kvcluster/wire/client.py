@@ -15,7 +15,6 @@ Upstream: grpc-go's internal/transport/http2_client.go.
 from __future__ import annotations
 
 from collections.abc import Callable
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from kvcluster.wire import codes, frames
@@ -44,7 +43,7 @@ class Outcome(NamedTuple):
     details: str
     payload: bytes = b""
     was_sent: bool = True
-    metadata: Metadata = MappingProxyType({})
+    metadata: Metadata = frozendict()
 
     @property
     def ok(self) -> bool:

@@ -22,4 +22,4 @@ def test_no_named_tuple_has_a_mutable_default():
         for field in node.body
         if isinstance(field, ast.AnnAssign) and isinstance(field.value, ast.List | ast.Dict | ast.Set)
     ]
-    assert not found, "use () or MappingProxyType({}):\n" + "\n".join(found)
+    assert not found, "use () or frozendict():\n" + "\n".join(found)

@@ -9,7 +9,6 @@ import sys
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from functools import partial
-from types import MappingProxyType
 from typing import NamedTuple, Self
 
 from apiserver.explore import kopf
@@ -56,7 +55,7 @@ class StepMeanings(NamedTuple):
     """
 
     deletions: Collection[int] = ()
-    returns: Mapping[int, int] = MappingProxyType({})
+    returns: Mapping[int, int] = frozendict()
 
 
 class ExpectedScenario:

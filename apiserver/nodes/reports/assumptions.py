@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from enum import StrEnum
-from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from apiserver.client import controller_of
@@ -83,8 +82,8 @@ class Assumptions(NamedTuple):
         gap: Why assumptions may be missing that are not even counted, as a clause; "" if none are.
     """
 
-    pods: Mapping[Assumption, str] = MappingProxyType({})
-    dropped: Mapping[Outcome, int] = MappingProxyType({})
+    pods: Mapping[Assumption, str] = frozendict()
+    dropped: Mapping[Outcome, int] = frozendict()
     gap: str = ""
 
     def since(self, earlier: Assumptions) -> Assumptions:

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.client import Client, ServerUnreachableError, TimerClock
@@ -53,11 +52,11 @@ class ContainerDevices(NamedTuple):
         hooks: CDI hooks that should have run before its start, but were skipped.
     """
 
-    env: Mapping[str, str] = MappingProxyType({})
+    env: Mapping[str, str] = frozendict()
     mounts: Sequence[Mount] = ()
     devices: Sequence[DeviceNode] = ()
-    annotations: Mapping[str, str] = MappingProxyType({})
-    cdi_env: Mapping[str, str] = MappingProxyType({})
+    annotations: Mapping[str, str] = frozendict()
+    cdi_env: Mapping[str, str] = frozendict()
     groups: Sequence[int] = ()
     hooks: Sequence[str] = ()
 

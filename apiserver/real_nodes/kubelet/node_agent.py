@@ -6,7 +6,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.client import Client, EventRecorder, ServerUnreachableError, TimerClock
@@ -38,8 +37,8 @@ class NodeIdentity(NamedTuple):
     host: str = ""
     port: int = 0
     # These are added to the default labels and annotations.
-    labels: Mapping[str, str] = MappingProxyType({})
-    annotations: Mapping[str, str] = MappingProxyType({})
+    labels: Mapping[str, str] = frozendict()
+    annotations: Mapping[str, str] = frozendict()
     # Taints are set only when the Node is created.
     taints: tuple[api.Taint, ...] = ()
 

@@ -6,7 +6,6 @@ Upstream: PodInfo in pkg/scheduler/framework.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.client import controller_of, is_deleting, is_finished
@@ -170,7 +169,7 @@ class PodInfo:
         self.owner, self.owner_kind = equal.owner, equal.owner_kind
         self.terms, self.selects = equal.terms, equal.selects
 
-    def on_node(self, node_name: str, labels: Mapping[str, str] = MappingProxyType({})) -> PodInfo:
+    def on_node(self, node_name: str, labels: Mapping[str, str] = frozendict()) -> PodInfo:
         """Returns the same pod on this node, with the `labels` that it gets there."""
         clone = PodInfo({**self.pod, "spec": {**self.spec, "nodeName": node_name}}, self)
         clone.labels = {**self.labels, **labels}

@@ -8,7 +8,6 @@ Upstream: pkg/scheduler/apis/config.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.scheduler.config.extender_config import ExtenderConfig
@@ -45,7 +44,7 @@ class ProfileConfig(NamedTuple):
     name: str = "default-scheduler"
     enabled: tuple[tuple[str, int | None], ...] = ()
     disabled: tuple[str, ...] = ()
-    args: Mapping[str, dict[str, Any]] = MappingProxyType({})
+    args: Mapping[str, dict[str, Any]] = frozendict()
     disabled_at: tuple[tuple[str, str], ...] = ()
     enabled_at: tuple[tuple[str, str, int], ...] = ()
     percentage_of_nodes_to_score: int = 0

@@ -6,7 +6,6 @@ Upstream: CreateOptions, UpdateOptions and DeleteOptions in apimachinery/pkg/api
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.errors import StatusError
@@ -54,7 +53,7 @@ class WriteOptions(NamedTuple):
     warn: Callable[[str], None] = ignore_warning
     annotations: dict[str, str] | None = None
     verb: str = ""
-    query: Mapping[str, str] = MappingProxyType({})
+    query: Mapping[str, str] = frozendict()
     is_admitted: bool = True
     content_type: str = ""
     body: bytes = b""

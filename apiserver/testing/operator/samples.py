@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from math import inf
-from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.server.fault_injection import LoggedRequest
@@ -60,7 +59,7 @@ class ClientSample(NamedTuple):
     watched: frozenset[str] = frozenset()
     silent_s: float = inf
     is_runnable: bool = False
-    cpu_waits_s: Mapping[str, float] = MappingProxyType({})
+    cpu_waits_s: Mapping[str, float] = frozendict()
     usage: ProcessUsage | None = None
     timer_s: float = inf
     watched_by_older: frozenset[str] = frozenset()

@@ -17,7 +17,6 @@ import sys
 import termios
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
-from types import MappingProxyType
 from typing import NamedTuple, NoReturn
 
 from apiserver.real_nodes.runtimes.isolation.owners import ignore_chown_to_unmapped_users
@@ -46,7 +45,7 @@ class ProcessSpec(NamedTuple):
     user: int = 0
     group: int = 0
     volumes: list[Volume] | None = None
-    files: Mapping[str, str] = MappingProxyType({})
+    files: Mapping[str, str] = frozendict()
     terminal: bool = False
     read_only: bool = False
     oom_score: int = 0

@@ -9,7 +9,6 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.nodes.runtime import ContainerConfig, RuntimeFailure, SandboxConfig, short_name
@@ -39,7 +38,7 @@ class KnownImage(NamedTuple):
     """The usual entrypoint of an image. `files` has contents by path; `user` is the UID if the pod sets none."""
 
     command: Sequence[str]
-    files: Mapping[str, str] = MappingProxyType({})
+    files: Mapping[str, str] = frozendict()
     user: int = 0
 
 

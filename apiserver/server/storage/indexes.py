@@ -66,7 +66,7 @@ FREE_BYTES_PER_OBJECT = 2048
 The number of objects has no limit either, and a large cluster needs its indexes most. The value is enough for the name of a
 pod and three labels that no other pod has.
 """
-UNKNOWN: Hashable = object()
+UNKNOWN: Hashable = sentinel("UNKNOWN")
 """The value of an object that has too many values, or that the indexer cannot read. It satisfies every term."""
 
 

@@ -23,7 +23,7 @@ from tests.helpers import builders
 pytestmark = pytest.mark.usefixtures("default_version")
 
 Object = dict[str, Any]
-ABSENT = object()
+ABSENT = sentinel("ABSENT")
 OTHER_VALUES: dict[str, list[Any]] = {
     **dict.fromkeys(
         ["tolerations", "nodeSelector", "nodeAffinity", "taints", "unschedulable", "images", "ownerReferences"],

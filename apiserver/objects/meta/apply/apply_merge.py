@@ -34,7 +34,7 @@ from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
 MAX_ERRORS = 100
 """Further errors of an applied object are not reported. It bounds the message, and equals MAX_UNKNOWN of typed.py."""
 
-_ABSENT: Any = object()
+_ABSENT: Any = sentinel("_ABSENT")
 _FieldError = tuple[str, str]
 """A path and a message."""
 

@@ -13,7 +13,7 @@ from apiserver.objects.meta.cel.types import DYN, CelType
 
 INDEXING = ("_[_]", "_[?_]")
 """The names of the calls `a[b]` and `a[?b]`."""
-NOT_CONSTANT: Any = object()
+NOT_CONSTANT: Any = sentinel("NOT_CONSTANT")
 
 
 class Expr:

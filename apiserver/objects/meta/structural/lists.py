@@ -14,7 +14,7 @@ from apiserver.objects.meta.causes import at, child, duplicate, invalid
 from apiserver.objects.meta.codec import encode, reencode
 from apiserver.objects.meta.structural.schema import MAP, SET, Schema
 
-_NO_KEY = object()
+_NO_KEY = sentinel("_NO_KEY")
 
 
 def find_duplicates(value: Any, schema: Schema, path: str = "") -> list[Cause]:

@@ -34,7 +34,7 @@ from apiserver.objects.meta.structural.schema import Schema
 from apiserver.objects.meta.structural.screening import Screen, ScreenBuilder
 
 NIL_PATH = "<nil>"
-_ABSENT = object()
+_ABSENT = sentinel("_ABSENT")
 _TYPES = {bool: "boolean", str: "string", int: "integer", float: "number", list: "array", dict: "object"}
 _GO_FORMATS = {"integer": "int64", "number": "float64"}
 _NEVER_RATCHETED = ("apiVersion", "kind")

@@ -19,7 +19,7 @@ from tests.apiserver.differential.choices import Choices
 from tests.apiserver.differential.kinds.api import Api
 
 TESTDATA = Path(__file__).parent / "testdata"
-REMOVED: Any = object()
+REMOVED: Any = sentinel("REMOVED")
 
 _LONG = ["a" * 15, "a" * 16, "a" * 63, "a" * 64, "a." * 126 + "a", "a" * 254, "a" * 1025]
 _ODD_STRINGS = [

@@ -90,7 +90,7 @@ class Case(NamedTuple):
     errors: list[str]
 
 
-_UNSET = object()
+_UNSET = sentinel("_UNSET")
 
 
 def validation(text: str) -> Callable[[Case], None]:

@@ -10,7 +10,7 @@ This module has no assertions, so it opts out of assertion rewriting: PYTEST_DON
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, ParamSpec
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -20,15 +20,13 @@ __all__ = [
 ]
 
 
-P = ParamSpec("P")
-
 pytest_plugins = ["kvcluster.pytest_plugin"]
 
 if TYPE_CHECKING:  # collecting tests does not load the clusters
     from apiserver.testing.local import LocalCluster
     from kvcluster.cluster import Cluster
 
-    def _mark(cluster: Callable[P, object]) -> Callable[P, pytest.MarkDecorator]: ...
+    def _mark[**P](cluster: Callable[P, object]) -> Callable[P, pytest.MarkDecorator]: ...
 
     mark_kube = _mark(LocalCluster)
     """`pytest.mark.kube`, typed with the arguments of `LocalCluster`."""

@@ -85,7 +85,7 @@ from kvcluster.member import (
 from kvcluster.mvcc import DELETE
 from kvcluster.mvcc import Event as StoredEvent
 from kvcluster.mvcc import KeyValue as StoredKeyValue
-from kvcluster.steps import Steps, T
+from kvcluster.steps import Steps
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.encoding.packed import Packed
 from kvcluster.support.timing import unpatched
@@ -782,7 +782,7 @@ def _is_int64(number: object) -> bool:
     return type(number) is int and _MIN_INT64 <= number <= _MAX_INT64
 
 
-async def _run_steps(steps: Steps[T], turn_cost: int) -> T:
+async def _run_steps[T](steps: Steps[T], turn_cost: int) -> T:
     """Runs steps to their end. Whenever they have cost `turn_cost`, the event loop gets a turn."""
     budget = turn_cost
     while True:

@@ -23,12 +23,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvcluster.support.steps import Steps as Steps
 from kvcluster.support.steps import finish as finish
-
-T = TypeVar("T")
 
 RECORD_COST: Final = 64
 """The cost of visiting a record, besides that of its bytes."""
@@ -46,14 +44,14 @@ That is well below a heartbeat interval (100 ms). Reads and writes have one such
 """
 
 
-def batched(items: Iterable[T], size: int) -> Iterator[list[T]]:
+def batched[T](items: Iterable[T], size: int) -> Iterator[list[T]]:
     """Yields lists of `size` items, and a shorter one at the end. (`itertools.batched` needs Python 3.12.)"""
     iterator = iter(items)
     while batch := list(islice(iterator, size)):
         yield batch
 
 
-def sort_in_steps(items: Sequence[T], key: Callable[[T], Any], step_records: int) -> Steps[Iterator[T]]:
+def sort_in_steps[T](items: Sequence[T], key: Callable[[T], Any], step_records: int) -> Steps[Iterator[T]]:
     """Sorts a list that nobody changes meanwhile. Returns the iterator of `merge_runs`."""
     runs: list[deque[T]] = []
     for batch in batched(items, step_records):
@@ -62,7 +60,7 @@ def sort_in_steps(items: Sequence[T], key: Callable[[T], Any], step_records: int
     return (yield from merge_runs(runs, key, step_records))
 
 
-def merge_runs(
+def merge_runs[T](
     runs: Sequence[deque[T]], key: Callable[[T], Any], step_records: int, *, reverse: bool = False
 ) -> Steps[Iterator[T]]:
     """The second half of a merge sort: merges sorted runs, each of which the caller has sorted in a step of its own.
@@ -87,6 +85,6 @@ def merge_runs(
     return iter(merge(*map(_drain, runs), key=key, reverse=reverse))
 
 
-def _drain(run: deque[T]) -> Iterator[T]:
+def _drain[T](run: deque[T]) -> Iterator[T]:
     while run:
         yield run.popleft()

@@ -13,7 +13,6 @@ import logging
 import uuid
 from collections import OrderedDict
 from dataclasses import dataclass
-from typing import TypeVar
 
 from apiserver.client.client import Client, Object
 from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
@@ -302,7 +301,6 @@ It is client-go's maxLruCacheEntries. The duplicate of an evicted entry becomes 
 """
 
 Key = tuple[str, ...]
-V = TypeVar("V")
 
 
 class EventAggregator:
@@ -351,7 +349,7 @@ class SpamFilter:
         return then_s + (1.0 - tokens) * REFILL_S
 
 
-def lru_put(cached: OrderedDict[Key, V], key: Key, value: V) -> None:
+def lru_put[V](cached: OrderedDict[Key, V], key: Key, value: V) -> None:
     """Sets an entry of an LRU cache. Above MAX_CACHED entries, the least recently set one is evicted."""
     cached[key] = value
     cached.move_to_end(key)

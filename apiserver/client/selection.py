@@ -15,7 +15,6 @@ import itertools
 from collections.abc import Callable
 from typing import NamedTuple
 
-from apiserver.client.client import ObjectT
 from apiserver.client.informer import Informer
 from apiserver.client.objects import key_of, split_key
 from apiserver.objects.meta import AnyObject
@@ -52,12 +51,12 @@ def _choose_terms(namespace: str, selector: LabelSelector, count: Callable[[str]
     return min(choices, key=lambda terms: sum(map(count, terms)), default=[namespace])
 
 
-def index_labels(informer: Informer[ObjectT]) -> None:
+def index_labels[ObjectT: AnyObject](informer: Informer[ObjectT]) -> None:
     """Adds the index that `find_selected` needs. All users of the informer share it."""
     informer.store.add_index(LABEL_INDEX, list_terms)
 
 
-def find_selected(
+def find_selected[ObjectT: AnyObject](
     informer: Informer[ObjectT], namespace: str, selector: LabelSelector, index: str = LABEL_INDEX
 ) -> list[ObjectT]:
     """Returns the cached objects of a namespace that match a selector.
@@ -89,7 +88,9 @@ class SelectorIndex:
         self._by_term: dict[str, dict[str, LabelSelector]] = {}
         self._positions = itertools.count()
 
-    def follow(self, informer: Informer[ObjectT], read_selector: Callable[[ObjectT], LabelSelector]) -> None:
+    def follow[ObjectT: AnyObject](
+        self, informer: Informer[ObjectT], read_selector: Callable[[ObjectT], LabelSelector]
+    ) -> None:
         """Keeps the selectors of an informer's objects up to date. Call it before adding handlers that use this index."""
         informer.add_handler(
             on_change=lambda obj: self.set(key_of(obj), read_selector(obj)),

@@ -4,13 +4,11 @@ import os
 import sys
 from collections.abc import Iterable
 from pathlib import Path, PurePosixPath
-from typing import TypeVar, get_args
+from typing import get_args
 
 from apiserver.applications import load_hook
 from apiserver.cluster.hooks import CheckHost
 from apiserver.config import AccessConfig, Cloud, ExtraMount, Runtime
-
-T = TypeVar("T")
 
 CLOUDS = get_args(Cloud)
 RUNTIMES = get_args(Runtime)
@@ -40,7 +38,7 @@ def check_runtime(name: str) -> str:
     return name
 
 
-def add_implied_controllers(
+def add_implied_controllers[T](
     controllers: Iterable[T], nodes: int, runtime: str, access: AccessConfig
 ) -> tuple[T | str, ...]:
     """Adds implied controllers if "*" is selected.

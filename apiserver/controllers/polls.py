@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from math import inf
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from apiserver.client import WorkQueue
 from apiserver.controllers.controller import ControllerContext
@@ -25,8 +25,6 @@ from kvcluster.virtual_time.skipping import PeriodicWork, find_skipper
 DISCOVERY = ("/apis", "/api")
 """The paths that `discover` reads."""
 
-Key = TypeVar("Key", bound=Hashable)
-
 
 class _IdlePoll(NamedTuple):
     work: PeriodicWork
@@ -34,7 +32,7 @@ class _IdlePoll(NamedTuple):
     on_skipped: Callable[[int], object] | None
 
 
-class Polls(Generic[Key]):
+class Polls[Key: Hashable]:
     """The periodic checks of one controller, by their keys in its queue."""
 
     def __init__(self, context: ControllerContext, queue: WorkQueue[Key]) -> None:

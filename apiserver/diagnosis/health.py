@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import NamedTuple, TypedDict, TypeVar, cast
+from typing import NamedTuple, TypedDict, cast
 
 from apiserver.client import Client, Object
 from apiserver.diagnosis.changes import query_server
@@ -38,8 +38,6 @@ RETRY_S = 0.1
 once.
 """
 NO_LEADER = "the store has no leader"
-
-Result = TypeVar("Result")
 
 
 class StoreReport(TypedDict, total=False):
@@ -97,7 +95,7 @@ async def fetch_health(client: Client) -> Health:
     return await confirm_health(client, await _query_store(client, RESPONSE_TIMEOUT_S), GRACE_S)
 
 
-async def read_unless_down(client: Client, read: Callable[[Health], Awaitable[Result]]) -> Result | Health:
+async def read_unless_down[Result](client: Client, read: Callable[[Health], Awaitable[Result]]) -> Result | Health:
     """Returns the result of `read`, or the health if there is an outage before or during the call.
 
     One check is not enough: a leader that has just been cut off looks healthy, but answers no read.

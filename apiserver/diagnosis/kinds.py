@@ -13,9 +13,9 @@ A custom kind may have the name of a built-in one. Rule that out first, with `is
 
 from __future__ import annotations
 
-from typing import Generic, TypeGuard
+from typing import TypeGuard
 
-from apiserver.client import Object, ObjectT
+from apiserver.client import AnyObject, Object
 from apiserver.objects import api
 
 KubeObject = api.PartialObjectMetadata | Object
@@ -24,7 +24,7 @@ ReplicatedWorkload = api.Deployment | api.StatefulSet | api.ReplicaSet | api.Rep
 PodOrTemplate = api.Pod | api.PodTemplateSpec
 
 
-class Kind(Generic[ObjectT]):
+class Kind[ObjectT: AnyObject = Object]:
     """The name of a built-in kind, with the type of its objects."""
 
     def __init__(self, name: str) -> None:
@@ -52,7 +52,7 @@ SCALED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationCo
 CREATORS = (*SCALED, "CronJob", "Job")
 
 
-def is_kind(obj: KubeObject, kind: str, expected: Kind[ObjectT]) -> TypeGuard[ObjectT]:
+def is_kind[ObjectT: AnyObject](obj: KubeObject, kind: str, expected: Kind[ObjectT]) -> TypeGuard[ObjectT]:
     """Whether `kind`, which is the kind of `obj`, is the expected one."""
     return kind == expected.name
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from apiserver.client import Object, ObjectT, controller_of, is_finished
+from apiserver.client import AnyObject, Object, controller_of, is_finished
 from apiserver.diagnosis.kinds import (
     EVENT,
     PDB,
@@ -170,7 +170,7 @@ class KnownObjects:
         """Whether the targets were read after this reference, so that a missing target really is missing."""
         return reference in self._targets.references
 
-    def of_kind(self, kind: Kind[ObjectT]) -> Collection[ObjectT]:
+    def of_kind[ObjectT: AnyObject](self, kind: Kind[ObjectT]) -> Collection[ObjectT]:
         return self._objects.get(kind.name, ())
 
     def children(self, owner: KubeObject) -> list[tuple[str, KubeObject]]:
@@ -241,7 +241,7 @@ class KnownObjects:
         """Returns the messages of an object's warning Events by reason, newest last."""
         return self._events.get(obj["metadata"]["uid"], {})
 
-    def find(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
+    def find[ObjectT: AnyObject](self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         return self._named.get((kind.name, namespace, name))
 
     def last_event(self, obj: KubeObject) -> str:

@@ -8,7 +8,7 @@ from apiserver.explore.comparing.masks import Mask
 from apiserver.explore.comparing.predicates import CheckContext
 from apiserver.explore.differences import Difference, ObjectName
 from apiserver.explore.paths import Path
-from apiserver.explore.tolerances import TOLERANCES, Effect, Facts, Tolerance, ToleranceWithCondition
+from apiserver.explore.tolerances import TOLERANCES, Effect, Tolerance, ToleranceWithCondition
 
 Exclusion = Mask | Tolerance
 """The reason why an object or a field is not compared: a mask of the user, or a tolerance."""
@@ -46,7 +46,9 @@ class Tolerances:
         """Returns whether a tolerance is turned on. It does not count as applied."""
         return tolerance.id not in self._disabled
 
-    def covers(self, tolerance: ToleranceWithCondition[Facts], *facts: Facts.args, **named_facts: Facts.kwargs) -> bool:
+    def covers[**Facts](
+        self, tolerance: ToleranceWithCondition[Facts], *facts: Facts.args, **named_facts: Facts.kwargs
+    ) -> bool:
         """Returns whether the condition of a tolerance holds, and the tolerance is turned on. It then counts as applied."""
         return tolerance.holds(*facts, **named_facts) and self.apply(tolerance)
 

@@ -14,7 +14,6 @@ import re
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Generic, ParamSpec
 
 from apiserver.client import Object
 from apiserver.explore.comparing import predicates
@@ -26,8 +25,6 @@ from apiserver.explore.results import Run
 from apiserver.explore.running.stack_traces import StackTrace
 from apiserver.server.interception import LoggedRequest
 from apiserver.testing.processes.permissions import MissingRule
-
-Facts = ParamSpec("Facts")
 
 _ACTIVITY_KINDS = frozenset(
     [
@@ -75,7 +72,7 @@ class Tolerance:
 
 
 @dataclass(frozen=True, eq=False)
-class ToleranceWithCondition(Tolerance, Generic[Facts]):
+class ToleranceWithCondition[**Facts](Tolerance):
     """A tolerance whose condition needs more facts than one field or one difference. The function `holds` is that condition."""
 
     holds: Callable[Facts, bool] = field(kw_only=True)

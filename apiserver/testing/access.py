@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from apiserver.diagnosis.report import Finding
     from apiserver.nodes.simulated import PodRule
 
-View = TypeVar("View", bound=LocalCluster)
-
 
 def backend_of(kube: LocalCluster) -> LocalBackend:
     """Returns the backend of a cluster. Its methods must be called in the event loop of `thread_of(kube)`."""
@@ -43,7 +41,7 @@ def list_findings(kube: KubeCluster) -> Sequence[Finding]:
     return kube._caller.call(kube.aio._backend.objects.list_findings)
 
 
-def with_caller(kube: LocalCluster, view_class: type[View], caller: BlockingCaller) -> View:
+def with_caller[View: LocalCluster](kube: LocalCluster, view_class: type[View], caller: BlockingCaller) -> View:
     """Returns another blocking object for the same cluster, whose calls go through another caller."""
     view = view_class.__new__(view_class)
     vars(view).update(vars(kube), _caller=caller)

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from kvcluster.harness.callers import AsyncCaller
 from kvcluster.support.configuration.argument_types import checked
 
-T = TypeVar("T")
 
-
-class Lookup(Generic[T]):
+class Lookup[T]:
     """Finds the object of a handle once. Only the cluster's loop may do that, because it wakes the dormant nodes.
 
     In that loop, the object is found at once, so a wrong name raises an error where it was written. A caller in another

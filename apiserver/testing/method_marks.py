@@ -7,9 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Flag, auto
-from typing import TypeVar
-
-Method = TypeVar("Method", bound=Callable[..., object])
 
 
 class Effect(Flag):
@@ -25,7 +22,7 @@ class Effect(Flag):
     """The method blocks until the objects are in some state, for at most its argument `timeout_s`."""
 
 
-def has_effect(effect: Effect) -> Callable[[Method], Method]:
+def has_effect[Method: Callable[..., object]](effect: Effect) -> Callable[[Method], Method]:
     """Declares the effect of a method. Every public method needs it, so that none counts as `Effect.NONE` by mistake."""
 
     def mark(method: Method) -> Method:
@@ -43,7 +40,7 @@ def effect_of(method: Callable[..., object]) -> Effect:
     return effect
 
 
-def in_process_only(method: Method) -> Method:
+def in_process_only[Method: Callable[..., object]](method: Method) -> Method:
     """Keeps the test API from serving a method, because the method or its result belongs to the process of a test."""
     vars(method)["_is_in_process_only"] = True
     return method

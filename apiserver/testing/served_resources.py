@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from http import HTTPStatus
-from typing import TypeVar
 
 from apiserver.client import Client, Discovery, ManifestError, Object, ServedResource, discover
 from apiserver.errors import StatusError
@@ -17,8 +16,6 @@ from kvcluster.support.timing import unpatched
 
 POLL_S = 0.1
 """The delay between two reads of discovery, which cannot be watched. A new CRD is noticed this much later at most."""
-
-Result = TypeVar("Result")
 
 
 def is_unserved(error: StatusError) -> bool:
@@ -91,7 +88,7 @@ class ServedResources:
             raise ManifestError(await explain_unserved_kind(self._client, self._discovery, api_version, kind))
         return resource
 
-    async def retry_if_stale(self, command: Callable[[], Awaitable[Result]]) -> Result:
+    async def retry_if_stale[Result](self, command: Callable[[], Awaitable[Result]]) -> Result:
         """Runs a command that resolves a resource and uses it; once more if the cached resource is no longer served."""
         try:
             return await command()

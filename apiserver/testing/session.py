@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from functools import partial
 from http import HTTPStatus
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -37,8 +37,6 @@ MAX_NAMED = 5
 """The objects that an error message lists. Further ones are counted."""
 _BACKGROUND_RESOURCES = ("events", "leases")
 """A client that runs beside a fixture writes these at any time, for example for its leader election."""
-Key = TypeVar("Key")
-Value = TypeVar("Value")
 
 
 def check_arguments(cluster: LocalCluster, wanted: Mapping[str, Any]) -> None:
@@ -328,7 +326,9 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
     )
 
 
-def _merge(base: Mapping[Key, Value], before: Mapping[Key, Value], after: Mapping[Key, Value]) -> dict[Key, Value]:
+def _merge[Key, Value](
+    base: Mapping[Key, Value], before: Mapping[Key, Value], after: Mapping[Key, Value]
+) -> dict[Key, Value]:
     """Returns the entries of `after` where `base` and `before` agree, and those of `base` elsewhere."""
     merged = {}
     for key in {**base, **after}:
@@ -339,7 +339,7 @@ def _merge(base: Mapping[Key, Value], before: Mapping[Key, Value], after: Mappin
     return merged
 
 
-def _merge_items(base: Iterable[Key], before: Iterable[Key], after: Iterable[Key]) -> tuple[Key, ...]:
+def _merge_items[Key](base: Iterable[Key], before: Iterable[Key], after: Iterable[Key]) -> tuple[Key, ...]:
     """Merges collections as `_merge` merges mappings. The order of the items is kept."""
     merged = _merge(dict.fromkeys(base, True), dict.fromkeys(before, True), dict.fromkeys(after, True))
     return tuple(merged)

@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from http.client import HTTPException
 from queue import SimpleQueue
 from threading import Thread
-from typing import TypeVar
 
 from api import Api, ApiError, Object
 
@@ -18,7 +17,6 @@ BATCH_S = 0.03
 RETRY_S = 0.1
 ERRORS = (ApiError, HTTPException, OSError)
 
-Form = TypeVar("Form")
 
 cache: dict[str, dict[str, Object]] = defaultdict(dict)
 """The watched objects, by resource and name. Like every informer's cache, it may lag behind the API server."""
@@ -58,7 +56,7 @@ def run(
                 queue.put(name)
 
 
-def choose(faulty: Form, corrected: Form) -> Form:
+def choose[Form](faulty: Form, corrected: Form) -> Form:
     """Returns the form that the command line names."""
     if sys.argv[1:] not in (["faulty"], ["corrected"]):
         sys.exit(f"usage: python {sys.argv[0]} faulty|corrected")

@@ -16,11 +16,10 @@ import functools
 import math
 import types
 from collections.abc import Collection, Mapping
-from typing import Any, Literal, Self, TypeVar, Union, cast, get_args, get_origin, get_type_hints
+from typing import Any, Literal, Self, Union, cast, get_args, get_origin, get_type_hints
 
 from kvcluster.support.errors import ConfigError
 
-T = TypeVar("T")
 _YAML_TERMS = {int: "a whole number", float: "a number", bool: "true or false", str: "a string", type(None): "null"}
 
 
@@ -86,7 +85,7 @@ def to_json(value: Any) -> Any:
     return value
 
 
-def from_json(wanted: type[T], value: Any) -> T:
+def from_json[T](wanted: type[T], value: Any) -> T:
     """Builds a dataclass from plain JSON values. Raises RecordError."""
     return cast(T, _read(wanted, value, ""))
 

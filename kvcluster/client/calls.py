@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol, Self, TypeVar, Unpack, cast
+from typing import Protocol, Self, Unpack, cast
 
 from kvcluster import pb
 from kvcluster.client import codec
@@ -54,9 +54,6 @@ class ProtoMessage(Protocol):
     def FromString(cls, data: bytes, /) -> Self: ...
 
 
-Response = TypeVar("Response", bound=ProtoMessage)
-
-
 class UnaryCalls(Client):
     """Implements the unary RPCs of all services. A subclass provides the transport (`_call`), `watch` and `close`."""
 
@@ -73,7 +70,9 @@ class UnaryCalls(Client):
         payload = b"" if request is None else request.SerializeToString()
         return await self._call(f"/etcdserverpb.{method}", payload, is_read=is_read)
 
-    async def _read(self, method: str, response_class: type[Response], request: ProtoMessage | None = None) -> Response:
+    async def _read[Response: ProtoMessage](
+        self, method: str, response_class: type[Response], request: ProtoMessage | None = None
+    ) -> Response:
         """Sends a read like `_send`, and decodes the response as `response_class`."""
         return response_class.FromString(await self._send(method, request, is_read=True))
 

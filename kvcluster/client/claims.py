@@ -16,12 +16,9 @@ import math
 import weakref
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from kvcluster.client.interruption import Block
 from kvcluster.errors import LeaseLost
-
-T = TypeVar("T")
 
 _events = itertools.count(1)
 """Numbers the beginnings and the ends of claims, to tell which came first."""
@@ -165,7 +162,7 @@ def _may_still_be_used(claim: Claim) -> bool:
     return claim.state is not State.ENDED and claim.has_living_task
 
 
-def choose_exiting(entered: Sequence[tuple[object, T]], caller: object) -> tuple[object, T]:
+def choose_exiting[T](entered: Sequence[tuple[object, T]], caller: object) -> tuple[object, T]:
     """Returns which use of a shared context manager an exit belongs to. Each use is paired with who has entered it.
 
     It is the caller's innermost use. The teardown of a fixture runs in another task or thread, and gets the oldest use.

@@ -11,14 +11,11 @@ from __future__ import annotations
 
 import asyncio
 from types import TracebackType
-from typing import Generic, TypeVar
 
 from kvcluster.client.claims import choose_exiting
 from kvcluster.client.concurrency import Election, Lock, Origin, Session, check_ttl
 from kvcluster.client.interface import Client
 from kvcluster.client.interruption import current_task, time_limit
-
-Held = TypeVar("Held", Lock, Election)
 
 MIN_FIRST_TRY_S = 1.0
 """The first try gets this much time even with a shorter `timeout_s`, so that a short limit does not miss a free lock.
@@ -27,7 +24,7 @@ A try is four requests. It takes milliseconds on a healthy store, and longer tha
 """
 
 
-class Holding(Generic[Held]):
+class Holding[Held: (Lock, Election)]:
     """The async context manager of `lock` and `lead`. It can be entered many times, also by several tasks at once.
 
     Args:

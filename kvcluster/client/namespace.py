@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Protocol, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Protocol, Self, Unpack, cast, overload
 
 from kvcluster.client.concurrency import Election, Lock, Origin, Session
 from kvcluster.client.holding import Holding
@@ -49,13 +49,12 @@ from kvcluster.errors import EmptyKeyError
 from kvcluster.support.configuration.argument_types import checked
 
 _END_OF_KEYS = b"\x00"
-_Blocking = TypeVar("_Blocking", covariant=True)
 
 
-class _BlockingClient(Protocol[_Blocking]):
+class _BlockingClient[Blocking](Protocol):
     """A client of kvcluster.client.sync, which has its own form of a namespace."""
 
-    def _wrap_in_namespace(self, prefix: bytes) -> _Blocking: ...
+    def _wrap_in_namespace(self, prefix: bytes) -> Blocking: ...
 
 
 class _Wrapper:
@@ -85,7 +84,7 @@ class Namespaced(_Wrapper):
     """
 
     @overload
-    def __new__(cls, client: _BlockingClient[_Blocking], prefix: bytes) -> _Blocking: ...  # type: ignore[misc]
+    def __new__[Blocking](cls, client: _BlockingClient[Blocking], prefix: bytes) -> Blocking: ...  # type: ignore[misc]
     @overload
     def __new__(cls, client: Client | Namespaced, *arguments: Any, **options: Any) -> Self: ...
     def __new__(cls, client: Any = None, *arguments: Any, **options: Any) -> Any:

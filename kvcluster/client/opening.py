@@ -4,18 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Generator
 from functools import wraps
-from typing import Any, ParamSpec, Protocol, TypeVar
+from typing import Any, Protocol
 
 
 class Closable(Protocol):
     async def close(self) -> None: ...
 
 
-P = ParamSpec("P")
-Resource = TypeVar("Resource", bound=Closable)
-
-
-class Opening(Coroutine[Any, Any, Resource]):
+class Opening[Resource: Closable](Coroutine[Any, Any, Resource]):
     """A call that opens a client or a watch. With `async with`, the end of the block closes it; with `await`, you do.
 
     It is a coroutine, so `asyncio.create_task` accepts it too.
@@ -53,7 +49,9 @@ class Opening(Coroutine[Any, Any, Resource]):
         self._call.close()
 
 
-def opening(function: Callable[P, Coroutine[Any, Any, Resource]]) -> Callable[P, Opening[Resource]]:
+def opening[**P, Resource: Closable](
+    function: Callable[P, Coroutine[Any, Any, Resource]],
+) -> Callable[P, Opening[Resource]]:
     """Lets `async with` use a call of an `async def` directly."""
 
     @wraps(function)

@@ -13,9 +13,6 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 MAX_QUEUED_BYTES = 8 * 1024 * 1024
 """The number of bytes queued for one watcher at which backpressure begins.
@@ -30,7 +27,7 @@ It is reached before MAX_QUEUED_BYTES if batches average less than 2 KiB.
 """
 
 
-class WatchQueue(Generic[T]):
+class WatchQueue[T]:
     """A single-consumer queue of batches. `get` calls `on_drained` when a full queue is half empty again."""
 
     __slots__ = (

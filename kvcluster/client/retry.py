@@ -24,7 +24,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from random import SystemRandom
-from typing import TypeVar
 
 from kvcluster import pb
 from kvcluster.client.channel import Channel
@@ -36,8 +35,6 @@ from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
-
-T = TypeVar("T")
 
 MIN_BACKOFF_S = 0.025
 """clientv3's defaultBackoffWaitBetween."""
@@ -90,7 +87,7 @@ async def _probe_leader(pool: ChannelPool, channel: Channel) -> None:
         pool.is_leader_in_doubt = False
 
 
-async def call_with_retry(
+async def call_with_retry[T](
     pool: ChannelPool,
     attempt: Callable[[Channel], Awaitable[T]],
     *,
@@ -153,7 +150,7 @@ async def call_with_retry(
         raise
 
 
-async def call_hedged(pool: ChannelPool, attempt: Callable[[Channel], Awaitable[T]], *, timeout_s: float) -> T:
+async def call_hedged[T](pool: ChannelPool, attempt: Callable[[Channel], Awaitable[T]], *, timeout_s: float) -> T:
     """Like `call_with_retry` for a read, but a late attempt is not given up: the first response of any endpoint counts."""
     endpoint, started_s = pool.endpoint, pool.loop.time()
     if len(pool) == 1:

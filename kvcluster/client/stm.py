@@ -8,13 +8,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutOp, RangeOp, RangeResult
 from kvcluster.errors import CompactedError
 from kvcluster.support.predicates import check_callback
-
-T = TypeVar("T")
 
 
 class Stm:
@@ -99,7 +96,7 @@ class Stm:
         return (await self._client.txn(self._compare_reads(), ops)).succeeded
 
 
-async def run_stm(client: Client, transaction: Callable[[Stm], Awaitable[T]]) -> T:
+async def run_stm[T](client: Client, transaction: Callable[[Stm], Awaitable[T]]) -> T:
     """Runs a function as a serializable transaction, and retries it on conflict.
 
     Every key that the function read is compared at commit. The function may run several times, so it should have no

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import ContextVar
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from kvcluster.client.claims import choose_exiting
 from kvcluster.client.concurrency import Election, Lock, Session
@@ -137,7 +137,6 @@ class SyncSession:
         return self._session.is_lost or not self._thread.is_running
 
 
-SyncHeld = TypeVar("SyncHeld", SyncLock, SyncElection, SyncSession)
 Begin = Callable[[object], Awaitable[tuple[Session, Any]]]
 """Opens a session for a holder, and returns it with what the block holds."""
 
@@ -148,7 +147,7 @@ def begin_of(holding: AbstractAsyncContextManager[Any]) -> Begin:
     return holding.begin
 
 
-class SyncHolding(Generic[SyncHeld]):
+class SyncHolding[SyncHeld: (SyncLock, SyncElection, SyncSession)]:
     """The context manager of the blocking `lock`, `lead` and `session`.
 
     It can be entered many times, also by several threads at once.

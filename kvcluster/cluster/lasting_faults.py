@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from kvcluster.harness.callers import AsyncCaller, BlockingCaller, in_cluster_loop
 from kvcluster.support.configuration.argument_types import checked
 
-T = TypeVar("T")
 End = Callable[[], Awaitable[None]]
 """Ends one fault, and leaves the others in place. A second call does nothing."""
 
@@ -31,7 +30,7 @@ class Layers:
     def __init__(self) -> None:
         self._stacks: dict[Hashable, list[Layer]] = {}  # The first layer has the value without a fault.
 
-    def add(self, setting: Hashable, present: T, value: T) -> Layer:
+    def add[T](self, setting: Hashable, present: T, value: T) -> Layer:
         """Records a fault that changes a setting from `present` to `value`."""
         stack = self._stacks.get(setting)
         if stack is None or stack[-1].value != present:
@@ -39,7 +38,7 @@ class Layers:
         stack.append(Layer(value))
         return stack[-1]
 
-    def remove(self, setting: Hashable, layer: Layer, present: T) -> T:
+    def remove[T](self, setting: Hashable, layer: Layer, present: T) -> T:
         """Forgets a fault, and returns the value that the setting has without it."""
         stack = self._stacks.get(setting, [])
         if layer not in stack:

@@ -15,15 +15,13 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import chain
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 BLOCK_KEYS: Final = 2000
 """A larger block is split, as in SortedList. An insertion moves half of a block's pointers, and a count visits each block."""
 
-Value = TypeVar("Value")
 
-
-class SortedKeys(Generic[Value]):
+class SortedKeys[Value]:
     """Distinct keys in order. Only the first block may be empty."""
 
     __slots__ = ("_bounds", "_blocks", "_values", "_count", "_block_keys")

@@ -19,7 +19,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from threading import Thread
-from typing import TypeVar
 
 from kvcluster.member import Member, estimate_snapshot_bytes
 from kvcluster.support.timing.histogram import DISK_BUCKETS_S, Histogram
@@ -27,7 +26,6 @@ from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 RETRY_S = 1.0
 """The interval between attempts on a full disk. Space is freed by people or slow jobs, so faster retries gain nothing."""
@@ -77,7 +75,7 @@ class DiskWriter:
         """Calls done() in the event loop once all changes so far are durable. Do not call `sync` again before that."""
         self._requests.put(done)
 
-    def run_in_thread(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def run_in_thread[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Runs blocking work on the member's files in a thread, which exits at `stop`."""
         return self._loop.run_in_executor(self._executor, work)
 

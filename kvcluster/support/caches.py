@@ -9,21 +9,17 @@ before its next use. So a full cache drops entries of all ages, and its hit rate
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 EVICT_ONE_IN = 4
 """A full cache drops every fourth entry. A cycle that is a tenth longer than the cache then still finds most of its entries."""
 
 
-def choose_evicted(keys: Iterable[K]) -> list[K]:
+def choose_evicted[K](keys: Iterable[K]) -> list[K]:
     """Returns the keys that a full cache drops. `keys` are those of the cache, the oldest first, which is always dropped."""
     return list(keys)[::EVICT_ONE_IN]
 
 
-def make_room(cache: dict[K, V], max_entries: int) -> None:
+def make_room[K, V](cache: dict[K, V], max_entries: int) -> None:
     """Drops some entries if the cache has `max_entries`. Call it before adding an entry."""
     if len(cache) < max_entries:
         return

@@ -15,7 +15,7 @@ Steps = Generator[int, None, T]
 """A generator that yields the cost of each step, and returns a T. One unit of cost is one byte that is encoded or hashed."""
 
 
-def finish(steps: Steps[T]) -> T:
+def finish[T](steps: Steps[T]) -> T:
     """Runs all steps without a pause, and returns the result. It is for small work, and for callers without an event loop."""
     try:
         while True:

@@ -7,7 +7,7 @@ import unittest
 from collections.abc import Callable, Container, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial, wraps
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from kvcluster.cluster import Cluster
@@ -15,7 +15,6 @@ from kvcluster.harness.failures import Failure, build_report, read_source
 from kvcluster.harness.faults.checks import Checks, find_checks, judge_test
 from kvcluster.testing.etcd_report import describe_etcd
 
-AnyCluster = TypeVar("AnyCluster")
 Block = Callable[[], AbstractContextManager[None]]
 
 
@@ -47,7 +46,7 @@ class ClusterTestCase(unittest.TestCase):
         self.__reports: list[Callable[[Failure], str]] = []
         self.__reported_error: Exception | None = None
 
-    def enter_cluster(self, cluster: AbstractContextManager[AnyCluster]) -> AnyCluster:
+    def enter_cluster[AnyCluster](self, cluster: AbstractContextManager[AnyCluster]) -> AnyCluster:
         """Starts a cluster for this test, and stops it afterward. Call it in `setUp`, or in the test.
 
         Args:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from apiserver.client import Client, HttpTransport, load_kubeconfig
@@ -30,8 +30,6 @@ from kvcluster.support.concurrency.tasks import cancel_tasks
 from tests.connections.plan import Component
 from tests.connections.rounds import Kill
 from tests.histories.in_process import LoopTimeClock
-
-T = TypeVar("T")
 
 DELIVERY_S = 0.001
 """The real time that replaces each wait. Unlike a Unix socket, TCP may deliver its data only after the write has returned."""
@@ -66,7 +64,7 @@ class _FastLoop(asyncio.SelectorEventLoop):
         _dialed.get([]).append(sock)
         await super().sock_connect(sock, address)
 
-    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
+    def run_in_executor[T](self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
         """Runs the function in the loop, because the clock would not wait for a thread."""
 
         async def run() -> T:
@@ -80,7 +78,7 @@ def _sync_in_loop(writer: DiskWriter) -> bool:
     return True
 
 
-def with_shortened_waits(main: Coroutine[Any, Any, T]) -> T:
+def with_shortened_waits[T](main: Coroutine[Any, Any, T]) -> T:
     with patch.object(DiskWriter, "try_sync", _sync_in_loop), asyncio.Runner(loop_factory=_FastLoop) as runner:
         return runner.run(main)
 

@@ -18,7 +18,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from kvcluster.client import RemoteClient, connect
 from kvcluster.client.keepalive import keep_alive
@@ -33,8 +32,6 @@ from tests.connections.rounds import Limit, Round
 from tests.connections.store import Clients, check_members_kept_writes, check_quorum
 from tests.histories.faults import POLL_S
 from tests.simulation import Violation
-
-T = TypeVar("T")
 
 SETTLE_S = 3
 """More than two election timeouts, after which a member knows that it has no leader. Clients redial several times meanwhile."""
@@ -175,7 +172,7 @@ class _LastingRound:
         )
         self._problems += [f"{moment}, {problem}" for problem in problems]
 
-    async def _call_healthy(self, request: Callable[[RemoteClient], Awaitable[T]]) -> T:
+    async def _call_healthy[T](self, request: Callable[[RemoteClient], Awaitable[T]]) -> T:
         try:
             return await asyncio.wait_for(self._healthy[0].call(request), Limit.QUORUM.value)
         except TimeoutError:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from kvcluster.client import RemoteClient, TlsConfig, connect
 from kvcluster.support.errors import KvClusterError
@@ -13,8 +12,6 @@ from tests.connections.plan import Certificates
 from tests.connections.relay import Relay
 from tests.connections.rounds import Kill, Limit, Round
 from tests.histories.faults import POLL_S
-
-T = TypeVar("T")
 
 CALL_ERRORS = (KvClusterError, OSError, TimeoutError)
 CHECK_TIMEOUT_S = 1.0
@@ -94,7 +91,7 @@ class Member:
             self._kill = None
             self._round.restart_deadlines()
 
-    async def call(self, request: Callable[[RemoteClient], Awaitable[T]]) -> T:
+    async def call[T](self, request: Callable[[RemoteClient], Awaitable[T]]) -> T:
         """Retries a request until it succeeds, each time on a new connection that passes no relay."""
 
         async def attempt() -> T:
@@ -104,7 +101,7 @@ class Member:
         return await retry(attempt)
 
 
-async def retry(attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry[T](attempt: Callable[[], Awaitable[T]]) -> T:
     while True:
         with suppress(*CALL_ERRORS):
             return await attempt()

@@ -16,9 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum
-from typing import Any, NamedTuple, TypeVar
-
-Scenario = TypeVar("Scenario", bound=Callable[..., None])
+from typing import Any, NamedTuple
 
 
 class Outcome(Enum):
@@ -42,19 +40,25 @@ class Case(NamedTuple):
 CASES: list[Case] = []
 
 
-def with_effect(method: Callable[..., object], **arguments: Any) -> Callable[[Scenario], Scenario]:
+def with_effect[Scenario: Callable[..., None]](
+    method: Callable[..., object], **arguments: Any
+) -> Callable[[Scenario], Scenario]:
     return _declare(method, Outcome.PASSES, "", arguments)
 
 
-def without_effect(method: Callable[..., object], pattern: str, **arguments: Any) -> Callable[[Scenario], Scenario]:
+def without_effect[Scenario: Callable[..., None]](
+    method: Callable[..., object], pattern: str, **arguments: Any
+) -> Callable[[Scenario], Scenario]:
     return _declare(method, Outcome.IS_UNUSED, pattern, arguments)
 
 
-def rejected(method: Callable[..., object], pattern: str, **arguments: Any) -> Callable[[Scenario], Scenario]:
+def rejected[Scenario: Callable[..., None]](
+    method: Callable[..., object], pattern: str, **arguments: Any
+) -> Callable[[Scenario], Scenario]:
     return _declare(method, Outcome.IS_REJECTED, pattern, arguments)
 
 
-def _declare(
+def _declare[Scenario: Callable[..., None]](
     method: Callable[..., object], outcome: Outcome, pattern: str, arguments: dict[str, Any]
 ) -> Callable[[Scenario], Scenario]:
     def add(scenario: Scenario) -> Scenario:

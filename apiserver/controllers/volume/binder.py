@@ -17,7 +17,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import NamedTuple
 
-from apiserver.client import Object, ObjectT, is_deleting, is_finished, key_of, split_key
+from apiserver.client import AnyObject, Object, is_deleting, is_finished, key_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.initial_objects import IS_DEFAULT
 from apiserver.controllers.volume.plugins import (
@@ -222,7 +222,9 @@ class VolumeBinder(Controller[VolumeKey]):
         elif (volume := self._volumes.get(key.name)) is not None:
             await self._reconcile_volume(volume)
 
-    async def _patch(self, resource: api.Resource[ObjectT], current: ObjectT, patch: Object) -> ObjectT:
+    async def _patch[ObjectT: AnyObject](
+        self, resource: api.Resource[ObjectT], current: ObjectT, patch: Object
+    ) -> ObjectT:
         """Patches an object or its status, and returns it. Raises StatusError Conflict if the object is stale."""
         metadata: api.ObjectMeta = current["metadata"]
         preconditions = {"uid": metadata["uid"], "resourceVersion": metadata["resourceVersion"]}

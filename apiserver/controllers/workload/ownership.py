@@ -19,7 +19,6 @@ from apiserver.client import (
 )
 from apiserver.client.selection import find_selected, list_terms
 from apiserver.controllers.controller import patch_metadata
-from apiserver.controllers.workload.pods import Kind
 from apiserver.errors import conflict
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
@@ -30,7 +29,7 @@ Workload = api.DaemonSet | api.Deployment | api.Job | api.ReplicaSet | api.Repli
 """The kinds that own objects by label selector."""
 
 
-def index_orphans(informer: Informer[Kind]) -> None:
+def index_orphans[Kind: api.PartialObjectMetadata](informer: Informer[Kind]) -> None:
     """Indexes the labels of objects without a controller, so that `claim` finds them without a search."""
     informer.store.add_index(ORPHANS, lambda child: () if controller_of(child) else list_terms(child))
 
@@ -47,7 +46,9 @@ def controller_reference(owner: api.PartialObjectMetadata) -> api.OwnerReference
     }
 
 
-def owner_of(child: api.PartialObjectMetadata, kind: str, owners: Informer[Kind]) -> Kind | None:
+def owner_of[Kind: api.PartialObjectMetadata](
+    child: api.PartialObjectMetadata, kind: str, owners: Informer[Kind]
+) -> Kind | None:
     """Returns the controller of `child`, if it has this kind and still exists with the same UID, else None."""
     reference = controller_of(child)
     if reference is None or reference.get("kind") != kind:
@@ -70,7 +71,7 @@ def selector_matches(owner: Workload) -> Callable[[api.PartialObjectMetadata], b
     return lambda child: selector.matches(child["metadata"].get("labels"))
 
 
-async def claim(
+async def claim[Kind: api.PartialObjectMetadata](
     client: Client,
     resource: api.Resource[Kind],
     owner: Workload,

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from apiserver.client import Client, EventRecorder
 from apiserver.controllers.workload.ownership import controller_reference
@@ -35,8 +35,6 @@ MAX_REQUESTS = 64
 Thousands of pending pods take memory, and are decoded again at each step. The limit is divided among the owners, so that
 no owner waits for another's requests. It equals the scheduler's default `max_bindings`.
 """
-
-Item = TypeVar("Item")
 
 
 @dataclass(slots=True)
@@ -103,7 +101,7 @@ def pod_from_template(
     return {"apiVersion": "v1", "kind": "Pod", "metadata": pod_metadata, "spec": deep_copy(template.get("spec") or {})}
 
 
-def _batches(items: Sequence[Item], size: int, limit: Callable[[], int]) -> Iterator[Sequence[Item]]:
+def _batches[Item](items: Sequence[Item], size: int, limit: Callable[[], int]) -> Iterator[Sequence[Item]]:
     """Yields batches that start at `size` and double, up to `limit()`."""
     start = 0
     while start < len(items):
@@ -126,7 +124,7 @@ async def _collect_failures(requests: Iterable[Coroutine[Any, Any, object]]) -> 
     return failures
 
 
-async def slow_start(
+async def slow_start[Item](
     items: Sequence[Item],
     act: Callable[[Item], Coroutine[Any, Any, object]],
     limit: Callable[[], int] = lambda: MAX_REQUESTS,

@@ -9,21 +9,19 @@ Upstream: the pod event handlers in pkg/controller/replicaset, statefulset, daem
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from collections.abc import Callable, Hashable
+from typing import Any, Never
 
 from apiserver.client import Informer, controller_of, is_deleting, key_of
 from apiserver.client.selection import SelectorIndex
-from apiserver.controllers.controller import Controller, ControllerContext, OtherKey
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.workload.ownership import Workload, index_orphans, owner_of, selector_matches, selector_of
 from apiserver.controllers.workload.pod_control import EXPIRY_S, Expectations, PodControl
 from apiserver.controllers.workload.pods import is_relevant_change, next_available_s
 from apiserver.objects import api
 
-Owner = TypeVar("Owner", bound=Workload)
 
-
-class PodOwnerController(Controller[OtherKey], Generic[Owner, OtherKey]):
+class PodOwnerController[Owner: Workload, OtherKey: Hashable = Never](Controller[OtherKey]):
     """A controller of pod owners. Subclasses set `resource`, `kind`, and the `component` that records Events.
 
     The type arguments are the owner's type, and the type of the queue keys that are not strings, or `Never`.

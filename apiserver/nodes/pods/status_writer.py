@@ -11,7 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 
-from apiserver.client import Client, ObjectT, ServerUnreachableError, TimerClock, key_of
+from apiserver.client import AnyObject, Client, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
 from apiserver.nodes.reports.pod_conditions import build_status_patch, is_overwritten, is_reported, order_conditions
 from apiserver.objects import api
@@ -136,7 +136,7 @@ class StatusWriter:
         self._written = self._stored = status
         return response
 
-    async def _send(self, send: Callable[[], Awaitable[ObjectT]]) -> ObjectT | None:
+    async def _send[ObjectT: AnyObject](self, send: Callable[[], Awaitable[ObjectT]]) -> ObjectT | None:
         """Sends a request with retries. Returns the response, or None once the watch has reported the pod's deletion.
 
         A 404 does not prove that the pod is gone, because a proxy can also send one.

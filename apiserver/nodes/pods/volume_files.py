@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, cast
 
-from apiserver.client import Client, Informer, InformerFactory, ObjectT, TimerClock
+from apiserver.client import AnyObject, Client, Informer, InformerFactory, TimerClock
 from apiserver.client.resources import name_selector
 from apiserver.errors import InvalidNameError, ServerUnreachableError, StatusError, ignoring
 from apiserver.features import is_enabled
@@ -53,14 +53,16 @@ class Sources:
         await self.certificates.close()
         await self._informers.stop()
 
-    async def find(self, resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
+    async def find[ObjectT: AnyObject](
+        self, resource: api.Resource[ObjectT], namespace: str, name: str
+    ) -> ObjectT | None:
         """Reads the object from the server. Returns None if it does not exist."""
         # The kubelet finds objects with a watch, so a name such as "a/b" is only absent.
         with ignoring("NotFound"), suppress(InvalidNameError):
             return await self._client.get(resource, name, namespace or None)
         return None
 
-    async def get_and_watch(
+    async def get_and_watch[ObjectT: AnyObject](
         self, uid: str, on_change: Callable[[], object], resource: api.Resource[ObjectT], namespace: str, name: str
     ) -> ObjectT | None:
         """Returns the object or None, and watches it.

@@ -14,7 +14,7 @@ Upstream: the rest.Storage and strategy of each resource in pkg/registry.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import DEFAULT_VERSION
@@ -33,8 +33,6 @@ from apiserver.objects.kinds.strategy import (
 )
 from apiserver.objects.kinds.tables import ONLY_NAME, Table
 from apiserver.objects.meta import AnyObject, check_dns1123_subdomain, deep_copy
-
-_Kind = TypeVar("_Kind", bound=AnyObject)
 
 _ANY_FINALIZER = frozenset(
     (
@@ -57,33 +55,33 @@ _RULES_FIRST = ("policy/v1 poddisruptionbudgets", "v1 events")
 """The resources whose strategy leaves metadata to the generic check, which upstream runs only after the strategy's."""
 
 
-def declare(
+def declare[Kind: AnyObject](
     name: str,
-    object_type: type[_Kind],
+    object_type: type[Kind],
     *,
     table: Table = ONLY_NAME,
     check_name: CheckName = check_dns1123_subdomain,
     any_finalizer: bool = False,
-    validate: Callable[[_Kind], Causes] = no_causes,
-    validate_update: Callable[[_Kind, _Kind], Causes] = no_update_causes,
-    defaults: Callable[[_Kind], None] = no_defaults,
-    default_stored: Callable[[_Kind], None] | None = None,
-    prepare_create: Callable[[_Kind], None] = drop_status,
-    prepare_update: Callable[[_Kind, _Kind], None] = keep_status,
-    prepare_status_update: Callable[[_Kind, _Kind], None] = replace_status,
-    prepare_delete: Callable[[_Kind, str], None] | None = None,
-    set_timestamps: Callable[[_Kind, _Kind | None, str], None] | None = None,
-    validate_status: Callable[[_Kind, _Kind], Causes] = no_update_causes,
-    validate_change: Callable[[_Kind, _Kind], Causes] | None = None,
-    validate_kept: Callable[[_Kind], list[Cause]] = no_causes,
-    generation_changed: Callable[[_Kind, _Kind], bool] = spec_changed,
-    as_encoded: Callable[[_Kind], _Kind] | None = None,
-    canonicalize: Callable[[_Kind], None] | None = None,
-    warn: Callable[[_Kind, _Kind | None], list[str]] | None = None,
-    warn_before_create: Callable[[_Kind], list[str]] | None = None,
-    warn_status: Callable[[_Kind], list[str]] | None = None,
-    grace_s: Callable[[_Kind, int | None], int] | None = None,
-    subresource_strategies: Mapping[str, SubresourceStrategy[_Kind]] | None = None,
+    validate: Callable[[Kind], Causes] = no_causes,
+    validate_update: Callable[[Kind, Kind], Causes] = no_update_causes,
+    defaults: Callable[[Kind], None] = no_defaults,
+    default_stored: Callable[[Kind], None] | None = None,
+    prepare_create: Callable[[Kind], None] = drop_status,
+    prepare_update: Callable[[Kind, Kind], None] = keep_status,
+    prepare_status_update: Callable[[Kind, Kind], None] = replace_status,
+    prepare_delete: Callable[[Kind, str], None] | None = None,
+    set_timestamps: Callable[[Kind, Kind | None, str], None] | None = None,
+    validate_status: Callable[[Kind, Kind], Causes] = no_update_causes,
+    validate_change: Callable[[Kind, Kind], Causes] | None = None,
+    validate_kept: Callable[[Kind], list[Cause]] = no_causes,
+    generation_changed: Callable[[Kind, Kind], bool] = spec_changed,
+    as_encoded: Callable[[Kind], Kind] | None = None,
+    canonicalize: Callable[[Kind], None] | None = None,
+    warn: Callable[[Kind, Kind | None], list[str]] | None = None,
+    warn_before_create: Callable[[Kind], list[str]] | None = None,
+    warn_status: Callable[[Kind], list[str]] | None = None,
+    grace_s: Callable[[Kind, int | None], int] | None = None,
+    subresource_strategies: Mapping[str, SubresourceStrategy[Kind]] | None = None,
     **overrides: Any,
 ) -> Resource:
     """Builds the Resource of a built-in kind.

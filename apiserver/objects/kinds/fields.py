@@ -10,7 +10,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Hashable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
@@ -55,7 +55,6 @@ PERCENT = (
 
 MAX_INT32 = 2**31 - 1
 
-_Item = TypeVar("_Item")
 
 _PERCENT = re.compile("[0-9]+%")
 _URL_PATH = re.compile(r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+")
@@ -86,7 +85,7 @@ def optional(value: Any, path: str, check: Callable[[str], list[str]]) -> list[C
     return check_all(value, path, check) if value else []
 
 
-def check_each(items: Iterable[_Item] | None, path: str, check: Callable[[_Item, str], Causes]) -> list[Cause]:
+def check_each[Item](items: Iterable[Item] | None, path: str, check: Callable[[Item, str], Causes]) -> list[Cause]:
     """Validates each item of a list. check(item, path of the item) returns the item's errors."""
     return [cause for index, item in enumerate(items or ()) for cause in check(item, f"{path}[{index}]")]
 

@@ -52,7 +52,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import DEFAULT_VERSION
@@ -76,8 +76,6 @@ from apiserver.objects.meta import (
 )
 
 ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
-
-_Kind = TypeVar("_Kind", bound=AnyObject)
 
 
 class Subresource(NamedTuple):
@@ -103,7 +101,7 @@ class ScalePaths(NamedTuple):
     selector_is_map: bool = False
 
 
-class SubresourceStrategy(NamedTuple, Generic[_Kind]):
+class SubresourceStrategy[Kind: AnyObject](NamedTuple):
     """The hooks of a subresource that updates some fields of the object, such as pods/resize.
 
     They replace prepare_update and validate_update. `reset_fields` holds the fields that a write to the subresource
@@ -111,10 +109,10 @@ class SubresourceStrategy(NamedTuple, Generic[_Kind]):
     all; that error is then the only one.
     """
 
-    prepare: Callable[[_Kind, _Kind], None]
-    validate_update: Callable[[_Kind, _Kind], list[Cause]]
+    prepare: Callable[[Kind, Kind], None]
+    validate_update: Callable[[Kind, Kind], list[Cause]]
     reset_fields: FieldNode | None = None
-    check_supported: Callable[[_Kind, _Kind], list[Cause]] = strategy.no_update_causes
+    check_supported: Callable[[Kind, Kind], list[Cause]] = strategy.no_update_causes
 
 
 class RawField(NamedTuple):

@@ -17,7 +17,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from apiserver.client import Client
 from apiserver.nodes.reports.device_claims import ClaimRejectedError, read_claims
@@ -37,7 +37,6 @@ MAX_STATE_BYTES = 64 * 1024 * 1024
 
 It allows 600 KB for each of 110 pods, and only bounds the kubelet's memory.
 """
-_Response = TypeVar("_Response", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
 class PreparedDevice(NamedTuple):
@@ -279,7 +278,9 @@ async def _prepare(driver: DraDriver, claims: Sequence[Claim]) -> None:
         ]
 
 
-async def _call(driver: DraDriver, method: str, claims: Sequence[Claim], response: type[_Response]) -> _Response:
+async def _call[Response: (pb.PreparedClaims, pb.UnpreparedClaims)](
+    driver: DraDriver, method: str, claims: Sequence[Claim], response: type[Response]
+) -> Response:
     """Calls a driver. Raises DriverError unless the call succeeds for every claim."""
     references = [pb.ClaimReference(namespace=claim.namespace, uid=claim.uid, name=claim.name) for claim in claims]
     try:

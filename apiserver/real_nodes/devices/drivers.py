@@ -13,7 +13,6 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from apiserver.client import Client, ServerUnreachableError, TimerClock, resource_name
 from apiserver.errors import StatusError
@@ -41,7 +40,6 @@ _SERVICES = {
     "v1beta1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/",
 }
 """The gRPC services that prepare claims, by the names that drivers register. They use the same messages."""
-_Response = TypeVar("_Response", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
 class DraDriver:
@@ -52,7 +50,9 @@ class DraDriver:
         self.socket = socket
         self._service = service
 
-    async def call(self, method: str, claims: Iterable[pb.ClaimReference], response_type: type[_Response]) -> _Response:
+    async def call[Response: (pb.PreparedClaims, pb.UnpreparedClaims)](
+        self, method: str, claims: Iterable[pb.ClaimReference], response_type: type[Response]
+    ) -> Response:
         """Calls NodePrepareResources or NodeUnprepareResources. Raises DriverError."""
         return await self.socket.call(self._service + method, pb.ClaimsRequest(claims=claims), response_type, CALL_S)
 

@@ -18,7 +18,6 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 from apiserver.client import TimerClock
 from apiserver.objects import api
@@ -59,7 +58,6 @@ MAX_RESOURCES = 1000
 Further ones are rejected. Each adds to the Node's status, which must fit into one object; a real node has a few.
 """
 _SERVICE = f"/{VERSION}.DevicePlugin/"
-_Response = TypeVar("_Response")
 
 
 class PluginAllocationError(Exception):
@@ -365,9 +363,9 @@ class DevicePlugins:
             log.warning("failed to read the checkpoint %s: %r", file, error)
 
 
-async def _call(
-    resource: ExtendedResource, method: str, request: PluginRequest, response_type: type[_Response]
-) -> _Response:
+async def _call[Response](
+    resource: ExtendedResource, method: str, request: PluginRequest, response_type: type[Response]
+) -> Response:
     if resource.plugin is None:
         raise DriverError(f"endpoint not found in cache for a registered resource: {resource.name}")
     return await resource.plugin.call(_SERVICE + method, request, response_type, CALL_S)

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Protocol, TypeVar, cast
+from typing import Protocol, cast
 
 from apiserver.client import TimerClock
 from apiserver.sandbox.safe_open import open_beneath, path_of, resolve_beneath
@@ -47,9 +47,6 @@ class PluginRequest(Protocol):
     def SerializeToString(self) -> bytes: ...
 
 
-_Response = TypeVar("_Response")
-
-
 class DriverSocket:
     """A gRPC client of one driver.
 
@@ -71,9 +68,9 @@ class DriverSocket:
     def is_connected(self) -> bool:
         return self._channel is not None and self._channel.is_usable
 
-    async def call(
-        self, method: str, request: PluginRequest, response_type: type[_Response], timeout_s: float
-    ) -> _Response:
+    async def call[Response](
+        self, method: str, request: PluginRequest, response_type: type[Response], timeout_s: float
+    ) -> Response:
         """Makes a unary call. `method` is "/SERVICE/METHOD". Raises DriverError."""
         try:
             async with _timeout(self._clock, timeout_s):
@@ -89,9 +86,9 @@ class DriverSocket:
         except Exception as error:  # protobuf's errors have no common class
             raise DriverError(f"the response to {method} cannot be decoded: {error}") from error
 
-    async def call_stream(
-        self, method: str, request: PluginRequest, response_type: type[_Response]
-    ) -> AsyncIterator[_Response]:
+    async def call_stream[Response](
+        self, method: str, request: PluginRequest, response_type: type[Response]
+    ) -> AsyncIterator[Response]:
         """Yields the messages of a server stream until the driver closes it. Only the newest message is buffered.
 
         Raises DriverError.

@@ -16,7 +16,7 @@ import stat
 from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 
-from apiserver.client import Client, ObjectT, TimerClock, TimerHandle
+from apiserver.client import AnyObject, Client, TimerClock, TimerHandle
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.nodes.pods import (
     FILE_KINDS,
@@ -197,7 +197,9 @@ class Volumes:
         if _has_files(volume):
             self.updated.add(volume["name"])
 
-            async def find(resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
+            async def find[ObjectT: AnyObject](
+                resource: api.Resource[ObjectT], namespace: str, name: str
+            ) -> ObjectT | None:
                 return await self._sources.get_and_watch(self._uid, self._on_change, resource, namespace, name)
 
             async def issue(source: api.ServiceAccountTokenProjection) -> str:

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Mapping, Sequence
 from itertools import zip_longest
-from typing import Any, TypeVar
+from typing import Any
 
 from apiserver.objects.placement.nodes import topology_labels
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, partition_by_score, remove_nodes, slots_of
 from apiserver.scheduler.cache.node_usage import NodeUsage, usage_of
-
-T = TypeVar("T")
 
 MANY_SCORES = 1000
 """Above this number of nodes, `partition_by_score` is faster than adding each node to the set of its score."""
@@ -30,12 +28,12 @@ def _resources_of(node: NodeInfo) -> Hashable:
     return len(node.pods), tuple(node.allocatable.items()), tuple(node.requested.items()), tuple(node.scored.items())
 
 
-def _index(partitions: dict[str, dict[T, NodeSet]], values: Mapping[str, T], node: NodeSet) -> None:
+def _index[T](partitions: dict[str, dict[T, NodeSet]], values: Mapping[str, T], node: NodeSet) -> None:
     for key, value in values.items():
         add_nodes(partitions.setdefault(key, {}), value, node)
 
 
-def _unindex(partitions: dict[str, dict[T, NodeSet]], values: Mapping[str, T], node: NodeSet) -> None:
+def _unindex[T](partitions: dict[str, dict[T, NodeSet]], values: Mapping[str, T], node: NodeSet) -> None:
     for key, value in values.items():
         remove_nodes(partitions[key], value, node)
         if not partitions[key]:

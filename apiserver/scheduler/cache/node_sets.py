@@ -11,9 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import compress, count
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 NodeSet = int
 
@@ -98,13 +96,13 @@ def intersect(groups: Iterable[NodeSet], others: Collection[NodeSet]) -> list[No
     return intersections
 
 
-def add_nodes(partition: dict[T, NodeSet], value: T, nodes: NodeSet) -> None:
+def add_nodes[T](partition: dict[T, NodeSet], value: T, nodes: NodeSet) -> None:
     """Adds nodes, which may be none, to the set of a value."""
     if nodes:
         partition[value] = partition.get(value, 0) | nodes
 
 
-def remove_nodes(partition: dict[T, NodeSet], value: T, nodes: NodeSet) -> None:
+def remove_nodes[T](partition: dict[T, NodeSet], value: T, nodes: NodeSet) -> None:
     """Removes nodes from the set of a value. That set must contain all of them."""
     remaining = partition[value] ^ nodes
     if remaining:
@@ -113,7 +111,7 @@ def remove_nodes(partition: dict[T, NodeSet], value: T, nodes: NodeSet) -> None:
         del partition[value]
 
 
-def restrict(partition: Mapping[T, NodeSet], nodes: NodeSet) -> dict[T, NodeSet]:
+def restrict[T](partition: Mapping[T, NodeSet], nodes: NodeSet) -> dict[T, NodeSet]:
     """Returns a copy of the partition with only these nodes."""
     restricted = {}
     for value, members in partition.items():
@@ -123,7 +121,7 @@ def restrict(partition: Mapping[T, NodeSet], nodes: NodeSet) -> dict[T, NodeSet]
     return restricted
 
 
-def value_of(partition: Mapping[T, NodeSet], slot: int) -> T | None:
+def value_of[T](partition: Mapping[T, NodeSet], slot: int) -> T | None:
     """Returns the value of the node in a slot, or None if the node is not in the partition."""
     node = 1 << slot
     for value, members in partition.items():

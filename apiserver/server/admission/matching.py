@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from apiserver.errors import not_found
 from apiserver.objects import api
@@ -171,8 +171,6 @@ class MatchConditionError(Exception):
     """A condition could not be evaluated."""
 
 
-T = TypeVar("T")
-
 MAX_INLINE_COST = 50_000
 """The maximum CEL cost that is evaluated in the event loop: a few milliseconds.
 
@@ -188,7 +186,7 @@ class UndecidedCheckError(Exception):
         self.ask = ask
 
 
-async def evaluate_with_budget(evaluate: Callable[[Any], T]) -> T:
+async def evaluate_with_budget[T](evaluate: Callable[[Any], T]) -> T:
     """Calls a function that evaluates CEL expressions with a cost Budget.
 
     If the evaluation is too expensive for the event loop, the function is called again in a thread. It is also called

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TypeVar
 
 from apiserver.errors import StatusError
 from apiserver.objects import api
@@ -50,8 +49,6 @@ _MIGRATED_DRIVERS = {
     "vsphereVolume": "csi.vsphere.vmware.com",
 }
 """The CSI drivers that handle the in-tree volume types."""
-
-Referenced = TypeVar("Referenced", bound=api.PartialObjectMetadata)
 
 
 def build_plugin(decide: Decide) -> Plugin:
@@ -193,7 +190,7 @@ async def _check_pod_certificate(decide: Decide, attributes: Attributes[api.PodC
         raise reject(attributes, f'{subject} does not mount a podCertificate projected volume for signer "{signer}"')
 
 
-async def _get_referenced(
+async def _get_referenced[Referenced: api.PartialObjectMetadata](
     attributes: Attributes[api.PodCertificateRequest], field: str, plural: FullName[Referenced], namespace: str
 ) -> Referenced:
     """Returns the object that a PodCertificateRequest names in the spec fields `field` + "Name" and `field` + "UID".

@@ -22,7 +22,6 @@ from apiserver.server.admission.chain import (
     UPDATE,
     Attributes,
     FullName,
-    Kind,
     Plugin,
     PluginStep,
     reject,
@@ -245,7 +244,7 @@ def _is_field_changed(attributes: Attributes, section: str, field: str) -> bool:
     return bool(new != old)
 
 
-async def get_cached(attributes: Attributes, resource_name: FullName[Kind], namespace: str, name: str) -> Kind:
+async def get_cached[Kind](attributes: Attributes, resource_name: FullName[Kind], namespace: str, name: str) -> Kind:
     """Returns an object. Raises NotFound, which names the resource in the singular, as the listers of Kubernetes do."""
     obj = await attributes.objects.find_cached(resource_name, namespace, name)
     if obj is None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from apiserver.objects import api
 from apiserver.objects.kinds.resource import Resource
@@ -27,8 +27,6 @@ VersionsOf = Callable[[Resource], Sequence[Resource]]
 Decisions = dict[object, Decision]
 """The results of the checks that the expressions about one request have made."""
 
-
-Spec = TypeVar("Spec", api.MutatingAdmissionPolicySpec, api.ValidatingAdmissionPolicySpec)
 
 _EVERYTHING: api.NamedRuleWithOperations = {
     "operations": ["*"],
@@ -59,7 +57,7 @@ class Binding:
         )
 
 
-class AdmissionPolicy(Generic[Spec]):
+class AdmissionPolicy[Spec: (api.MutatingAdmissionPolicySpec, api.ValidatingAdmissionPolicySpec)]:
     """A policy and its bindings. Each expression is compiled when it is first needed."""
 
     def __init__(self, name: str, spec: Spec, bindings: Iterable[Binding]) -> None:
@@ -104,7 +102,7 @@ class AdmissionPolicy(Generic[Spec]):
         return compiled
 
 
-class PolicyInvocation(NamedTuple, Generic[Spec]):
+class PolicyInvocation[Spec: (api.MutatingAdmissionPolicySpec, api.ValidatingAdmissionPolicySpec)](NamedTuple):
     """One evaluation of a policy for a request.
 
     Attributes:
@@ -122,7 +120,7 @@ class PolicyInvocation(NamedTuple, Generic[Spec]):
     error: str = ""
 
 
-class Policies(Generic[Spec]):
+class Policies[Spec: (api.MutatingAdmissionPolicySpec, api.ValidatingAdmissionPolicySpec)]:
     """The policies of one kind, in the order of their names."""
 
     def __init__(self, versions_of: VersionsOf, decide: Decide) -> None:

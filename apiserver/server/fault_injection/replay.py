@@ -5,11 +5,9 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from kvcluster.harness.faults.rules import FaultRule
-
-Method = TypeVar("Method", bound=Callable[..., Any])
 
 
 class SavedFault(NamedTuple):
@@ -48,7 +46,7 @@ class FaultCalls:
             self.add(rule, call)
 
 
-def recorded(method: Method) -> Method:
+def recorded[Method: Callable[..., Any]](method: Method) -> Method:
     """Decorates a method that returns a new rule. Its object has FaultCalls as the attribute `calls`."""
 
     def record(faults: Any, rule: FaultRule[Any], arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:

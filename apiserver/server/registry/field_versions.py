@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import ParamSpec, TypeVar
 
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
@@ -18,9 +17,6 @@ from apiserver.objects.kinds.decoding import decode_object
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import FieldVersion, Object, check_typed, deep_copy, offload, sorted_json, wrap_integers
 from apiserver.server.registry.resources import ServedResources
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 MAX_CONVERSIONS = 200
 """The maximum number of webhook calls in one run of the field manager.
@@ -107,7 +103,9 @@ class VersionConverter:
             self._results[key] = error
 
 
-async def run_with_conversions(size_bytes: int, function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+async def run_with_conversions[**P, T](
+    size_bytes: int, function: Callable[P, T], *arguments: P.args, **named: P.kwargs
+) -> T:
     """Calls a function that uses a VersionConverter, and reruns it after each webhook call that it needs.
 
     `size_bytes` is as in `offload`.

@@ -9,14 +9,14 @@ Upstream: apiserver/pkg/registry/generic/registry/storage_factory.go.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, overload
+from typing import Any, TypeVar, overload
 
 from apiserver.errors import no_such_resource, not_found, service_unavailable
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, split_api_version
-from apiserver.server.admission.chain import FullName, Kind
+from apiserver.server.admission.chain import FullName
 from apiserver.server.registry.conversion import Call, RecentEvents, convert_by_webhook
 from apiserver.server.registry.keys import check_key
 from apiserver.server.registry.stored_protobuf import convert_stored
@@ -43,6 +43,8 @@ from apiserver.server.storage import (
 )
 from kvcluster.client import Client, Event
 from kvcluster.support.timing.clock import Clock
+
+Kind = TypeVar("Kind")
 
 Objects = list[Object]  # because in ServedResources, `list` is a method
 StoredObjects = list[Stored]
@@ -340,7 +342,7 @@ class ServedResources:
         return resource.to_hub(obj)
 
     @overload
-    async def find_cached(self, resource_name: FullName[Kind], namespace: str, name: str) -> Kind | None: ...
+    async def find_cached[Kind](self, resource_name: FullName[Kind], namespace: str, name: str) -> Kind | None: ...
     @overload
     async def find_cached(self, resource_name: str, namespace: str, name: str) -> Any | None: ...
     async def find_cached(self, resource_name: str, namespace: str, name: str) -> Any:
@@ -357,7 +359,7 @@ class ServedResources:
         return None if stored is None else stored.content
 
     @overload
-    async def list_cached(self, resource_name: FullName[Kind], namespace: str = "") -> ListOf[Kind]: ...
+    async def list_cached[Kind](self, resource_name: FullName[Kind], namespace: str = "") -> ListOf[Kind]: ...
     @overload
     async def list_cached(self, resource_name: str, namespace: str = "") -> ListOf[Any]: ...
     async def list_cached(self, resource_name: str, namespace: str = "") -> Any:
@@ -402,7 +404,7 @@ class ServedResources:
         return (await self._convert(new.conversion, [obj], new.api_version))[0]
 
     @overload
-    async def list_newest(self, resource_name: FullName[Kind], namespace: str) -> ListOf[Kind]: ...
+    async def list_newest[Kind](self, resource_name: FullName[Kind], namespace: str) -> ListOf[Kind]: ...
     @overload
     async def list_newest(self, resource_name: str, namespace: str) -> ListOf[Any]: ...
     async def list_newest(self, resource_name: str, namespace: str) -> Any:

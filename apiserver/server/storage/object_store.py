@@ -18,7 +18,6 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from apiserver.errors import StatusError, too_large_resource_version
 from apiserver.objects.meta import check_deadline
@@ -53,7 +52,6 @@ from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 PAGE_KEYS = 1000
 """The batch size for reading a page with a selector, so that a short page does not read a whole long list.
@@ -315,7 +313,7 @@ def apply_deferred(kv: Client, deferred_key: bytes, value: bytes, revision: int)
     return kv.txn(*plan_deferred(deferred_key, value, revision))
 
 
-async def _write_at_most_once(write: Callable[[], Awaitable[T]]) -> T:
+async def _write_at_most_once[T](write: Callable[[], Awaitable[T]]) -> T:
     """Sends a write, and sends it again only while the store has certainly not accepted it.
 
     Raises the store's error if the outcome is unknown, and StatusError 504 if the request's deadline has expired.
@@ -338,7 +336,7 @@ def _has_had_no_effect(error: Exception) -> bool:
     return is_retryable(error, is_read=False)
 
 
-async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:
+async def read_with_retries[T](read: Callable[[], Awaitable[T]]) -> T:
     """Retries a read, or any other idempotent call, while the store has no leader."""
     try:
         return await read()
@@ -346,7 +344,9 @@ async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:
         return await _retry(read, error, may_retry=lambda _: True)
 
 
-async def _retry(attempt: Callable[[], Awaitable[T]], first: Exception, *, may_retry: Callable[[Exception], bool]) -> T:
+async def _retry[T](
+    attempt: Callable[[], Awaitable[T]], first: Exception, *, may_retry: Callable[[Exception], bool]
+) -> T:
     """Retries a call that has failed with `first`, for up to RETRY_FOR_S. Raises the last error."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + RETRY_FOR_S

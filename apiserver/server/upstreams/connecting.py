@@ -17,7 +17,7 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 from weakref import WeakKeyDictionary
 
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
     from kvcluster.support.kubeconfig import Kubeconfig
 
-P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 CONNECT_S = 5.0
 """It allows for two lost SYNs (1 s + 2 s), and leaves half of a webhook's default timeout. Then the request fails."""
@@ -128,7 +127,7 @@ def open_session(
     if proxy:
         return new_proxy_session(proxy, tls or tls_context())
 
-    async def connect_and_report(factory: Callable[[], P]) -> tuple[asyncio.Transport, P]:
+    async def connect_and_report[P: asyncio.BaseProtocol](factory: Callable[[], P]) -> tuple[asyncio.Transport, P]:
         transport, protocol = await connect(upstream, tls, factory)
         if on_connect is not None:
             on_connect(transport)
@@ -137,7 +136,7 @@ def open_session(
     return new_session(connect_and_report, keeps_connections=keeps_connections)
 
 
-async def connect(
+async def connect[P: asyncio.BaseProtocol](
     upstream: Upstream, tls: ssl.SSLContext | None, factory: Callable[[], P]
 ) -> tuple[asyncio.Transport, P]:
     """Connects to an Upstream, with the asyncio protocol that `factory` creates. Raises ConnectionError."""
@@ -169,7 +168,7 @@ async def connect(
         raise ConnectionError(f"{prefix}: connect: {detail}") from error
 
 
-async def _dial(
+async def _dial[P: asyncio.BaseProtocol](
     upstream: Upstream, host: str, port: int, tls: ssl.SSLContext | None, factory: Callable[[], P]
 ) -> tuple[asyncio.Transport, P]:
     loop = asyncio.get_running_loop()
@@ -184,7 +183,7 @@ async def _dial(
     return await dial_protocol(factory, host, port, **tls_options)
 
 
-async def _connect_with_each_authority(
+async def _connect_with_each_authority[P: asyncio.BaseProtocol](
     dial: Callable[..., Awaitable[tuple[asyncio.Transport, Any]]],
     sources: _TlsSources,
     factory: Callable[[], P],
@@ -211,7 +210,7 @@ async def _connect_with_each_authority(
     raise rejection
 
 
-async def _connect_self_issued(
+async def _connect_self_issued[P: asyncio.BaseProtocol](
     dial: Callable[..., Awaitable[tuple[asyncio.Transport, Any]]],
     sources: _TlsSources,
     factory: Callable[[], P],

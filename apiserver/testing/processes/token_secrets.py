@@ -11,7 +11,7 @@ from base64 import b64encode
 from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
-from apiserver.client import ObjectT
+from apiserver.client import AnyObject
 from apiserver.errors import ignoring
 from apiserver.objects import api
 
@@ -36,12 +36,14 @@ class TokenSecrets:
         """Whether the pod has read such a Secret."""
         return bool(self._data)
 
-    async def find(self, resource: api.Resource[ObjectT], namespace: str, name: str) -> ObjectT | None:
+    async def find[ObjectT: AnyObject](
+        self, resource: api.Resource[ObjectT], namespace: str, name: str
+    ) -> ObjectT | None:
         """Returns an object of the cluster as the process sees it, or None."""
         stored = await self._cluster.api_server.registry.find_cached(resource, namespace, name)
         return await self.adapt(cast("ObjectT | None", stored))  # The registry's objects have no types.
 
-    async def adapt(self, obj: ObjectT | None) -> ObjectT | None:
+    async def adapt[ObjectT: AnyObject](self, obj: ObjectT | None) -> ObjectT | None:
         """Returns a token Secret with the credentials of the process, and any other object as it is."""
         if obj is None or obj.get("type") != SECRET_TYPE:
             return obj

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from kvcluster.harness.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
 from kvcluster.harness.faults.rules import FaultRule
 from kvcluster.harness.reprs import format_repr
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.virtual_time.wait_limits import REQUEST_WAIT_S
-
-Entry = TypeVar("Entry", covariant=True)
 
 
 class EndingRule(Protocol):
@@ -191,7 +189,7 @@ class Fault(RuleHandle):
         self._caller.call(self._rule.wait, hits, timeout_s)
 
 
-class Log(Protocol[Entry]):
+class Log[Entry](Protocol):
     """A request log. `str` formats its most recent requests. Any thread may call `str` and these methods."""
 
     @property
@@ -204,7 +202,7 @@ class Log(Protocol[Entry]):
     def __bool__(self) -> bool: ...
 
 
-class AsyncLogHandle(Generic[Entry]):
+class AsyncLogHandle[Entry]:
     """The special methods of the handle of a request log. They cannot be awaited, so they read the log from the caller's thread.
 
     Args:
@@ -232,7 +230,7 @@ class AsyncLogHandle(Generic[Entry]):
         return format_repr(self, lambda: self._find_log().summary)
 
 
-class LogHandle(Generic[Entry]):
+class LogHandle[Entry]:
     """The blocking form of `AsyncLogHandle`."""
 
     def __init__(self, caller: BlockingCaller, requests: AsyncLogHandle[Entry]) -> None:

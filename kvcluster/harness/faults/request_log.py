@@ -11,7 +11,7 @@ import re
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from itertools import groupby, islice
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from kvcluster.harness.gaps import Gap, build_gap_error
 from kvcluster.support.terminal import align
@@ -64,11 +64,7 @@ class LogEntry(Protocol):
     def _drop_bodies(self) -> None: ...
 
 
-Entry = TypeVar("Entry", bound=LogEntry)
-Matched = TypeVar("Matched", contravariant=True)
-
-
-class Matcher(Protocol[Matched]):
+class Matcher[Matched](Protocol):
     """A selection of requests. `description` repeats the arguments that made it."""
 
     description: str
@@ -81,7 +77,7 @@ class Matcher(Protocol[Matched]):
         """Returns a sentence for each reason why the request is not selected."""
 
 
-class Query(NamedTuple, Generic[Entry]):
+class Query[Entry: LogEntry](NamedTuple):
     """A question to a request log.
 
     Attributes:
@@ -115,7 +111,7 @@ def compile_pattern(pattern: str) -> Callable[[str], bool] | None:
     return lambda value: expression.fullmatch(value) is not None
 
 
-class RequestBuffer(Generic[Entry]):
+class RequestBuffer[Entry: LogEntry]:
     """The latest requests to one cluster, and the numbers of the requests that were dropped.
 
     Args:
@@ -308,6 +304,6 @@ def summarize_log(count: int, dropped: int) -> str:
     return f"{count} requests; print() shows the last ones"
 
 
-def in_order(entries: Iterable[Entry]) -> list[Entry]:
+def in_order[Entry: LogEntry](entries: Iterable[Entry]) -> list[Entry]:
     """Sorts requests by arrival. A server may add them in another order, such as that of their responses."""
     return sorted(entries, key=lambda entry: entry.number)

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from copy import copy
 from random import Random
-from typing import Any, Generic, Self, TypedDict, TypeVar
+from typing import Any, Self, TypedDict
 
 from kvcluster.harness.faults.ledger import Ledger
 from kvcluster.harness.faults.request_log import LogEntry, Matcher, RequestBuffer
@@ -33,10 +33,6 @@ LATE_EFFECTS_S = 10.0
 """How long the end of a rule waits for its late effects: longer than etcd's request timeout. A paused member has them later."""
 SKIPPED = 'the clock skipped the delay, so no client waited. Use time="real", or time="manual" and `advance`'
 """The reason why a delay was no hit."""
-
-Selection = TypeVar("Selection", bound=Matcher[Any], covariant=True)
-Action = TypeVar("Action")
-Options = TypeVar("Options", bound="FaultOptions")
 
 
 class FaultOptions(TypedDict, total=False):
@@ -97,7 +93,7 @@ class FaultRules:
         self.random.seed(self._seed)
 
 
-class FaultRule(Generic[Selection]):
+class FaultRule[Selection: Matcher[Any]]:
     """An injected fault. It ends when its `with` block exits, when `end` is called, or after `times` requests.
 
     Args:
@@ -285,7 +281,7 @@ class FaultRule(Generic[Selection]):
         return f"<{self.title}({self.matcher.description}): {state}, {self.hits} hits>"
 
 
-class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
+class RequestRule[Selection: Matcher[Any], Action](FaultRule[Selection]):
     """A fault rule for single requests. The keyword arguments are the fields of `FaultFrequency`.
 
     Attributes:
@@ -410,7 +406,7 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
         return f"it matches, but an older fault took it: {', '.join(entry.faults)}"
 
 
-def prepare_delay(seconds: float, options: Options) -> Options:
+def prepare_delay[Options: FaultOptions](seconds: float, options: Options) -> Options:
     """Returns the options for a fault with this delay. Raises ValueError if the delay is negative.
 
     A delay of 0 is optional: it is the control row of a parametrized test, and is meant to have no effect.

@@ -27,12 +27,10 @@ import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
 from kvcluster.support.concurrency.tasks import StrayCancellationError, cancel_tasks
 from kvcluster.support.concurrency.user_code import name_cancelled_callbacks
-
-T = TypeVar("T")
 
 STOP_TIMEOUT_S = 25.0
 """The default deadline of a stop. With RELEASE_S, a stop ends within 30 s, the grace period that Kubernetes gives a pod."""
@@ -171,7 +169,7 @@ class Lifecycle:
             await cancel_tasks([self._starting])
 
 
-async def finish(work: Awaitable[T]) -> T:
+async def finish[T](work: Awaitable[T]) -> T:
     """Runs `work` to its end and returns its result, even if the caller is cancelled meanwhile.
 
     Raises:

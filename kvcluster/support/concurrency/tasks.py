@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from contextvars import Context
 from types import TracebackType
-from typing import Any, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, cast
 
 from kvcluster.support.concurrency.failed_checks import callback_errors, report_bug, report_failed_check
 from kvcluster.support.concurrency.user_code import is_user_error
@@ -31,7 +31,6 @@ from kvcluster.support.timing.timers import LoopClock, TimerClock, for_step
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 ErrorTypes = tuple[type[BaseException], ...]
 
 _IO_ERRORS = (OSError, EOFError, KvClusterError)
@@ -83,7 +82,7 @@ class Tasks:
     def __len__(self) -> int:
         return len(self._running)
 
-    def start(self, work: Coroutine[Any, Any, T], name: str, *, context: Context | None = None) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[Any, Any, T], name: str, *, context: Context | None = None) -> asyncio.Task[T]:
         """Runs `work` in a task. `context` has its context variables; the default is a copy of those of the caller."""
         task = asyncio.create_task(work, name=name, context=context)
         self._running[task] = None
@@ -195,7 +194,7 @@ class FirstFailure:
         raise self._errors[0]
 
 
-def _read_result(task: asyncio.Task[T]) -> T:
+def _read_result[T](task: asyncio.Task[T]) -> T:
     """Returns the result of a task that nobody has cancelled, or raises its error."""
     try:
         return task.result()
@@ -221,7 +220,7 @@ class Nursery:
         self._failed: list[tuple[str, BaseException]] = []
         """The name and the error of each task that failed."""
 
-    def start(
+    def start[T](
         self, work: Coroutine[Any, Any, T], name: str, *, is_daemon: bool = False, context: Context | None = None
     ) -> asyncio.Task[T]:
         """Runs `work` in a task. A daemon is cancelled when the block and the other tasks have ended."""
@@ -287,14 +286,14 @@ def _name_of(work: Coroutine[Any, Any, Any]) -> str:
     return getattr(work, "__qualname__", type(work).__name__)
 
 
-async def run_all(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
+async def run_all[T](*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
     """Like `asyncio.gather`, but the first error cancels the other coroutines. `expected` is as for a `Nursery`."""
     async with Nursery(expected=expected) as nursery:
         tasks = [nursery.start(work, _name_of(work)) for work in works]
     return [_read_result(task) for task in tasks]
 
 
-async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
+async def race[T](*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
     """Returns the result of the coroutine that ends first, or raises its error. The others are cancelled and awaited.
 
     If several end at once, the first argument among them counts. `expected` is as for a `Nursery`.
@@ -305,7 +304,7 @@ async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
     return _read_result(next(task for task in tasks if task in done))
 
 
-async def finish_all(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
+async def finish_all[T](*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
     """Like `run_all`, but an error cancels nothing: the first one is raised when all coroutines have ended."""
     errors: list[Exception] = []
     owner = Tasks(errors.append, expected=(*_IO_ERRORS, *expected))
@@ -335,7 +334,7 @@ def track_cancellation() -> Callable[[], bool]:
     return lambda: task.cancelling() > earlier_requests
 
 
-async def run_in_task(work: Awaitable[T], context: Context | None = None) -> T:
+async def run_in_task[T](work: Awaitable[T], context: Context | None = None) -> T:
     """Runs `work` in a task of its own, and returns its result.
 
     Args:

@@ -10,12 +10,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
 from functools import partial
 from threading import Lock, Thread
-from typing import Any, TypeVar
+from typing import Any
 
 from kvcluster.support.concurrency.computations import counting_as_busy
 from kvcluster.support.concurrency.user_code import name_calling_callback
-
-T = TypeVar("T")
 
 MAX_DAEMON_THREADS = 32
 """The upper limit of Python's default executor. Further calls wait in a queue."""
@@ -31,7 +29,7 @@ class TransientThreadPool:
         self._executor: ThreadPoolExecutor | None = None
         self._calls = 0
 
-    async def run(self, function: Callable[[], T]) -> T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         """Calls the function with the caller's context variables, and returns its result.
 
         A cancelled call leaves the queue, or keeps its thread until the function returns. A virtual clock waits for the call.
@@ -69,7 +67,7 @@ class DaemonExecutor(ThreadPoolExecutor):
         self._started: list[Thread] = []
         self._callers: dict[Future[Any], str] = {}  # for each unfinished call, the user's callback that has made it
 
-    def submit(self, function: Callable[..., T], /, *arguments: Any, **options: Any) -> Future[T]:
+    def submit[T](self, function: Callable[..., T], /, *arguments: Any, **options: Any) -> Future[T]:
         future: Future[T] = Future()
         caller = name_calling_callback(sys._getframe())
         with self._lock:

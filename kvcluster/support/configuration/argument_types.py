@@ -17,11 +17,9 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from pathlib import Path
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints, is_typeddict
 
-from kvcluster.support.configuration.arguments import check_call
-
-F = TypeVar("F", bound=Callable[..., Any])
+from kvcluster.support.configuration.arguments import check_call, find_type_parameters
 
 PLAIN_TYPES = (str, bytes, int, float, NoneType, dict, list, tuple)
 """The types whose checks are remembered. Others are not, because each mock has a class of its own."""
@@ -35,7 +33,7 @@ MAX_VALUE_CHARS = 60
 """The length of a value in a message, which then fits on one line. A wrong argument may be a whole manifest."""
 
 
-def checked(function: F) -> F:
+def checked[F: Callable[..., Any]](function: F) -> F:
     """Makes a function or a coroutine function raise TypeError for an argument of the wrong type.
 
     The TypeError for a misspelled argument suggests the right name.
@@ -62,7 +60,7 @@ def checked(function: F) -> F:
     return cast(F, call_async if inspect.iscoroutinefunction(function) else call)
 
 
-def checked_except(*names: str) -> Callable[[F], F]:
+def checked_except[F: Callable[..., Any]](*names: str) -> Callable[[F], F]:
     """Like `checked`, for a function that has better messages of its own for some arguments."""
 
     def decorate(function: F) -> F:
@@ -137,7 +135,8 @@ class _Parameters(dict[str, Any]):
             return _read_fields(unpacked[0]).get(name, Any) if unpacked and is_typeddict(unpacked[0]) else Any
         hint = self._function.__annotations__.get(name, Any)
         try:
-            self[name] = eval(hint, self._function.__globals__) if isinstance(hint, str) else hint
+            scope = find_type_parameters(self._function)
+            self[name] = eval(hint, self._function.__globals__, scope) if isinstance(hint, str) else hint
         except NameError:  # the type is imported only for type checkers
             self[name] = Any
         return self[name]

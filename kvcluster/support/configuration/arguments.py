@@ -13,13 +13,10 @@ import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from types import SimpleNamespace
-from typing import Any, Concatenate, ParamSpec, TypeVar, get_args, get_type_hints
-
-P = ParamSpec("P")
-S = TypeVar("S")
+from typing import Any, Concatenate, get_args, get_type_hints
 
 
-def with_arguments_of(
+def with_arguments_of[**P, S](
     source: Callable[P, object],
 ) -> Callable[[Callable[Concatenate[S, ...], None]], Callable[Concatenate[S, P], None]]:
     """Gives an `__init__` the signature and docstring of another class, to which it forwards its arguments."""
@@ -38,6 +35,14 @@ def with_arguments_of(
     return decorate
 
 
+def find_type_parameters(function: Callable[..., Any]) -> dict[str, object]:
+    """Returns the type parameters of a function and of its class by name. Annotations use them, but they are no globals."""
+    class_name = getattr(function, "__qualname__", "").partition(".")[0]
+    owner = getattr(function, "__globals__", {}).get(class_name)
+    parameters = (*getattr(owner, "__type_params__", ()), *getattr(function, "__type_params__", ()))
+    return {parameter.__name__: parameter for parameter in parameters}
+
+
 def list_arguments(function: Callable[..., Any]) -> dict[str, Any]:
     """Returns the types of a function's arguments by name, including those that a TypedDict describes.
 
@@ -45,8 +50,9 @@ def list_arguments(function: Callable[..., Any]) -> dict[str, Any]:
     """
     # The type of the result is left out, because its module may be imported only for type checkers.
     annotations = {name: hint for name, hint in getattr(function, "__annotations__", {}).items() if name != "return"}
-    namespace = getattr(inspect.unwrap(function), "__globals__", {})
-    hints = get_type_hints(SimpleNamespace(__annotations__=annotations), namespace)
+    unwrapped = inspect.unwrap(function)
+    namespace = getattr(unwrapped, "__globals__", {})
+    hints = get_type_hints(SimpleNamespace(__annotations__=annotations), namespace, find_type_parameters(unwrapped))
     types: dict[str, Any] = {}
     for name, parameter in inspect.signature(function).parameters.items():
         if parameter.kind is parameter.VAR_KEYWORD:

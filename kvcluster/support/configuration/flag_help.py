@@ -7,11 +7,8 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 from kvcluster.support.configuration.go_flags import Value
-
-T = TypeVar("T")
 
 UNGROUPED = "Ungrouped"
 """The title of the section for entries that the table lacks. They are still shown, and a test reports them."""
@@ -21,7 +18,7 @@ WIDTH = 78
 """The width of click's help on a terminal with 80 columns."""
 
 
-def divide_into_sections(entries: Mapping[str, T], sections: Mapping[str, str]) -> dict[str, list[T]]:
+def divide_into_sections[T](entries: Mapping[str, T], sections: Mapping[str, str]) -> dict[str, list[T]]:
     """Returns the entries of each section by its title, in the order of `sections`. Empty sections are left out.
 
     Args:
@@ -40,7 +37,7 @@ def divide_into_sections(entries: Mapping[str, T], sections: Mapping[str, str]) 
     return divided
 
 
-def select_common(sections: Mapping[str, T]) -> tuple[dict[str, T], str]:
+def select_common[T](sections: Mapping[str, T]) -> tuple[dict[str, T], str]:
     """Returns the sections that --help shows, and a sentence that refers to --help-all for the others."""
     common = {title: section for title, section in sections.items() if title.startswith(COMMON)}
     other_titles = [title for title in sections if title not in common]

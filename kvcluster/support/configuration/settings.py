@@ -17,12 +17,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any, NamedTuple, TypeVar, get_origin, get_type_hints
+from typing import Any, NamedTuple, get_origin, get_type_hints
 
 from kvcluster.support.configuration.go_durations import parse_duration_ns
 from kvcluster.support.errors import ConfigError
-
-T = TypeVar("T")
 
 
 class FlagCodec(NamedTuple):
@@ -113,7 +111,7 @@ def settings_of(config: type) -> dict[str, Setting]:
     return settings
 
 
-def build(config: Callable[..., T], values: Mapping[str, Any]) -> T:
+def build[T](config: Callable[..., T], values: Mapping[str, Any]) -> T:
     """Builds a configuration from values by flag name. Raises ConfigError."""
     fields: dict[str, Any] = {}
     for field, setting in _fields_of(config).items():

@@ -12,9 +12,7 @@ import asyncio
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
-
-P = TypeVar("P", bound=asyncio.BaseProtocol)
+from typing import Any
 
 _KEEPALIVE_OPTIONS = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
 """The first probe after 30 s of silence, as in etcd and client-go, and nine probes 15 s apart, which are Go's defaults.
@@ -32,7 +30,9 @@ async def dial_streams(
     return reader, writer
 
 
-async def dial_protocol(build: Callable[[], P], host: str, port: int, **options: Any) -> tuple[asyncio.Transport, P]:
+async def dial_protocol[P: asyncio.BaseProtocol](
+    build: Callable[[], P], host: str, port: int, **options: Any
+) -> tuple[asyncio.Transport, P]:
     """Connects like the event loop's `create_connection`, which gets the options, such as `ssl`. Raises OSError."""
     transport, protocol = await asyncio.get_running_loop().create_connection(build, host, port, **options)
     _enable_transport_keepalive(transport)

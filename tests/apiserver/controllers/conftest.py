@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -21,8 +21,6 @@ from apiserver.server import ApiServer
 from kvcluster.cluster import AsyncCluster
 from tests.apiserver.sharing import assert_unchanged
 from tests.helpers.clocks import ManualTimerClock
-
-T = TypeVar("T", bound=Transport)
 
 CONTAINERS = [{"name": "c", "image": "i", "ports": [{"name": "web", "containerPort": 8080}]}]
 
@@ -68,7 +66,7 @@ class World:
     async def stop(self) -> None:
         await cancel(self._tasks)
 
-    def connect_through(self, transport: Callable[[Transport], T]) -> T:
+    def connect_through[T: Transport](self, transport: Callable[[Transport], T]) -> T:
         """Puts a transport, such as a PassingTransport, between the server and all later requests."""
         found = transport(self.client.transport)
         self.client = Client(found, clock=self.clock)

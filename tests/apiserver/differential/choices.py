@@ -11,13 +11,12 @@ import base64
 from collections.abc import Sequence
 from datetime import UTC, timedelta, timezone
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import hypothesis
 from hypothesis import HealthCheck, Phase
 from hypothesis import strategies as st
 
-T = TypeVar("T")
 Palette = dict[str, list[Any]]
 
 _ZONES = st.sampled_from([UTC, timezone(timedelta(hours=2)), timezone(-timedelta(hours=9, minutes=30)), None])
@@ -90,10 +89,10 @@ class Choices(Random):
     def chance(self, probability: float) -> bool:
         return self.random() < probability
 
-    def weighted(self, weights: dict[T, float]) -> T:
+    def weighted[T](self, weights: dict[T, float]) -> T:
         return self.choices(list(weights), list(weights.values()))[0]
 
-    def some(self, items: Sequence[T], least: int, most: int) -> list[T]:
+    def some[T](self, items: Sequence[T], least: int, most: int) -> list[T]:
         """Returns `least` to `most` different items, as far as there are enough."""
         return self.sample(items, min(len(items), self.randint(least, most)))
 

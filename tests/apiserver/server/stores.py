@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import wraps
-from typing import Any, NamedTuple, ParamSpec
+from typing import Any, NamedTuple
 
 from apiserver.client import Client
 from apiserver.config import ApiServerConfig
@@ -20,10 +20,8 @@ from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.servers import running
 from tests.kvcluster.failover.virtual import in_virtual_time
 
-P = ParamSpec("P")
 
-
-def virtual_time(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
+def virtual_time[**P](test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
     """Runs a test in virtual time, so that it can wait for the real timeouts of etcd and Kubernetes."""
 
     @wraps(test)

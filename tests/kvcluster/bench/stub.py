@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 
 from kvcluster import pb
@@ -20,8 +20,6 @@ from kvcluster.bench.workloads import count_processes
 from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.wire.method import BIDI, UNARY, RpcMethod, ServiceCall
 from kvcluster.wire.server import ServerConnection
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -185,7 +183,7 @@ class _VirtualLoop(asyncio.SelectorEventLoop):
         return transport, client
 
 
-def in_virtual_time(stub: Stub, main: Awaitable[T]) -> T:
+def in_virtual_time[T](stub: Stub, main: Awaitable[T]) -> T:
     """Runs a coroutine that uses `run_workers`. Computing takes no time, so the figures do not depend on the host."""
     loop = _VirtualLoop(stub)
     clock = SimpleNamespace(perf_counter=loop.time, perf_counter_ns=lambda: round(loop.time() * 1e9))

@@ -6,7 +6,7 @@ import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -19,8 +19,6 @@ from kvcluster.support.concurrency.tasks import cancel_tasks
 from tests.helpers.repetitions import integration_after
 from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.failover.virtual import in_virtual_time
-
-T = TypeVar("T")
 
 SHORT_S = 0.2
 """The timeout of calls that are allowed to fail."""
@@ -57,7 +55,7 @@ async def inject(cluster: AsyncCluster, fault: str, member: int) -> None:
         await cluster.wait_leader(other_than=member)
 
 
-async def until_success(call: Callable[[], Awaitable[T]]) -> T:
+async def until_success[T](call: Callable[[], Awaitable[T]]) -> T:
     """Retries a call with a short timeout of the caller's own."""
     while True:
         with suppress(*FAILURES):

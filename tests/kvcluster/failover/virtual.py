@@ -10,7 +10,7 @@ import contextlib
 import selectors
 import tempfile
 from collections.abc import AsyncIterator, Coroutine, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 
@@ -20,8 +20,6 @@ from kvcluster.client.endpoints import parse_endpoints
 from kvcluster.wire import ClientConnection, ClientStream, Outcome, parse_timeout
 from tests.kvcluster.failover.player import StatusError
 from tests.kvcluster.failover.table import CONNECTION_LOST, Fault, Role, Scenario
-
-T = TypeVar("T")
 
 CODE_NAMES = {code.value[0]: code.name for code in grpc.StatusCode}
 
@@ -61,7 +59,7 @@ def block_loop(duration_s: float) -> None:
     loop._skipper.now_s += duration_s
 
 
-def in_virtual_time(main: Coroutine[Any, Any, T]) -> T:
+def in_virtual_time[T](main: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine. Computing takes no time, so durations do not depend on the host."""
     with asyncio.Runner(loop_factory=_VirtualLoop) as runner:
         return runner.run(main)

@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from apiserver.client import AnyObject, Client, InformerFactory, ObjectT
+from apiserver.client import AnyObject, Client, InformerFactory
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.simulated.devices.device_presets import RESOURCE_V1
 from apiserver.nodes.simulated.devices.devices import NodeDevices
@@ -159,7 +159,7 @@ class DeviceDriver:
             with ignoring("NotFound"):
                 await self._client.delete(api.RESOURCE_SLICES, name)
 
-    async def _write(self, resource: api.Resource[ObjectT], wanted: AnyObject) -> ObjectT:
+    async def _write[ObjectT: AnyObject](self, resource: api.Resource[ObjectT], wanted: AnyObject) -> ObjectT:
         try:
             return await self._client.create(resource, wanted, dry_run=self._dry_run)
         except StatusError as error:

@@ -10,13 +10,10 @@ Upstream: none.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from apiserver.objects.kinds.custom.conforming import ConformingFields
 from apiserver.objects.meta import Object, SizedCache, encode, may_have_whole_floats
 from apiserver.objects.meta.structural import WHOLE_OBJECT
-
-T = TypeVar("T")
 
 _PLACEHOLDER = ""
 """Stands in for a settled field during a step. No step changes it, and it keeps a default from filling the field."""
@@ -28,7 +25,7 @@ class SettledFields:
     def __init__(self) -> None:
         self._known: SizedCache[bool] = SizedCache()
 
-    def skip(self, step: Callable[[Object], T], obj: Object) -> T:
+    def skip[T](self, step: Callable[[Object], T], obj: Object) -> T:
         """Calls `step`, which changes the object in place, with the settled fields hidden. Returns the step's result."""
         return self._call_without(step, obj, _encode_fields(obj))
 
@@ -54,7 +51,7 @@ class SettledFields:
                 self._known.add(encoded, True, len(encoded))
         return names == sorted(names)
 
-    def _call_without(self, step: Callable[[Object], T], obj: Object, encoded: dict[str, bytes]) -> T:
+    def _call_without[T](self, step: Callable[[Object], T], obj: Object, encoded: dict[str, bytes]) -> T:
         settled = {name: obj[name] for name, encoding in encoded.items() if self._known.get(encoding)}
         obj.update(dict.fromkeys(settled, _PLACEHOLDER))
         try:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
@@ -40,7 +40,6 @@ MAX_POOL_NAME = 253
 MAX_IDENTIFIER = 32
 MAX_BINDING_CONDITIONS = 4
 
-_Item = TypeVar("_Item")
 
 _EFFECTS = ("NoExecute", "NoSchedule")
 _OPERATORS = ("Equal", "Exists")
@@ -52,12 +51,12 @@ _IDENTIFIER_MESSAGE = (
 )
 
 
-def bounded(
-    items: Sequence[_Item] | None,
+def bounded[Item](
+    items: Sequence[Item] | None,
     path: str,
     limit: int,
-    check: Callable[[_Item, str], Causes],
-    key: Callable[[_Item], Hashable] | None = None,
+    check: Callable[[Item, str], Causes],
+    key: Callable[[Item], Hashable] | None = None,
     key_field: str = "",
 ) -> list[Cause]:
     """Validates a list of at most `limit` items. `key` returns the value that must be unique, and `key_field` names it."""

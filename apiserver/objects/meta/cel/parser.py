@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from apiserver.features import is_enabled
 from apiserver.objects.meta.cel import nodes
@@ -19,8 +19,6 @@ from apiserver.objects.meta.cel.errors import CompileError
 from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import KEYWORDS
 from apiserver.objects.meta.cel.values import Uint, integer_bounds
-
-Key = TypeVar("Key")
 
 MAX_DEPTH = 250
 """Maximum depth of the tree, as in cel-go."""
@@ -295,7 +293,7 @@ class _Parser:
         self._expect(")")
         return arguments
 
-    def _entries(self, parse_key: Callable[[], Key]) -> list[tuple[Key, Expr, bool]]:
+    def _entries[Key](self, parse_key: Callable[[], Key]) -> list[tuple[Key, Expr, bool]]:
         """Parses entries up to the closing brace. Returns (key, value, whether it is optional) for each."""
         entries = []
         if self._token.text == "," and self._lookahead.text == "}":

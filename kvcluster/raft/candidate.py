@@ -13,20 +13,7 @@ from kvcluster.raft.follower import become_follower, step_follower
 from kvcluster.raft.leader import become_leader
 from kvcluster.raft.quorum import VoteResult
 from kvcluster.raft.raft import Raft
-from kvcluster.raft.types import (
-    APP,
-    HEARTBEAT,
-    NO_MEMBER,
-    PRE_CANDIDATE,
-    PRE_VOTE,
-    PRE_VOTE_RESP,
-    PROP,
-    SNAP,
-    TRANSFER,
-    VOTE,
-    VOTE_RESP,
-    Message,
-)
+from kvcluster.raft.types import NO_MEMBER, TRANSFER, Message, MessageType, Role
 
 
 def campaign(raft: Raft, *, pre_vote: bool, transfer: bool = False) -> None:
@@ -37,10 +24,10 @@ def campaign(raft: Raft, *, pre_vote: bool, transfer: bool = False) -> None:
     """
     if pre_vote:
         raft.become_pre_candidate()
-        type, term = PRE_VOTE, raft.term + 1
+        type, term = MessageType.PRE_VOTE, raft.term + 1
     else:
         raft.become_candidate()
-        type, term = VOTE, raft.term
+        type, term = MessageType.VOTE, raft.term
     result = raft.tracker.record_vote(raft.id, True)
     if result is VoteResult.WON:
         _on_won(raft)
@@ -56,8 +43,8 @@ def campaign(raft: Raft, *, pre_vote: bool, transfer: bool = False) -> None:
 def step_candidate(raft: Raft, m: Message) -> None:
     """Handles a message as candidate or pre-candidate. Raises ProposalDropped for a forwarded proposal: there is no leader."""
     type = m.type
-    if type is VOTE_RESP or type is PRE_VOTE_RESP:
-        expected = PRE_VOTE_RESP if raft.role is PRE_CANDIDATE else VOTE_RESP
+    if type is MessageType.VOTE_RESP or type is MessageType.PRE_VOTE_RESP:
+        expected = MessageType.PRE_VOTE_RESP if raft.role is Role.PRE_CANDIDATE else MessageType.VOTE_RESP
         if type is not expected:
             return
         result = raft.tracker.record_vote(m.sender, not m.reject)
@@ -65,15 +52,15 @@ def step_candidate(raft: Raft, m: Message) -> None:
             _on_won(raft)
         elif result is VoteResult.LOST:
             raft.become_follower(raft.term, NO_MEMBER)
-    elif type is APP or type is HEARTBEAT or type is SNAP:
+    elif type is MessageType.APP or type is MessageType.HEARTBEAT or type is MessageType.SNAP:
         become_follower(raft, m.sender)
         step_follower(raft, m)
-    elif type is PROP:
+    elif type is MessageType.PROP:
         raise ProposalDropped(f"no leader at term {raft.term}")
 
 
 def _on_won(raft: Raft) -> None:
-    if raft.role is PRE_CANDIDATE:
+    if raft.role is Role.PRE_CANDIDATE:
         campaign(raft, pre_vote=False)
     else:
         become_leader(raft)

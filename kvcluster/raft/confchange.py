@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from kvcluster.raft import replication
 from kvcluster.raft.raft import Raft
-from kvcluster.raft.types import CANDIDATE, LEADER, NO_MEMBER, PRE_CANDIDATE, ConfState
+from kvcluster.raft.types import NO_MEMBER, ConfState, Role
 
 
 def apply_conf_state(raft: Raft, conf_state: ConfState) -> None:
@@ -23,8 +23,8 @@ def apply_conf_state(raft: Raft, conf_state: ConfState) -> None:
     tracker = raft.tracker
     before = tracker.progress
     tracker.switch_to_config(conf_state, next=raft.log.last_index() + 1)
-    if raft.role is not LEADER:
-        if raft.role in (CANDIDATE, PRE_CANDIDATE) and not raft.is_voter:
+    if raft.role is not Role.LEADER:
+        if raft.role in (Role.CANDIDATE, Role.PRE_CANDIDATE) and not raft.is_voter:
             raft.become_follower(raft.term, NO_MEMBER)
         return
     if not raft.is_voter:

@@ -9,40 +9,25 @@ from __future__ import annotations
 
 from kvcluster.raft.errors import ProposalDropped
 from kvcluster.raft.raft import Raft
-from kvcluster.raft.types import (
-    APP,
-    APP_RESP,
-    COMMIT_ONLY,
-    FOLLOWER,
-    HEARTBEAT,
-    HEARTBEAT_RESP,
-    NO_MEMBER,
-    PROP,
-    READ_INDEX_RESP,
-    SNAP,
-    TRANSFER_LEADER,
-    Message,
-    ReadState,
-    Snapshot,
-)
+from kvcluster.raft.types import COMMIT_ONLY, NO_MEMBER, Message, MessageType, ReadState, Role, Snapshot
 
 
 def step_follower(raft: Raft, m: Message) -> None:
     """Handles a message as follower. Raises ProposalDropped for a forwarded proposal if no leader is known."""
     type = m.type
-    if type is APP:
+    if type is MessageType.APP:
         handle_append(raft, m)
-    elif type is HEARTBEAT:
+    elif type is MessageType.HEARTBEAT:
         handle_heartbeat(raft, m)
-    elif type is SNAP:
+    elif type is MessageType.SNAP:
         handle_snapshot(raft, m)
-    elif type is PROP:
+    elif type is MessageType.PROP:
         if raft.leader == NO_MEMBER:
             raise ProposalDropped(f"no leader at term {raft.term}")
         raft.outbox.append(m._replace(to=raft.leader, sender=raft.id))
-    elif type is READ_INDEX_RESP:
+    elif type is MessageType.READ_INDEX_RESP:
         raft.read_states.append(ReadState(m.index, m.context))
-    elif type is TRANSFER_LEADER and raft.leader != NO_MEMBER:
+    elif type is MessageType.TRANSFER_LEADER and raft.leader != NO_MEMBER:
         raft.outbox.append(m._replace(to=raft.leader, sender=raft.id))
     # READ_INDEX is not forwarded, because the response would be sent here and not to the sender, which retries after a timeout.
 
@@ -52,7 +37,7 @@ def become_follower(raft: Raft, leader: int) -> None:
 
     Unlike `Raft.become_follower`, it does not reset the state of a member that is a follower already.
     """
-    if raft.role is not FOLLOWER:
+    if raft.role is not Role.FOLLOWER:
         raft.become_follower(raft.term, leader)
     raft.leader = leader
     raft.election_elapsed = 0
@@ -65,18 +50,18 @@ def handle_append(raft: Raft, m: Message) -> None:
         # An outdated append. The committed entries match the leader's log, and reach beyond the append's previous
         # index.
         become_follower(raft, m.sender)
-        raft.send(APP_RESP, m.sender, index=log.committed)
+        raft.send(MessageType.APP_RESP, m.sender, index=log.committed)
         return
     if log.try_append(m.index, m.log_term, m.entries):
         last_new = m.index + len(m.entries)
         become_follower(raft, m.sender)
         log.commit_to(min(m.commit, last_new))
         if m.context != COMMIT_ONLY:
-            raft.send(APP_RESP, m.sender, index=last_new)
+            raft.send(MessageType.APP_RESP, m.sender, index=last_new)
         return
     become_follower(raft, m.sender)
     hint, hint_term = log.find_conflict_by_term(min(m.index, log.last_index()), m.log_term)
-    raft.send(APP_RESP, m.sender, index=m.index, reject=True, reject_hint=hint, log_term=hint_term)
+    raft.send(MessageType.APP_RESP, m.sender, index=m.index, reject=True, reject_hint=hint, log_term=hint_term)
 
 
 def handle_heartbeat(raft: Raft, m: Message) -> None:
@@ -84,9 +69,9 @@ def handle_heartbeat(raft: Raft, m: Message) -> None:
     become_follower(raft, m.sender)
     raft.log.commit_to(m.commit)
     if raft.room_bytes is None:
-        raft.send(HEARTBEAT_RESP, m.sender, context=m.context)
+        raft.send(MessageType.HEARTBEAT_RESP, m.sender, context=m.context)
     else:
-        raft.send(HEARTBEAT_RESP, m.sender, context=m.context, reject=True, reject_hint=raft.room_bytes)
+        raft.send(MessageType.HEARTBEAT_RESP, m.sender, context=m.context, reject=True, reject_hint=raft.room_bytes)
 
 
 def handle_snapshot(raft: Raft, m: Message) -> None:
@@ -94,9 +79,9 @@ def handle_snapshot(raft: Raft, m: Message) -> None:
     become_follower(raft, m.sender)
     snapshot = m.snapshot
     if snapshot is not None and _try_restore(raft, snapshot):
-        raft.send(APP_RESP, m.sender, index=raft.log.last_index())
+        raft.send(MessageType.APP_RESP, m.sender, index=raft.log.last_index())
     else:
-        raft.send(APP_RESP, m.sender, index=raft.log.committed)
+        raft.send(MessageType.APP_RESP, m.sender, index=raft.log.committed)
 
 
 def handle_old_snapshot(raft: Raft, snapshot: Snapshot) -> None:
@@ -106,7 +91,7 @@ def handle_old_snapshot(raft: Raft, snapshot: Snapshot) -> None:
     cause an election: a leader whose quorum depends on this member hears nothing from it meanwhile, and steps down. If
     the snapshot were ignored then, every further transfer would end in the same way.
     """
-    if snapshot.index > raft.log.committed and raft.role is not FOLLOWER:
+    if snapshot.index > raft.log.committed and raft.role is not Role.FOLLOWER:
         raft.become_follower(raft.term, NO_MEMBER)
     _try_restore(raft, snapshot)
 

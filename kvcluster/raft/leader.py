@@ -11,24 +11,13 @@ from kvcluster.raft import reads, replication
 from kvcluster.raft.errors import ProposalDropped
 from kvcluster.raft.progress import REPLICATE, SNAPSHOT
 from kvcluster.raft.raft import Raft
-from kvcluster.raft.types import (
-    APP_RESP,
-    HEARTBEAT_RESP,
-    LEADER,
-    NO_MEMBER,
-    PROP,
-    READ_INDEX,
-    TIMEOUT_NOW,
-    TRANSFER_LEADER,
-    EntryType,
-    Message,
-)
+from kvcluster.raft.types import NO_MEMBER, EntryType, Message, MessageType, Role
 
 
 def become_leader(raft: Raft) -> None:
     """Begins the term with an empty entry: a leader can commit earlier entries only together with one of its own term."""
     raft.reset(raft.term)
-    raft.role = LEADER
+    raft.role = Role.LEADER
     raft.leader = raft.id
     raft.tracker.progress[raft.id].become_replicate()
     raft.pending_conf_index = raft.log.last_index()  # the entries not applied yet may contain a configuration change
@@ -61,24 +50,24 @@ def tick_leader(raft: Raft) -> None:
 def step_leader(raft: Raft, m: Message) -> None:
     """Handles a message as leader. Raises ProposalDropped for a forwarded proposal that cannot be accepted."""
     type = m.type
-    if type is APP_RESP:
+    if type is MessageType.APP_RESP:
         replication.on_append_response(raft, m)
         if raft.pending_reads and raft.committed_in_term():
             reads.release_deferred(raft)
-    elif type is HEARTBEAT_RESP:
+    elif type is MessageType.HEARTBEAT_RESP:
         progress = raft.tracker.progress.get(m.sender)
         if progress is not None:
             progress.room_bytes = m.reject_hint if m.reject else None
             replication.on_heartbeat_response(raft, m.sender, progress)
             reads.confirm_reads(raft, m)
-    elif type is PROP:
+    elif type is MessageType.PROP:
         if m.entries and m.entries[0].type == EntryType.CONF_CHANGE:
             propose_conf_change(raft, m.entries[0].data)
         else:
             propose(raft, [entry.data for entry in m.entries])
-    elif type is READ_INDEX:
+    elif type is MessageType.READ_INDEX:
         reads.begin_read(raft, m.sender, m.context, m.term)
-    elif type is TRANSFER_LEADER:
+    elif type is MessageType.TRANSFER_LEADER:
         transfer_leader(raft, m.index)
     # Late votes, and messages for followers, are ignored.
 
@@ -111,7 +100,7 @@ def transfer_leader(raft: Raft, id: int) -> None:
     raft.election_elapsed = 0
     progress = raft.tracker.progress[id]
     if progress.match == raft.log.last_index():
-        raft.send(TIMEOUT_NOW, id)
+        raft.send(MessageType.TIMEOUT_NOW, id)
     else:
         raft.append_due = True
 

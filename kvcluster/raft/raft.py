@@ -24,20 +24,7 @@ from kvcluster.raft.prng import Prng
 from kvcluster.raft.readonly import ReadOnly
 from kvcluster.raft.storage import LogStorage
 from kvcluster.raft.tracker import Tracker
-from kvcluster.raft.types import (
-    CANDIDATE,
-    FOLLOWER,
-    LEADER,
-    NO_MEMBER,
-    PRE_CANDIDATE,
-    Entry,
-    HardState,
-    Message,
-    MessageType,
-    ReadState,
-    Snapshot,
-    new_tuple,
-)
+from kvcluster.raft.types import NO_MEMBER, Entry, HardState, Message, MessageType, ReadState, Role, Snapshot, new_tuple
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -164,12 +151,12 @@ class Raft:
 
     def become_follower(self, term: int, leader: int) -> None:
         self.reset(term)
-        self.role = FOLLOWER
+        self.role = Role.FOLLOWER
         self.leader = leader
 
     def become_pre_candidate(self) -> None:
         """Starts the pre-vote phase, without raising the term. The hard state does not change."""
-        self.role = PRE_CANDIDATE
+        self.role = Role.PRE_CANDIDATE
         self.tracker.votes.clear()
         self.leader = NO_MEMBER
         self.election_elapsed = 0
@@ -177,7 +164,7 @@ class Raft:
 
     def become_candidate(self) -> None:
         self.reset(self.term + 1)
-        self.role = CANDIDATE
+        self.role = Role.CANDIDATE
         self.vote = self.id
 
     def reset(self, term: int) -> None:
@@ -244,8 +231,8 @@ class Raft:
     def check_invariants(self) -> None:
         self.log.check_invariants()
         self.tracker.check_invariants()
-        assert self.role is not LEADER or self.leader == self.id
-        assert self.role is not CANDIDATE or self.vote == self.id
+        assert self.role is not Role.LEADER or self.leader == self.id
+        assert self.role is not Role.CANDIDATE or self.vote == self.id
 
 
 def _open_log(config: Config, hard_state: HardState) -> RaftLog:

@@ -35,16 +35,13 @@ from kvcluster.raft.progress import ProgressState
 from kvcluster.raft.raft import Config, Raft
 from kvcluster.raft.reads import begin_read
 from kvcluster.raft.types import (
-    LEADER,
     NO_MEMBER,
-    PROP,
-    READ_INDEX,
-    TRANSFER_LEADER,
     ConfState,
     Entry,
     EntryType,
     HardState,
     Message,
+    MessageType,
     ReadState,
     Role,
     Snapshot,
@@ -207,12 +204,12 @@ class RawNode:
         raft = self._raft
         if not datas:
             return
-        if raft.role is LEADER:
+        if raft.role is Role.LEADER:
             leader_role.propose(raft, datas)
         elif raft.leader != NO_MEMBER:
             # The leader assigns term and index. The message has no term either, because a proposal is valid in any term.
             entries = build_entries(0, 0, datas)
-            raft.outbox.append(Message(PROP, raft.leader, raft.id, entries=entries))
+            raft.outbox.append(Message(MessageType.PROP, raft.leader, raft.id, entries=entries))
         else:
             raise ProposalDropped(f"no leader at term {raft.term}")
 
@@ -228,11 +225,11 @@ class RawNode:
             ProposalDropped: Another change is in progress, or `propose` would raise this error.
         """
         raft = self._raft
-        if raft.role is LEADER:
+        if raft.role is Role.LEADER:
             leader_role.propose_conf_change(raft, data)
         elif raft.leader != NO_MEMBER:
             entries = build_entries(0, 0, [data], EntryType.CONF_CHANGE)
-            raft.outbox.append(Message(PROP, raft.leader, raft.id, entries=entries))
+            raft.outbox.append(Message(MessageType.PROP, raft.leader, raft.id, entries=entries))
         else:
             raise ProposalDropped(f"no leader at term {raft.term}")
 
@@ -253,10 +250,10 @@ class RawNode:
             False if no leader is known, and nothing was requested. After True the response may still be lost.
         """
         raft = self._raft
-        if raft.role is LEADER:
+        if raft.role is Role.LEADER:
             begin_read(raft, raft.id, context)
         elif raft.leader != NO_MEMBER:
-            raft.outbox.append(Message(READ_INDEX, raft.leader, raft.id, raft.term, context=context))
+            raft.outbox.append(Message(MessageType.READ_INDEX, raft.leader, raft.id, raft.term, context=context))
         else:
             return False
         return True
@@ -273,19 +270,19 @@ class RawNode:
         raft = self._raft
         if id not in raft.tracker.voters:
             raise ValueError(f"member {id} is not a voter")
-        if raft.role is LEADER:
+        if raft.role is Role.LEADER:
             leader_role.transfer_leader(raft, id)
         elif raft.leader != NO_MEMBER:
-            raft.outbox.append(Message(TRANSFER_LEADER, raft.leader, raft.id, index=id))
+            raft.outbox.append(Message(MessageType.TRANSFER_LEADER, raft.leader, raft.id, index=id))
 
     def report_unreachable(self, id: int) -> None:
         """Reports that the last messages to member `id` could not be delivered."""
-        if self._raft.role is LEADER:
+        if self._raft.role is Role.LEADER:
             leader_role.report_unreachable(self._raft, id)
 
     def report_reachable(self, id: int) -> None:
         """Reports that messages to member `id` can be delivered again."""
-        if self._raft.role is LEADER:
+        if self._raft.role is Role.LEADER:
             leader_role.report_reachable(self._raft, id)
 
     def report_snapshot(self, id: int, ok: bool) -> None:
@@ -295,7 +292,7 @@ class RawNode:
             id: The recipient.
             ok: Whether the snapshot was delivered.
         """
-        if self._raft.role is LEADER:
+        if self._raft.role is Role.LEADER:
             leader_role.report_snapshot(self._raft, id, ok)
 
     def report_room(self, room_bytes: int | None) -> None:
@@ -318,7 +315,7 @@ class RawNode:
         Raises:
             SnapshotUnavailable: The storage has no snapshot.
         """
-        if self._raft.role is LEADER:
+        if self._raft.role is Role.LEADER:
             replication.send_snapshot(self._raft, id)
 
     # Outputs.
@@ -476,7 +473,7 @@ class RawNode:
         """Returns the state of this member and, on the leader, the progress of all members."""
         raft = self._raft
         progress: dict[int, ProgressStatus] = {}
-        if raft.role is LEADER:
+        if raft.role is Role.LEADER:
             for id, p in raft.tracker.progress.items():
                 # The member may have got past the compacted entries with a snapshot of an earlier leader.
                 awaits_snapshot = p.awaits_snapshot and p.next < raft.log.first_index() and p.room_bytes is None

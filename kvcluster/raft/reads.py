@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from kvcluster.raft.quorum import committed_index
 from kvcluster.raft.raft import Raft
-from kvcluster.raft.types import READ_INDEX_RESP, Message, ReadState
+from kvcluster.raft.types import Message, MessageType, ReadState
 
 
 def begin_read(raft: Raft, requester: int, context: bytes, requester_term: int = 0) -> None:
@@ -57,4 +57,4 @@ def _respond(raft: Raft, requester: int, index: int, context: bytes) -> None:
     if requester == raft.id:
         raft.read_states.append(ReadState(index, context))
     else:
-        raft.send(READ_INDEX_RESP, requester, index=index, context=context)
+        raft.send(MessageType.READ_INDEX_RESP, requester, index=index, context=context)

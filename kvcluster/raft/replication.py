@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from kvcluster.raft.errors import LogCompacted, ProposalDropped, SnapshotUnavailable, StepRejected
 from kvcluster.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from kvcluster.raft.raft import Raft
-from kvcluster.raft.types import APP, COMMIT_ONLY, HEARTBEAT, SNAP, TIMEOUT_NOW, EntryType, Message, build_entries
+from kvcluster.raft.types import COMMIT_ONLY, EntryType, Message, MessageType, build_entries
 
 
 def append_data(raft: Raft, datas: Sequence[bytes], type: int = EntryType.NORMAL) -> None:
@@ -63,7 +63,7 @@ def _broadcast_heartbeat(raft: Raft) -> None:
     committed = raft.log.committed
     for id, progress in raft.tracker.progress.items():
         if id != raft.id:
-            raft.send(HEARTBEAT, id, commit=min(progress.match, committed), context=context)
+            raft.send(MessageType.HEARTBEAT, id, commit=min(progress.match, committed), context=context)
 
 
 def try_send_append(raft: Raft, id: int, progress: Progress, *, probe: bool = False) -> bool:
@@ -94,7 +94,9 @@ def try_send_append(raft: Raft, id: int, progress: Progress, *, probe: bool = Fa
     if is_commit_only and progress.sent_commit >= commit:
         return False
     context = COMMIT_ONLY if is_commit_only else b""
-    raft.send(APP, id, index=previous, log_term=previous_term, entries=entries, commit=commit, context=context)
+    raft.send(
+        MessageType.APP, id, index=previous, log_term=previous_term, entries=entries, commit=commit, context=context
+    )
     progress.sent_commit = commit
     if entries:
         progress.sent_entries(entries[-1].index)
@@ -113,7 +115,7 @@ def _try_send_snapshot(raft: Raft, id: int, progress: Progress) -> bool:
         progress.awaits_snapshot = True
         return False
     progress.become_snapshot(snapshot.index)
-    raft.send(SNAP, id, snapshot=snapshot)
+    raft.send(MessageType.SNAP, id, snapshot=snapshot)
     return True
 
 
@@ -127,7 +129,7 @@ def send_snapshot(raft: Raft, id: int) -> None:
         and snapshot.size_bytes <= progress.room_bytes
     ):
         progress.become_snapshot(snapshot.index)
-        raft.send(SNAP, id, snapshot=snapshot)
+        raft.send(MessageType.SNAP, id, snapshot=snapshot)
 
 
 def try_commit(raft: Raft) -> bool:
@@ -164,7 +166,7 @@ def on_append_response(raft: Raft, m: Message) -> None:
     if try_commit(raft) or progress.next <= raft.log.last_index() or progress.sent_commit < raft.log.committed:
         raft.append_due = True
     if m.sender == raft.transferee and progress.match == raft.log.last_index():
-        raft.send(TIMEOUT_NOW, m.sender)
+        raft.send(MessageType.TIMEOUT_NOW, m.sender)
 
 
 def _on_rejection(raft: Raft, m: Message, progress: Progress) -> None:

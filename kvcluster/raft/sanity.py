@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvcluster.raft.confstate import build_conf_state
-from kvcluster.raft.types import APP, TRANSFER_LEADER, Message
+from kvcluster.raft.types import Message, MessageType
 
 MAX_NUMBER: Final = 1 << 62
 """Limit on terms and indexes. Members continue counting from received values, and must be able to encode the results."""
@@ -22,9 +22,9 @@ def check_message(m: Message) -> None:
     """
     # In TRANSFER_LEADER, `index` holds a member ID.
     is_possible = m.term < MAX_NUMBER > m.log_term and m.commit < MAX_NUMBER > m.reject_hint
-    if not is_possible or (m.index >= MAX_NUMBER and m.type is not TRANSFER_LEADER):
+    if not is_possible or (m.index >= MAX_NUMBER and m.type is not MessageType.TRANSFER_LEADER):
         raise ValueError("impossible term or index")
-    if m.type is APP:
+    if m.type is MessageType.APP:
         _check_sequence(m)
     if m.snapshot is not None:
         if not 0 < m.snapshot.index < MAX_NUMBER or not 0 < m.snapshot.term <= m.term:

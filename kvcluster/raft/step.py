@@ -18,42 +18,21 @@ from kvcluster.raft.errors import LogLost, StepRejected
 from kvcluster.raft.follower import handle_old_snapshot, step_follower
 from kvcluster.raft.leader import step_leader, tick_leader
 from kvcluster.raft.raft import Raft
-from kvcluster.raft.types import (
-    APP,
-    APP_RESP,
-    CANDIDATE,
-    FOLLOWER,
-    HEARTBEAT,
-    LEADER,
-    NO_MEMBER,
-    PRE_CANDIDATE,
-    PRE_VOTE,
-    PRE_VOTE_RESP,
-    PROP,
-    READ_INDEX,
-    SNAP,
-    TIMEOUT_NOW,
-    TRANSFER,
-    TRANSFER_LEADER,
-    VOTE,
-    VOTE_RESP,
-    EntryType,
-    Message,
-)
+from kvcluster.raft.types import NO_MEMBER, TRANSFER, EntryType, Message, MessageType, Role
 
 _STEPS: Final = {
-    FOLLOWER: step_follower,
-    PRE_CANDIDATE: step_candidate,
-    CANDIDATE: step_candidate,
-    LEADER: step_leader,
+    Role.FOLLOWER: step_follower,
+    Role.PRE_CANDIDATE: step_candidate,
+    Role.CANDIDATE: step_candidate,
+    Role.LEADER: step_leader,
 }
-_TERMLESS: Final = (PROP, READ_INDEX, TRANSFER_LEADER)
-_FROM_LEADER: Final = (APP, HEARTBEAT, SNAP)
+_TERMLESS: Final = (MessageType.PROP, MessageType.READ_INDEX, MessageType.TRANSFER_LEADER)
+_FROM_LEADER: Final = (MessageType.APP, MessageType.HEARTBEAT, MessageType.SNAP)
 
 
 def tick(raft: Raft) -> None:
     """Advances the time by one tick."""
-    if raft.role is LEADER:
+    if raft.role is Role.LEADER:
         tick_leader(raft)
         return
     raft.election_elapsed += 1
@@ -64,7 +43,7 @@ def tick(raft: Raft) -> None:
 
 def hup(raft: Raft) -> None:
     """Starts an election, unless this member is the leader or may not campaign."""
-    if raft.role is not LEADER and _may_campaign(raft):
+    if raft.role is not Role.LEADER and _may_campaign(raft):
         campaign(raft, pre_vote=raft.config.pre_vote)
 
 
@@ -93,16 +72,16 @@ def step(raft: Raft, m: Message) -> None:
         if not _try_adopt_term(raft, m):
             return
     elif m.term < raft.term and m.type not in _TERMLESS:
-        if m.type is SNAP and m.snapshot is not None and raft.role is not LEADER:
+        if m.type is MessageType.SNAP and m.snapshot is not None and raft.role is not Role.LEADER:
             handle_old_snapshot(raft, m.snapshot)
         else:
             _respond_to_old_term(raft, m)
         return
     type = m.type
-    if type is VOTE or type is PRE_VOTE:
+    if type is MessageType.VOTE or type is MessageType.PRE_VOTE:
         _respond_to_vote(raft, m)
-    elif type is TIMEOUT_NOW:
-        if raft.role is FOLLOWER and _may_campaign(raft):
+    elif type is MessageType.TIMEOUT_NOW:
+        if raft.role is Role.FOLLOWER and _may_campaign(raft):
             campaign(raft, pre_vote=False, transfer=True)
     else:
         _STEPS[raft.role](raft, m)
@@ -116,23 +95,23 @@ def _validate(raft: Raft, m: Message) -> None:
     if m.term == 0:
         if type not in _TERMLESS:
             raise StepRejected(f"{type.name} from {m.sender} has no term")
-    elif type is APP:
+    elif type is MessageType.APP:
         entries = m.entries
         if entries and (entries[0].index != m.index + 1 or entries[-1].index != m.index + len(entries)):
             raise StepRejected(f"entries from {m.sender} do not follow index {m.index}")
         if m.index < raft.log.committed and m.term >= raft.term:
             _check_committed(raft, m)
-    elif type is HEARTBEAT:
+    elif type is MessageType.HEARTBEAT:
         if m.term >= raft.term and m.commit > raft.log.last_index():
             raise LogLost(
                 f"this member had acknowledged entry {m.commit} to the leader, and its log ends at entry "
                 f"{raft.log.last_index()}"
             )
-    elif type is SNAP and m.snapshot is None:
+    elif type is MessageType.SNAP and m.snapshot is None:
         raise StepRejected(f"SNAP from {m.sender} carries no snapshot")
-    if type is PROP and not all(entry.data for entry in m.entries):
+    if type is MessageType.PROP and not all(entry.data for entry in m.entries):
         raise StepRejected(f"PROP from {m.sender} carries an empty proposal")
-    if raft.role is LEADER and m.term == raft.term and type in _FROM_LEADER:
+    if raft.role is Role.LEADER and m.term == raft.term and type in _FROM_LEADER:
         raise LogLost(f"member {m.sender:x} leads in term {m.term}, and so does this one: a member voted twice")
 
 
@@ -148,13 +127,13 @@ def _check_committed(raft: Raft, m: Message) -> None:
 def _try_adopt_term(raft: Raft, m: Message) -> bool:
     """Enters the higher term of `m`, if its type allows that. Returns False if the message must be ignored."""
     type = m.type
-    if type is VOTE or type is PRE_VOTE:
+    if type is MessageType.VOTE or type is MessageType.PRE_VOTE:
         is_in_leader_lease = (
             raft.config.check_quorum and raft.leader != NO_MEMBER and raft.election_elapsed < raft.config.election_ticks
         )
         if is_in_leader_lease and m.context != TRANSFER:
             return False
-    if type is PRE_VOTE or (type is PRE_VOTE_RESP and not m.reject):
+    if type is MessageType.PRE_VOTE or (type is MessageType.PRE_VOTE_RESP and not m.reject):
         return True
     raft.become_follower(m.term, m.sender if type in _FROM_LEADER else NO_MEMBER)
     return True
@@ -162,10 +141,10 @@ def _try_adopt_term(raft: Raft, m: Message) -> bool:
 
 def _respond_to_old_term(raft: Raft, m: Message) -> None:
     """Sends the current term to a stale leader in an empty acknowledgment, or to a pre-candidate in a rejection."""
-    if m.type is PRE_VOTE:
-        raft.send(PRE_VOTE_RESP, m.sender, reject=True)
-    elif (raft.config.check_quorum or raft.config.pre_vote) and m.type in (APP, HEARTBEAT):
-        raft.send(APP_RESP, m.sender)
+    if m.type is MessageType.PRE_VOTE:
+        raft.send(MessageType.PRE_VOTE_RESP, m.sender, reject=True)
+    elif (raft.config.check_quorum or raft.config.pre_vote) and m.type in (MessageType.APP, MessageType.HEARTBEAT):
+        raft.send(MessageType.APP_RESP, m.sender)
 
 
 def _respond_to_vote(raft: Raft, m: Message) -> None:
@@ -173,14 +152,14 @@ def _respond_to_vote(raft: Raft, m: Message) -> None:
 
     The response to a granted pre-vote has the requested term. All other responses have this member's term.
     """
-    is_pre_vote = m.type is PRE_VOTE
+    is_pre_vote = m.type is MessageType.PRE_VOTE
     can_vote = (
         raft.vote == m.sender
         or (raft.vote == NO_MEMBER and raft.leader == NO_MEMBER)
         or (is_pre_vote and m.term > raft.term)
     )
     granted = can_vote and raft.log.is_up_to_date(m.index, m.log_term)
-    response = PRE_VOTE_RESP if is_pre_vote else VOTE_RESP
+    response = MessageType.PRE_VOTE_RESP if is_pre_vote else MessageType.VOTE_RESP
     if granted:
         raft.send(response, m.sender, term=m.term)
         if not is_pre_vote:

@@ -84,26 +84,6 @@ class Role(IntEnum):
     LEADER = 3
 
 
-# Python 3.11 reads MessageType.APP ten times slower than APP, and handling a message takes many such reads.
-(
-    PROP,
-    APP,
-    APP_RESP,
-    PRE_VOTE,
-    PRE_VOTE_RESP,
-    VOTE,
-    VOTE_RESP,
-    HEARTBEAT,
-    HEARTBEAT_RESP,
-    SNAP,
-    READ_INDEX,
-    READ_INDEX_RESP,
-    TRANSFER_LEADER,
-    TIMEOUT_NOW,
-) = MessageType
-FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = Role
-
-
 class ConfState(NamedTuple):
     """The members of the group, as sorted tuples of ids. Learners receive the log but do not vote."""
 

@@ -39,9 +39,9 @@ def main() -> int:
 def _unshare_mounts() -> None:
     try:
         # In a user namespace, a privileged process would lose its rights over the host's network and devices.
-        kernel.unshare(kernel.CLONE_NEWNS)
+        os.unshare(os.CLONE_NEWNS)
     except PermissionError:
         kernel.unshare_keeping_ids()
-        kernel.unshare(kernel.CLONE_NEWNS)
+        os.unshare(os.CLONE_NEWNS)
     # The host's new mounts still arrive here, but ours must not hide the directory from the host.
     kernel.mount("", "/", flags=kernel.MS_REC | kernel.MS_SLAVE)

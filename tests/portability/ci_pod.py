@@ -31,7 +31,7 @@ DESCRIBE_HOST = "id -u; readlink /proc/self/ns/net; stat -c %d:%i /tmp; ls /var/
 
 def enter_pod(pod: str, directory: Path) -> socket.socket:
     """Returns the socket of the pod's API server."""
-    kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWNET)  # so that a start by hand cannot change the host
+    os.unshare(os.CLONE_NEWNS | os.CLONE_NEWNET)  # so that a start by hand cannot change the host
     kernel.mount("", "/", flags=kernel.MS_REC | kernel.MS_PRIVATE)
     kernel.mount("pod", "/var/run", "tmpfs")
     subprocess.run(["mount", "--make-shared", "/var/run"], check=True)  # a careless mount of a child would show here
@@ -53,7 +53,7 @@ def enter_pod(pod: str, directory: Path) -> socket.socket:
         kernel.unshare_as(USER, USER)
     if pod == "no-namespaces":
         # After a chroot, the kernel denies user namespaces. The sysctl for that is read-only in many containers.
-        kernel.unshare(kernel.CLONE_NEWNS)
+        os.unshare(os.CLONE_NEWNS)
         kernel.mount("/", "/mnt", flags=kernel.MS_BIND | kernel.MS_REC)
         os.chroot("/mnt")
     os.chdir(directory)

@@ -106,7 +106,7 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
             join_new_keyring()
         sys.meta_path.clear()  # from now on, a container may have replaced the files of Python's modules
         for kinds, descriptor in namespaces.items():
-            kernel.setns(descriptor, kinds)
+            os.setns(descriptor, kinds)
         if spec.volumes is not None:
             change_root(spec.volumes, dict(spec.files), spec.hidden, read_only=spec.read_only)
         if spec.terminal:

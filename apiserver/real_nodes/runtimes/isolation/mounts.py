@@ -49,7 +49,7 @@ def mount_proc() -> str:
     """Mounts /proc for the processes of this PID namespace. Returns its path, which only this process can use."""
 
     def work() -> tuple[str, list[int]]:
-        kernel.unshare(kernel.CLONE_NEWNS)
+        os.unshare(os.CLONE_NEWNS)
         kernel.mount("proc", "/proc", "proc")
         return "", [os.open("/proc", os.O_RDONLY)]
 
@@ -80,9 +80,9 @@ class MemoryVolumes:
 
         def work() -> tuple[str, list[int]]:
             if existing is None:
-                kernel.unshare(kernel.CLONE_NEWNS)
+                os.unshare(os.CLONE_NEWNS)
             else:
-                kernel.setns(existing, kernel.CLONE_NEWNS)
+                os.setns(existing, os.CLONE_NEWNS)
             path = mount_memory(directory, options, sub_path)
             return path, [os.open("/proc/self/ns/mnt", os.O_RDONLY)] if existing is None else []
 
@@ -141,7 +141,7 @@ def protect_new_mounts(directory: str, workloads: Collection[int], others: Colle
     def work() -> tuple[str, list[int]]:
         writing = []
         for process, namespace, mounts in unprotected:
-            kernel.setns(namespace, kernel.CLONE_NEWNS)
+            os.setns(namespace, os.CLONE_NEWNS)
             for mount in mounts:
                 try:
                     kernel.make_read_only(mount.path, mount.flags | kernel.MS_NODEV)

@@ -142,7 +142,7 @@ def _start_new_root() -> None:
 
     One tmpfs contains everything that the container writes, so that it can be measured.
     """
-    kernel.unshare(kernel.CLONE_NEWNS)
+    os.unshare(os.CLONE_NEWNS)
     kernel.mount("container", "/tmp", "tmpfs", options="mode=755")
     for directory in ("/tmp/root", "/tmp/root" + _HOST_ROOT, "/tmp/root" + _LAYERS, "/tmp/dev"):
         os.mkdir(directory)

@@ -46,7 +46,7 @@ def make_account() -> int:
 
 async def _mount_below_var_lib() -> None:
     """Mounts something below /var/lib, as Docker and buildah do, where only this thread and its processes see it."""
-    kernel.unshare(kernel.CLONE_NEWNS)
+    os.unshare(os.CLONE_NEWNS)
     kernel.mount("none", "/", flags=kernel.MS_PRIVATE | kernel.MS_REC)
     kernel.mount("/var/lib/dpkg", "/var/lib/dpkg", flags=kernel.MS_BIND)
 

@@ -373,7 +373,7 @@ class EmbeddedClient(UnaryCalls):
         member = await self._wait_readable(request.serializable)
         selected: list[KeyValue] = []
 
-        def collect(kvs: list[StoredKeyValue]) -> int:
+        def collect(kvs: Sequence[StoredKeyValue]) -> int:
             if request.keys_only:
                 kvs = [kv.without_value() for kv in kvs]
             selected.extend(map(_to_key_value, kvs))

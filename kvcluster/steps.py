@@ -20,9 +20,9 @@ Costs are counted in bytes and records, never in time, so that the simulator can
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
-from itertools import islice
+from itertools import batched
 from typing import Any, Final
 
 from kvcluster.support.steps import Steps as Steps
@@ -44,17 +44,10 @@ That is well below a heartbeat interval (100 ms). Reads and writes have one such
 """
 
 
-def batched[T](items: Iterable[T], size: int) -> Iterator[list[T]]:
-    """Yields lists of `size` items, and a shorter one at the end. (`itertools.batched` needs Python 3.12.)"""
-    iterator = iter(items)
-    while batch := list(islice(iterator, size)):
-        yield batch
-
-
 def sort_in_steps[T](items: Sequence[T], key: Callable[[T], Any], step_records: int) -> Steps[Iterator[T]]:
     """Sorts a list that nobody changes meanwhile. Returns the iterator of `merge_runs`."""
     runs: list[deque[T]] = []
-    for batch in batched(items, step_records):
+    for batch in batched(items, step_records, strict=False):
         runs.append(deque(sorted(batch, key=key)))
         yield RECORD_COST * len(batch)
     return (yield from merge_runs(runs, key, step_records))
@@ -75,9 +68,9 @@ def merge_runs[T](
     max_runs = max(step_records, 2)
     while len(runs) > max_runs:
         longer_runs: list[deque[T]] = []
-        for neighbors in batched(runs, max_runs):
+        for neighbors in batched(runs, max_runs, strict=False):
             run: deque[T] = deque()
-            for items in batched(merge(*map(_drain, neighbors), key=key, reverse=reverse), step_records):
+            for items in batched(merge(*map(_drain, neighbors), key=key, reverse=reverse), step_records, strict=False):
                 run.extend(items)
                 yield RECORD_COST * len(items)
             longer_runs.append(run)

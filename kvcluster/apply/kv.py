@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
+from itertools import batched
 
 from kvcluster import pb
 from kvcluster.apply.applied import Applied
@@ -18,7 +19,7 @@ from kvcluster.apply.state import State
 from kvcluster.apply.wire import delete_total, put_body
 from kvcluster.errors import KeyNotFoundError
 from kvcluster.mvcc import DELETED_KVS, KeyValue, Txn, encode_pairs
-from kvcluster.steps import RECORD_COST, Steps, batched
+from kvcluster.steps import RECORD_COST, Steps
 from kvcluster.support.encoding.varints import encode_varint
 
 
@@ -141,7 +142,7 @@ def commit(state: State, txn: Txn) -> Steps[None]:
         state.hub.publish(txn.revision, txn.commit())
         return
     if has_leases:
-        for kvs in batched(txn.records, txn.view.step_records):
+        for kvs in batched(txn.records, txn.view.step_records, strict=False):
             _update_lease_keys(state, kvs)
             yield RECORD_COST * len(kvs)
     groups = yield from state.hub.prepare_large(txn)

@@ -5,6 +5,8 @@ Upstream: server/etcdserver/apply.
 
 from __future__ import annotations
 
+from itertools import batched
+
 from kvcluster import pb
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.kv import commit
@@ -12,7 +14,7 @@ from kvcluster.apply.state import State
 from kvcluster.apply.wire import lease_grant_body
 from kvcluster.errors import LeaseNotFoundError
 from kvcluster.lease import Lease
-from kvcluster.steps import RECORD_COST, Steps, batched
+from kvcluster.steps import RECORD_COST, Steps
 
 
 def apply_lease_grant(state: State, request: pb.LeaseGrantRequest) -> Applied:
@@ -44,7 +46,7 @@ def apply_lease_revoke(state: State, request: pb.LeaseRevokeRequest, needs_respo
 
 def _revoke_in_steps(state: State, lease: Lease) -> Steps[Applied]:
     txn = state.store.begin()
-    for keys in batched(lease.keys, txn.view.step_records):
+    for keys in batched(lease.keys, txn.view.step_records, strict=False):
         for key in keys:
             txn.delete_range(key)
         yield RECORD_COST * len(keys)

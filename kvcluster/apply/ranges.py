@@ -11,8 +11,8 @@ Upstream: server/etcdserver/txn.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
-from itertools import islice
+from collections.abc import Callable, Sequence
+from itertools import batched, islice
 from operator import attrgetter
 from typing import Any, Final
 
@@ -20,7 +20,7 @@ from kvcluster import pb
 from kvcluster.apply.requests import KeyRead
 from kvcluster.apply.wire import range_totals
 from kvcluster.mvcc import Cursor, KeyValue, ReadView, encode_pairs
-from kvcluster.steps import RECORD_COST, Steps, batched, merge_runs
+from kvcluster.steps import RECORD_COST, Steps, merge_runs
 
 NONE: Final = 0
 ASCEND: Final = 1
@@ -38,7 +38,7 @@ _SORT_KEYS: Final[dict[int, Callable[[KeyValue], Any]]] = {
 
 _ONE_PAIR: Final = range_totals(1, False)
 
-Emit = Callable[[list[KeyValue]], int]
+Emit = Callable[[Sequence[KeyValue]], int]
 """A callback that takes the next pairs of a response, with their values. It returns the number of bytes that it has produced."""
 
 
@@ -141,11 +141,11 @@ def _emit_sorted(
         return matching
 
     ordered = yield from merge_runs(runs, sort_key, step_records, reverse=is_descending)
-    for kvs in batched(islice(ordered, limit or None), step_records):
-        yield RECORD_COST * len(kvs) + emit(kvs)
+    for batch in batched(islice(ordered, limit or None), step_records, strict=False):
+        yield RECORD_COST * len(batch) + emit(batch)
     # The pairs beyond the limit may be decompressed copies of records. Freeing all of them at once would be a long step.
-    for kvs in batched(ordered, step_records):
-        yield RECORD_COST * len(kvs)
+    for batch in batched(ordered, step_records, strict=False):
+        yield RECORD_COST * len(batch)
     return matching
 
 
@@ -157,7 +157,7 @@ def range_body(view: ReadView, request: KeyRead | pb.RangeRequest) -> Steps[list
         return body
     pieces: list[bytes] = []
 
-    def encode(kvs: list[KeyValue]) -> int:
+    def encode(kvs: Sequence[KeyValue]) -> int:
         encoded = encode_pairs(kvs, keys_only=request.keys_only)
         pieces.extend(encoded)
         return sum(map(len, encoded))

@@ -18,6 +18,7 @@ import binascii
 import json
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from itertools import batched
 from operator import attrgetter
 from typing import Final
 
@@ -26,7 +27,7 @@ from kvcluster.apply import State
 from kvcluster.bolt import REVISION, BoltWriter
 from kvcluster.lease import Lease
 from kvcluster.mvcc import HistoryWalk, KeyValue
-from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps, batched
+from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps
 
 Items = list[tuple[bytes, bytes]]
 
@@ -94,7 +95,7 @@ class Backup:
 
     def _collect_leases(self, sorting: Steps[Iterator[Lease]]) -> Steps[None]:
         ordered = yield from sorting
-        for leases in batched(ordered, self._store.step_records):
+        for leases in batched(ordered, self._store.step_records, strict=False):
             self._leases += leases
             yield RECORD_COST * len(leases)
 

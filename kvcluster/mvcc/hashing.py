@@ -8,6 +8,7 @@ Upstream: server/storage/mvcc/hash.go.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from zlib import crc32
 
 from kvcluster.mvcc.index import FROM_KEY
@@ -44,7 +45,7 @@ def hash_all(view: ReadView) -> Steps[int]:
     return crc
 
 
-def _update_crc(crc: int, kvs: list[KeyValue]) -> Steps[int]:
+def _update_crc(crc: int, kvs: Sequence[KeyValue]) -> Steps[int]:
     parts: list[bytes] = []
     step_bytes = 0
     for kv in kvs:

@@ -6,7 +6,9 @@ Upstream: server/etcdserver/api/v3rpc/lease.go.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 from functools import partial
+from itertools import batched
 
 from kvcluster import pb
 from kvcluster.errors import EtcdError, NoLeaderError, TooManyRequestsError
@@ -17,7 +19,7 @@ from kvcluster.rpc.decoding import decode, decode_unary, is_required_leader_miss
 from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.quota import LEASE_COST_BYTES, Quota
 from kvcluster.rpc.status import status_of
-from kvcluster.steps import RECORD_COST, Steps, batched
+from kvcluster.steps import RECORD_COST, Steps
 from kvcluster.wire import ServiceCall
 
 
@@ -110,12 +112,12 @@ class LeaseService:
         self._check_readable(call, [lease])
         pieces = [header, response.SerializeToString()]
         # The keys of a lease have no history, so the list is copied. That copies only references.
-        for keys in batched(list(lease.keys), member.config.step_records):
+        for keys in batched(list(lease.keys), member.config.step_records, strict=False):
             pieces.append(pb.LeaseTimeToLiveResponse(keys=keys).SerializeToString())
             yield RECORD_COST * len(keys) + len(pieces[-1])
         call.respond(*pieces)
 
-    def _check_readable(self, call: ServiceCall, leases: list[Lease]) -> None:
+    def _check_readable(self, call: ServiceCall, leases: Sequence[Lease]) -> None:
         """Raises an error unless the user of the call may read all keys of these leases."""
         auth = self._authorizer.auth
         if auth.is_enabled:
@@ -135,7 +137,7 @@ class LeaseService:
         member = self._member
         pieces = [member.header(member.store.revision)]
         ordered = yield from member.lessor.sort_leases(member.config.step_records)
-        for leases in batched(ordered, member.config.step_records):
+        for leases in batched(ordered, member.config.step_records, strict=False):
             self._check_readable(call, leases)
             statuses = [pb.LeaseStatus(ID=lease.id) for lease in leases]
             pieces.append(pb.LeaseLeasesResponse(leases=statuses).SerializeToString())

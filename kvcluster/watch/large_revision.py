@@ -65,8 +65,8 @@ def _count_bytes(kv: KeyValue, prev: KeyValue | None) -> int:
     return size_bytes
 
 
-def find_groups(batches: Iterable[list[KeyValue]], table: GroupTable) -> Steps[list[WatcherGroup]]:
-    """Returns the groups that want at least one of the records. `batches` has one list of records for each step."""
+def find_groups(batches: Iterable[Sequence[KeyValue]], table: GroupTable) -> Steps[list[WatcherGroup]]:
+    """Returns the groups that want at least one of the records. `batches` has the records of each step."""
     groups: dict[WatcherGroup, None] = {}
     last_matches: tuple[WatcherGroup, ...] = ()
     was_put = False
@@ -198,7 +198,7 @@ def _divide(view: ReadView, revision: int) -> Steps[list[Block]]:
         for stop, kv in enumerate(kvs, 1):
             size_bytes += _count_bytes(kv, view.find_previous(kv))
             if size_bytes >= STEP_BYTES or stop == len(kvs):
-                blocks.append(Block(kvs[start:stop]))
+                blocks.append(Block(list(kvs[start:stop])))
                 start, size_bytes = stop, 0
         yield RECORD_COST * len(kvs)
     return blocks

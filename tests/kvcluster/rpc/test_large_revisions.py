@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tracemalloc
 from collections.abc import Iterator
+from itertools import batched
 from random import Random
 from typing import Any
 
@@ -11,7 +12,6 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.mvcc import records
-from kvcluster.steps import batched
 from kvcluster.version import build_version
 from kvcluster.wire import HIGH_WATER_BYTES
 from tests.helpers.repetitions import slow_after
@@ -74,7 +74,9 @@ def key_of(number: int) -> bytes:
 
 def put_all(bench: Bench, numbers: list[int], value: bytes, lease: int = 0) -> None:
     puts = [{"request_put": {"key": key_of(number), "value": value, "lease": lease}} for number in numbers]
-    nested = [{"request_txn": {"success": some_puts}} for some_puts in batched(puts, 100)]  # beyond --max-txn-ops
+    nested = [
+        {"request_txn": {"success": some_puts}} for some_puts in batched(puts, 100, strict=False)
+    ]  # beyond --max-txn-ops
     assert isinstance(bench.call("KV/Txn", pb.TxnRequest(success=nested)), pb.TxnResponse)
 
 

@@ -22,7 +22,7 @@ class Lock(Contender):
     `release`, nothing is interrupted except the block of the session.
 
     Tasks exclude each other, also if they share a session or this object. Locks are not reentrant. If you call `acquire` in a
-    helper task, as `asyncio.wait_for` does in Python 3.11, do not share this object: it cannot tell whom that task acted for.
+    helper task, as `asyncio.gather` does, do not share this object: it cannot tell whom that task acted for.
 
     Args:
         session: The session whose lease holds the lock.

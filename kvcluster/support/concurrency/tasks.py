@@ -242,7 +242,7 @@ class Nursery:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        # Before Python 3.13, a task that fails while the TaskGroup itself waits leaves the caller marked as cancelled.
+        # The TaskGroup would wait for the daemons too, so they must be cancelled before its exit.
         if error is None:
             try:
                 await self._wait_for_tasks()
@@ -251,7 +251,7 @@ class Nursery:
         try:
             await self._group.__aexit__(kind, error, traceback)
         except BaseExceptionGroup:  # its errors are `error` and those in `_failed`
-            # Newer TaskGroups then repeat an earlier cancellation of the caller, which would interrupt its cleanup.
+            # The TaskGroup then repeats an earlier cancellation of the caller, which would interrupt its cleanup.
             if (caller := asyncio.current_task()) is not None and caller.cancelling():
                 with suppress(asyncio.CancelledError):
                     await unpatched.sleep(0)
@@ -323,11 +323,7 @@ async def cancel_tasks(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 def track_cancellation() -> Callable[[], bool]:
-    """Returns a function that tells whether the calling task has been cancelled since this call.
-
-    Run the work that may fail in another task. Before Python 3.13, a TaskGroup whose child has failed can leave the task
-    that has entered it marked as cancelled.
-    """
+    """Returns a function that tells whether the calling task has been cancelled since this call."""
     task = asyncio.current_task()
     assert task is not None
     earlier_requests = task.cancelling()

@@ -110,7 +110,6 @@ async def test_a_cancellation_reaches_work_that_has_suppressed_an_earlier_one(cl
     has_started = asyncio.Event()
 
     async def lead() -> None:
-        # Before Python 3.13, a TaskGroup whose child has failed leaves its task in the same state.
         asyncio.current_task().cancel()
         with suppress(asyncio.CancelledError):
             await asyncio.Event().wait()

@@ -64,7 +64,7 @@ async def await_a_cancelled_task() -> None:
 
 
 async def run_a_failing_child() -> None:
-    """Before Python 3.13, this leaves the calling task marked as cancelled."""
+    """The group cancels the calling task, and then takes that cancellation back."""
 
     async def fail() -> None:
         raise OSError("the child has failed")

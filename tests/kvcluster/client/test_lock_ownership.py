@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -340,7 +339,7 @@ def test_close_frees_the_place_of_a_waiting_thread_but_not_the_lock_of_one_insid
 
 
 async def fail_a_task_group() -> None:
-    """Before Python 3.13, this leaves `Task.cancelling()` at 1."""
+    """The group cancels the calling task, and then takes that cancellation back."""
 
     async def fail() -> None:
         raise ValueError
@@ -387,9 +386,6 @@ async def test_a_loss_raises_lease_lost_unless_the_task_is_cancelled(store: Any,
     assert isinstance(holder.exception(), LeaseLost) if cancel == "never" else holder.cancelled()
 
 
-@pytest.mark.xfail(
-    sys.version_info < (3, 13), reason="before 3.13, it looks like a loss after a failed TaskGroup", strict=True
-)
 @with_virtual_store
 async def test_a_cancellation_wins_although_a_task_group_of_anyio_has_replaced_it(store: Any):
     async def clean_up_slowly() -> None:

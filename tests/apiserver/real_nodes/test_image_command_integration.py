@@ -9,6 +9,7 @@ import random
 import shutil
 import subprocess
 import tarfile
+from compression import zstd
 from pathlib import Path
 
 import pytest
@@ -49,7 +50,9 @@ def test_short_names_are_completed_as_docker_does(name: str, full: str):
     assert full_name(name) == full
 
 
-@pytest.mark.parametrize(("content", "message"), [(b"", "it is empty"), (b"\x28\xb5\x2f\xfd", "zstd -dc")])
+@pytest.mark.parametrize(
+    ("content", "message"), [(b"", "it is empty"), (b"\x28\xb5\x2f\xfd", "is not an image archive")]
+)
 def test_an_unreadable_archive_is_explained_in_one_line(run, tmp_path, content: bytes, message: str):
     (tmp_path / "web.tar").write_bytes(content)
     code, (line,) = run("load", str(tmp_path / "web.tar"))
@@ -62,6 +65,19 @@ def test_a_damaged_xz_archive_is_rejected(run, tmp_path):
     write_archive(file, "web:1", random.Random(0).randbytes(200_000).hex().encode(), [])
     compressed = lzma.compress(file.read_bytes(), preset=0)
     file.write_bytes(compressed[:150_000] + b"\xff" * 100_000)  # The first header is still readable.
+    code, (line,) = run("load", str(file))
+    assert code != 0
+    assert "is not an image archive" in line
+
+
+def test_a_zstd_archive_is_loaded_unless_it_is_damaged(run, tmp_path):
+    file = tmp_path / "web.tar"
+    write_archive(file, "web:1", random.Random(0).randbytes(400_000).hex().encode(), [])
+    compressed = zstd.compress(file.read_bytes())
+    file.write_bytes(compressed)
+    assert run("load", str(file)) == (0, ["docker.io/library/web:1"])
+
+    file.write_bytes(compressed[:200_000] + b"\xff" * 200_000)  # The first header is still readable.
     code, (line,) = run("load", str(file))
     assert code != 0
     assert "is not an image archive" in line

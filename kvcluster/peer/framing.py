@@ -39,8 +39,7 @@ class MessageSplitter:
             size = min(self._missing_bytes, CHUNK_BYTES)
             if len(buffer) < size:
                 return
-            self._chunks.append(bytes(memoryview(buffer)[:size]))
-            del buffer[:size]
+            self._chunks.append(buffer.take_bytes(size))
             self._missing_bytes -= size
             if not self._missing_bytes:
                 chunks, self._chunks, self._missing_bytes = self._chunks, [], None

@@ -59,7 +59,7 @@ def decode_metadata(headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str | b
 
 def _decode_binary(name: str, value: bytes) -> bytes:
     try:
-        return base64.b64decode(value.rstrip(b"=") + b"=" * (-len(value.rstrip(b"=")) % 4), validate=True)
+        return base64.b64decode(value.rstrip(b"="), validate=True, padded=False)
     except binascii.Error as error:
         raise ValueError(
             f'malformed binary metadata "{value.decode("latin-1")}" in header "{name}": {error}'
@@ -75,7 +75,7 @@ def encode_metadata(metadata: Metadata) -> list[tuple[bytes, bytes]]:
             raise ValueError(f"{key!r} is not a valid metadata key")
         if name.endswith("-bin"):
             raw = value.encode() if isinstance(value, str) else value
-            headers.append((name.encode(), base64.b64encode(raw).rstrip(b"=")))
+            headers.append((name.encode(), base64.b64encode(raw, padded=False)))
         elif isinstance(value, str) and _PRINTABLE_ASCII.fullmatch(value):
             headers.append((name.encode(), value.encode()))
         else:

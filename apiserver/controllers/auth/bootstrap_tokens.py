@@ -29,7 +29,7 @@ def sign(content: str, id: str, secret: str) -> str:
     """Returns the detached JWS of `content`, signed with the token `id`.`secret`."""
 
     def encode(data: bytes) -> str:
-        return urlsafe_b64encode(data).rstrip(b"=").decode()
+        return urlsafe_b64encode(data, padded=False).decode()
 
     header = encode(f'{{"alg":"HS256","kid":"{id}"}}'.encode())
     signature = hmac.digest(secret.encode(), f"{header}.{encode(content.encode())}".encode(), "sha256")

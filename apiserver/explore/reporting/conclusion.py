@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import sys
 import warnings
 from collections import defaultdict
@@ -27,6 +26,7 @@ from apiserver.explore.results import (
 from apiserver.explore.tolerances import DENIED_READ, TOLERANCES, UNUSED_ENTRY, Effect
 from apiserver.testing.processes.permissions import list_missing_rules
 from kvcluster.harness.claims import Outcome
+from kvcluster.support.concurrency.user_code import find_user_level
 from kvcluster.support.terminal import echo
 
 
@@ -69,7 +69,7 @@ def conclude(
         raise AssertionError(f"the operator fails without a fault\n\n{report}")
     if check and exploration.warnings:
         warning = ExplorationWarning(f"the exploration has warnings\n\n{report}")
-        warnings.warn(warning, stacklevel=_find_callers_level())
+        warnings.warn(warning, stacklevel=find_user_level())
     elif check:
         echo(report, file=sys.stderr)  # even a pass has something to say: what was left out, and what was not compared
     return exploration
@@ -156,11 +156,3 @@ def _has_untried_faults(entry: Acceptance, exploration: Exploration) -> bool:
     unused.
     """
     return any(entry.applies_to(fault) for fault, reason in exploration.left_out if reason != "equal write")
-
-
-def _find_callers_level() -> int:
-    """Returns the `stacklevel` that attributes a warning to the test. `skip_file_prefixes` needs Python 3.12."""
-    level, frame = 0, inspect.currentframe()
-    while frame is not None and frame.f_globals.get("__name__", "").startswith(("apiserver.", "kvcluster.")):
-        level, frame = level + 1, frame.f_back
-    return level

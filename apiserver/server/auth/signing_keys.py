@@ -166,7 +166,7 @@ def _algorithm(key: Any) -> str:
 
 
 def _base64url(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+    return base64.urlsafe_b64encode(data, padded=False).decode()
 
 
 def _number(value: int, size: int = 0) -> str:

@@ -69,9 +69,7 @@ class Stdin:
             self._readable.wait_for(lambda: self.data or self.is_closed)
             if self._has_overflowed:
                 raise OSError(f"more than {MAX_STDIN_BYTES} bytes of input are unread")
-            data = bytes(self.data[:size])
-            del self.data[:size]
-            return data
+            return self.data.take_bytes(min(size, len(self.data)))
 
 
 class Program(Protocol):

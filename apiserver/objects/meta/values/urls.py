@@ -170,4 +170,4 @@ def decode_base64url(text: str) -> bytes:
     text = text.replace("\r", "").replace("\n", "")
     if not _BASE64URL.fullmatch(text):
         raise ValueError("illegal base64 data")
-    return urlsafe_b64decode(text + "=" * (-len(text) % 4))
+    return urlsafe_b64decode(text, padded=False)

@@ -30,7 +30,7 @@ from kvcluster.support.process.fast_exit import fast_exit
 GC_THRESHOLD = 20_000
 """Garbage collector threshold, in allocations.
 
-With the default of Python 3.11, 700, collections take a tenth of the startup time.
+With Python's default of 2,000, the collector would often search the objects of the imports, which all stay in memory.
 """
 
 

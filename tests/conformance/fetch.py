@@ -103,8 +103,6 @@ def unpack_sdist(directory: Path) -> None:
     """Extracts the only sdist in a directory into its subdirectory `source/`."""
     (archive,) = directory.glob("*.tar.gz")
     with tarfile.open(archive) as tar:
-        # Debian 12's Python 3.11.2 has no filters. pip has already run the build script of this sdist, so it is trusted.
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(directory / "unpacked")
     (top,) = (directory / "unpacked").iterdir()
     top.rename(directory / "source")

@@ -9,7 +9,7 @@ from typing import Any, Self, overload
 
 
 class locked_cached_property[Value](cached_property[Value]):  # noqa: N801 - it is used like `cached_property`
-    """A `cached_property` with a lock. Since Python 3.12, that class has none, so two threads may get different values.
+    """A `cached_property` with a lock. That class has none, so two threads may get different values.
 
     Only the first use takes the lock, because Python then finds the value in the instance.
     """

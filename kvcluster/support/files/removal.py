@@ -29,7 +29,7 @@ def remove_dir(path: str | Path) -> bool:
 
     Mounts inside it are unmounted first, so that their contents are not deleted. If that fails, nothing is removed.
     Pods may have made directories read-only, and put symlinks to the user's files in them. The permissions of those
-    files are left unchanged, whereas `tempfile.TemporaryDirectory` changed them before Python 3.11.8 and 3.12.1.
+    files are left unchanged.
     The files of rootless containers belong to this user's subordinate IDs, so they are removed in a user namespace.
     """
     mounts = _find_mounts(os.path.realpath(path))

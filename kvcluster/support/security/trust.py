@@ -1,11 +1,11 @@
 """TLS client contexts that verify certificates like Go's crypto/x509. Every TLS client here uses them.
 
-Python's defaults differ from Go's, and between Python's versions:
+Python's defaults differ from Go's:
 
 | | Go, and this module | `ssl` |
 |---|---|---|
-| an intermediate or leaf certificate in the CA bundle | is a trust anchor | is ignored before 3.13 |
-| a CA without key usage or key identifiers | is accepted | is rejected since 3.13 |
+| an intermediate or leaf certificate in the CA bundle | is a trust anchor | is one only with `create_default_context` |
+| a CA without key usage or key identifiers | is accepted | is rejected by `create_default_context` |
 | a server that is named only by its Common Name | is rejected | is accepted |
 | an RSA key of 1,024 bits | is accepted | is rejected |
 | a block of the bundle that is not a certificate | is skipped | is an error |

@@ -278,7 +278,6 @@ async def test_auto_tls_creates_a_certificate(start: StartServer):
     server = await start(listen_client_urls=URLS, client_tls=TlsFiles(is_auto=True))
     certificate = await asyncio.to_thread(ssl.get_server_certificate, address_of(server))
     context = ssl.create_default_context(cadata=certificate)
-    context.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
     async with aiohttp.ClientSession() as session, session.get(f"{server.client_url}/version", ssl=context) as response:
         assert response.status == 200
 

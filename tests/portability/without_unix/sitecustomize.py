@@ -37,8 +37,7 @@ os.environ.setdefault("HOME", os.path.expanduser("~"))
 socket.socketpair.__defaults__ = (socket.AF_UNIX, socket.SOCK_STREAM, 0)
 os.supports_dir_fd.clear()
 importlib.reload(shutil)  # it chooses its implementation of rmtree by that set when it is imported
-if hasattr(os, "process_cpu_count"):  # Python 3.13
-    os.process_cpu_count = os.cpu_count
+os.process_cpu_count = os.cpu_count
 
 
 def disk_usage(path, statvfs=os.statvfs):

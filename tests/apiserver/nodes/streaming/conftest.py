@@ -60,9 +60,6 @@ class Process:
         if self._process.returncode is None:
             self._process.kill()
         await self._process.communicate()  # wait() alone would wait for output that nobody reads
-        # Python 3.11.2 logs an error if the process left input unread and nobody asks how its stdin was closed.
-        with suppress(ConnectionError):
-            await self._stdin.wait_closed()
         self.is_closed.set()
 
 

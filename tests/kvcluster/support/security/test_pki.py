@@ -39,7 +39,7 @@ def signed_request() -> KeyPair:
 
 
 def strict_context(protocol: int, own: KeyPair, directory: Path) -> ssl.SSLContext:
-    """A context that demands a certificate of AUTHORITY, and checks it as Python 3.13 and newer do by default."""
+    """A context that demands a certificate of AUTHORITY, and checks it as Python does by default."""
     context = ssl.SSLContext(protocol)
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VERIFY_X509_STRICT

@@ -7,6 +7,7 @@ first_use        a property that threads create only once
 loop_thread      an event loop in a thread
 unstarted_calls  the calls that a test has forgotten to enter or to await
 thread_pool      thread pools without idle threads
+thread_results   awaits a thread's result, after what that thread has sent to the loop
 computations     tells an event loop that a thread computes for it
 user_code        finds the user's callbacks in the stacks of tasks and threads
 callback_bugs    makes an error such as KeyError in the user's controller or event handler fail the test

@@ -30,6 +30,7 @@ from kvcluster.support.concurrency.lifecycle import (
     wait_until,
 )
 from kvcluster.support.concurrency.thread_pool import DaemonExecutor
+from kvcluster.support.concurrency.thread_results import wrap_in_order
 from kvcluster.support.concurrency.unstarted_calls import UnstartedCalls
 from kvcluster.support.concurrency.user_code import is_in_debugger, name_calling_callback, name_cancelled_callbacks
 from kvcluster.support.timing import unpatched
@@ -226,7 +227,7 @@ class LoopThread:
 
     async def run_from_loop(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         """Calls a function in the loop and awaits its result, without blocking the caller's event loop."""
-        future = asyncio.wrap_future(self.submit(function, *arguments, **options))
+        future = wrap_in_order(self.submit(function, *arguments, **options))
         try:
             await asyncio.wait([future], timeout=PROBE_S)
             while not future.done():
@@ -290,7 +291,7 @@ class LoopThread:
         if (stopped := self._begin_stop(last_call)) is None:
             return
         deadline_s = asyncio.get_running_loop().time() + self.stop_timeout_s + BLOCKED_S
-        cancellation = await wait_until(asyncio.wrap_future(stopped), deadline_s)
+        cancellation = await wait_until(wrap_in_order(stopped), deadline_s)
         try:
             self._end_stop(stopped)
         finally:

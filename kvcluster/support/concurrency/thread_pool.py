@@ -13,6 +13,7 @@ from threading import Lock, Thread
 from typing import Any
 
 from kvcluster.support.concurrency.computations import counting_as_busy
+from kvcluster.support.concurrency.thread_results import wrap_in_order
 from kvcluster.support.concurrency.user_code import name_calling_callback
 
 MAX_DAEMON_THREADS = 32
@@ -40,7 +41,7 @@ class TransientThreadPool:
             self._calls += 1
         call.add_done_callback(self._finish)
         with counting_as_busy():
-            return await asyncio.wrap_future(call)
+            return await wrap_in_order(call)
 
     def _finish(self, _: object) -> None:
         with self._lock:
@@ -104,6 +105,6 @@ class DaemonExecutor(ThreadPoolExecutor):
         """Waits until all calls have returned, and their threads have exited."""
         with self._lock:
             calls = list(self._callers)
-        await asyncio.gather(*map(asyncio.wrap_future, calls), return_exceptions=True)
+        await asyncio.gather(*map(wrap_in_order, calls), return_exceptions=True)
         for thread in self._started:
             thread.join()

@@ -6,8 +6,10 @@ import asyncio
 import json
 import queue
 import subprocess
+import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError
+from types import SimpleNamespace
 
 import kubernetes
 import pytest
@@ -73,6 +75,19 @@ def test_a_callback_provides_the_log_of_selected_pods(kube, kubectl):
 def test_a_log_can_be_a_string_or_lines(kube, kubectl, log, options):
     kube.pods().on_logs(lambda pod, container: log)
     assert kubectl("logs", "db", *options).stdout == "one\ntwo\n"
+
+
+@pytest.mark.integration
+def test_a_callback_that_returns_at_once_loses_no_lines(kube, monkeypatch):
+    class FastThread(threading.Thread):
+        def start(self):
+            super().start()
+            self.join()
+
+    fast_threading = SimpleNamespace(Thread=FastThread, Semaphore=threading.Semaphore)
+    monkeypatch.setattr("apiserver.nodes.simulated.containers.callbacks.threading", fast_threading)
+    kube.pods().on_logs(lambda pod, container: "hello\n")
+    assert "hello" in kube.logs("pod/db")
 
 
 @pytest.mark.integration

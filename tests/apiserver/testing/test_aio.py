@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator
+from typing import get_type_hints
 
 import pytest
 
@@ -109,6 +110,11 @@ async def test_a_forgotten_await_of_a_handle_fails_the_test():
     with pytest.raises(AssertionError, match=r"cordon\(…\) was never awaited"):
         async with LocalCluster() as kube:
             kube.aio.node("node-0").cordon()
+
+
+async def test_a_method_has_the_type_hints_of_its_definition():
+    async with LocalCluster(nodes=0) as kube:
+        assert get_type_hints(kube.aio.now_s) == {"return": float}
 
 
 async def test_only_a_cluster_in_a_thread_has_a_virtual_clock():

@@ -15,6 +15,7 @@ kubeconfig      loads a kubeconfig file
 predicates      rejects results of predicates that are always true
 terminal        sanitizes terminal and log output
 wording         plurals, and lists that end in "and 3 more"
+prefixes        the common prefix of texts
 shell           formats commands that users paste into a shell
 lazy            lazy exports of packages
 errors          the base errors

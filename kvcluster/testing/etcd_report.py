@@ -11,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
 from heapq import nlargest
 from itertools import groupby
-from os.path import commonprefix
 from typing import TYPE_CHECKING
 
 from kvcluster.apply import outcomes as facts
@@ -20,6 +19,7 @@ from kvcluster.cluster.in_process.request_matching import KeyRange
 from kvcluster.cluster.shortcuts import to_string
 from kvcluster.harness.failures import Failure
 from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.prefixes import find_common_prefix
 from kvcluster.support.terminal import align, sanitize_line
 from kvcluster.support.wording import and_more, join_first
 
@@ -208,7 +208,7 @@ def _find_similar(wanted: str, keys: Iterable[str]) -> str:
         return ""
 
     def count_equal_ends(key: str) -> int:
-        return len(commonprefix([wanted, key])) + len(commonprefix([wanted[::-1], key[::-1]]))
+        return len(find_common_prefix([wanted, key])) + len(find_common_prefix([wanted[::-1], key[::-1]]))
 
     promising = nlargest(MAX_COMPARED_KEYS, keys, key=count_equal_ends)
     return next(iter(get_close_matches(wanted, promising, n=1, cutoff=MIN_SIMILARITY)), "")

@@ -9,7 +9,6 @@ import inspect
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
-from os.path import commonprefix
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +25,7 @@ from kvcluster.cli import flags as etcd_flags
 from kvcluster.cli import help_sections as kvcluster_sections
 from kvcluster.cli.app import app as kvcluster_app
 from kvcluster.support.configuration.flag_help import divide_into_sections
+from kvcluster.support.prefixes import find_common_prefix
 from tools.reference.pages import (
     Guides,
     TableError,
@@ -233,7 +233,7 @@ def _format_shared_flags(shared: Mapping[Row, list[str]], flags_of: Mapping[str,
 
 def _name_commands(paths: Sequence[str], family: Sequence[str]) -> str:
     """Names some commands of a family, without the words with which all of them begin: "all except `sweep put`"."""
-    prefix = commonprefix(family).rpartition(" ")[0] + " "
+    prefix = find_common_prefix(family).rpartition(" ")[0] + " "
     others = [path for path in family if path not in paths]
     if not others:
         return "all"

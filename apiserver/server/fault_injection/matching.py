@@ -17,7 +17,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
-from os.path import commonprefix
 from typing import Literal, Protocol, TypedDict, get_args
 
 from apiserver.objects.kinds.catalogs import Catalog
@@ -26,6 +25,7 @@ from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.http import Request, RequestInfo, is_builtin_component
 from kvcluster.harness.faults.request_log import compile_pattern, describe_difference
 from kvcluster.harness.faults.rules import FaultFrequency
+from kvcluster.support.prefixes import find_common_prefix
 
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
@@ -288,7 +288,7 @@ def _may_be_custom(name: str, catalog: Catalog) -> bool:
 
 def _differs_by_one_typo(name: str, spelling: str) -> bool:
     """Returns whether two names are equal but for at most one added, omitted or wrong letter, or two swapped ones."""
-    common = len(commonprefix([name, spelling]))
+    common = len(find_common_prefix([name, spelling]))
     rest, other = name[common:], spelling[common:]
     is_swapped = rest[:2] == other[:2][::-1] and rest[2:] == other[2:]
     return is_swapped or rest[1:] in (other, other[1:]) or rest == other[1:]

@@ -22,7 +22,7 @@ from kvcluster.wire.messages import MessageStream
 from kvcluster.wire.metadata import Metadata
 
 CALL_BYTES: Final = 512
-"""The memory of a call without its metadata and its request, in CPython 3.11."""
+"""The memory of a call without its metadata and its request, in CPython 3.15."""
 METADATA_ENTRY_BYTES: Final = 100
 """The memory of an entry of the metadata besides its characters: two strings."""
 CONNECTION_HEADER_FACTOR: Final = 8

@@ -49,8 +49,8 @@ STEP_BYTES = 4 * 1024 * 1024
 An indexer or a selector may decode them. It bounds how long other requests wait; a smaller value makes a long list wait for
 them more often.
 """
-BUCKET_BYTES = 480
-"""The memory of a bucket besides the characters of its value, in CPython 3.11.
+BUCKET_BYTES = 440
+"""The memory of a bucket besides the characters of its value, in CPython 3.15.
 
 It covers the bucket, its two lists with their first entries, its entry in a dict, and a pair of strings.
 """

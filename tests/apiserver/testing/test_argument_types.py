@@ -214,3 +214,21 @@ def test_the_elements_of_a_long_list_are_checked_with_few_calls():
     assert len(calls_of(lambda: check(*puts))) < 5 * len(puts)
     with pytest.raises(TypeError, match=r"success\[100\]\.lease True: expected a whole number"):
         check(*puts, PutOp(b"key", b"value", lease=True))
+
+
+@checked
+def first[T](items: list[T]) -> T:
+    return items[0]
+
+
+class Stack[T]:
+    @checked
+    def top(self, items: list[T]) -> T:
+        return items[-1]
+
+
+@pytest.mark.parametrize("function", [first, Stack().top], ids=["function", "method"])
+def test_an_annotation_with_a_type_parameter_is_checked(function):
+    assert function(["admins"]) == "admins"
+    with pytest.raises(TypeError, match="items 'admins': expected a list"):
+        function("admins")

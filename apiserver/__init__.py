@@ -10,15 +10,43 @@ Modules are loaded on first use, so importing the package is cheap.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from kvcluster import __version__ as __version__
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and editors.
-    from apiserver._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from apiserver.client import Client
+lazy from apiserver.client.manifests import ManifestError
+lazy from apiserver.cluster.snapshots import ClusterSnapshot
+lazy from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
+lazy from apiserver.diagnosis.connections import ConnectionVerdict
+lazy from apiserver.diagnosis.history import History, HistoryEntry
+lazy from apiserver.errors import (
+    AssumedOutcomeWarning,
+    InvalidNameError,
+    ServerUnreachableError,
+    SimulationError,
+    StatusError,
+)
+lazy from apiserver.explore.results import ExplorationError, ExplorationInterrupted, ExplorationWarning
+lazy from apiserver.load.client import ClientLoad, assert_sustained, run_client_load, sweep_client_load
+lazy from apiserver.real_nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
+lazy from apiserver.sandbox.host_token import ExposedTokenError
+lazy from apiserver.server import Credentials, User
+lazy from apiserver.server.fault_injection import LoggedRequest
+lazy from apiserver.server.fault_injection.matching import FaultMatch, Match
+lazy from apiserver.server.fault_injection.watches import WatchMatch
+lazy from apiserver.testing.handles import AsyncRequests, Requests
+lazy from apiserver.testing.kube import KubeCluster
+lazy from apiserver.testing.kube_async import AsyncKubeCluster
+lazy from apiserver.testing.local import LocalCluster
+lazy from apiserver.testing.local_async import AsyncLocalCluster
+lazy from apiserver.testing.node_handles import AsyncDevice, AsyncNode, Device, Node
+lazy from apiserver.testing.objects import ObjectCommands
+lazy from apiserver.testing.operator.handles import AsyncOperator, Operator
+lazy from apiserver.testing.pod_handles import AsyncPods, AsyncRule, Pods, Rule
+lazy from apiserver.testing.processes.errors import OperatorStartError
+lazy from apiserver.testing.webhooks import WebhookEndpoint
+lazy from kvcluster.harness.faults.handles import AsyncFault, Fault
+lazy from kvcluster.support.concurrency.failed_checks import InvalidResultError, TaskFailedError
+lazy from kvcluster.support.errors import ConfigError, IncompleteRecordError, UnusedFaultError
+lazy from kvcluster.support.kubeconfig import KubeconfigError
 
 __all__ = [
     "AccessConfig",

@@ -18,14 +18,78 @@ The errors that a `Cluster` raises are exported here. kvcluster.errors has those
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
-    from kvcluster._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from kvcluster.client.admin import READ, READWRITE, WRITE, Alarm, Permission
+lazy from kvcluster.client.concurrency import (
+    Election,
+    ElectionNoLeader,
+    ElectionNotLeader,
+    Lock,
+    Session,
+    SessionExpired,
+)
+lazy from kvcluster.client.endpoints import TlsConfig
+lazy from kvcluster.client.errors import ClientClosedError, RpcError, UnavailableError
+lazy from kvcluster.client.interface import (
+    Client,
+    Compare,
+    DeleteOp,
+    DeleteResult,
+    Event,
+    GetResult,
+    KeyValue,
+    LeaseInfo,
+    MemberInfo,
+    PutIfResult,
+    PutOp,
+    PutResult,
+    RangeOp,
+    RangeOptions,
+    RangeResult,
+    Status,
+    TxnOp,
+    TxnResult,
+    WatchBatch,
+    Watcher,
+    prefix_end,
+)
+lazy from kvcluster.client.keepalive import KeepAlive, keep_alive
+lazy from kvcluster.client.namespace import Namespaced
+lazy from kvcluster.client.opening import Opening
+lazy from kvcluster.client.remote import RemoteClient, connect
+lazy from kvcluster.client.stm import Stm, run_stm
+lazy from kvcluster.cluster import AsyncCluster, Cluster, ClusterError, MemberProcess, MemberStatus, ProcessCluster
+lazy from kvcluster.cluster.in_process.handles import AsyncRequests, Requests
+lazy from kvcluster.cluster.in_process.member_handles import AsyncMemberHandle, MemberHandle
+lazy from kvcluster.cluster.in_process.request_log import LoggedRequest
+lazy from kvcluster.cluster.in_process.request_matching import FaultMatch, Match, WatchMatch
+lazy from kvcluster.cluster.lasting_faults import AsyncLastingFault, LastingFault
+lazy from kvcluster.cluster.processes.member_handle import ProcessMemberHandle
+lazy from kvcluster.config import ServerConfig
+lazy from kvcluster.embedded import EmbeddedClient
+lazy from kvcluster.errors import (
+    BadLeaderTransfereeError,
+    CompactedError,
+    EmptyKeyError,
+    EtcdError,
+    FutureRevisionError,
+    LeaseLost,
+    LeaseNotFoundError,
+    NoLeaderError,
+    NoSpaceError,
+    NotEnoughStartedMembersError,
+    RequestTimeoutError,
+    RequestTooLargeError,
+    StoppedError,
+    TooManyLearnersError,
+    UnhealthyClusterError,
+)
+lazy from kvcluster.harness.faults.handles import AsyncFault, Fault
+lazy from kvcluster.raft import Snapshot
+lazy from kvcluster.server.server import Server
+lazy from kvcluster.support.concurrency.failed_checks import TaskFailedError
+lazy from kvcluster.support.configuration.tls_files import TlsFiles
+lazy from kvcluster.support.errors import ConfigError, IncompleteRecordError, UnusedFaultError, WrongLoopError
+lazy from kvcluster.testing.unittest_case import ClusterTestCase
 
 __version__ = "0.1.0"
 

@@ -34,14 +34,23 @@ Modules are loaded lazily, because a custom controller needs only the base class
 Upstream: pkg/controller, which kube-controller-manager runs.
 """
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from apiserver.controllers._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from apiserver.controllers.catalog import (
+    CONTROLLERS,
+    EXTERNAL_NODE_CONTROLLERS,
+    SIMULATED_VOLUMES,
+    as_restarted,
+    choose_controllers,
+)
+lazy from apiserver.controllers.controller import (
+    Controller,
+    ControllerContext,
+    ObjectController,
+    delete_object,
+    set_finalizer,
+)
+lazy from apiserver.controllers.job.cron_job import build_job
+lazy from apiserver.controllers.manager import ControllerManager
+lazy from apiserver.controllers.volume.local_provisioner import LocalVolumeController
 
 __all__ = [
     "CONTROLLERS",

@@ -41,14 +41,22 @@ vacuous       Said of a case whose pass proves nothing, such as the change of a 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and editors.
-    from apiserver.explore._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from apiserver.explore.differences import Difference, DifferenceContent, NotCompared, ObjectName
+lazy from apiserver.explore.paths import Role, Segment
+lazy from apiserver.explore.results import (
+    Alarm,
+    Check,
+    Exploration,
+    ExplorationError,
+    ExplorationInterrupted,
+    ExplorationWarning,
+    FieldCoverage,
+    LeftOut,
+    PlannedFault,
+    Point,
+    Run,
+    Step,
+)
 
 __all__ = [
     "Alarm",

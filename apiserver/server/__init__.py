@@ -13,11 +13,8 @@ Applications import only the module `interception`. Modules are imported on firs
 Upstream: cmd/kube-apiserver and apiserver/pkg/server.
 """
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from apiserver.server._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from apiserver.server.assembly.identity import Credentials
+lazy from apiserver.server.assembly.in_process import InProcessTransport
+lazy from apiserver.server.assembly.listener import Listener
+lazy from apiserver.server.assembly.server import ApiServer, SavedServer, connect_to_store
+lazy from apiserver.server.auth import User

@@ -18,11 +18,28 @@ use; `kvcluster` exports the public names.
 Upstream: etcd's client/v3.
 """
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from kvcluster.client._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from kvcluster.client import codec
+lazy from kvcluster.client.admin import Alarm
+lazy from kvcluster.client.calls import UnaryCalls
+lazy from kvcluster.client.channel import Channel, open_channel
+lazy from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
+lazy from kvcluster.client.errors import TOKEN_ERRORS, UNAVAILABLE, ClientClosedError, error_of, is_retryable
+lazy from kvcluster.client.interface import (
+    Client,
+    Compare,
+    DeleteOp,
+    DeleteResult,
+    Event,
+    KeyValue,
+    MemberInfo,
+    PutIfResult,
+    PutOp,
+    RangeOp,
+    RangeResult,
+    TxnOp,
+    TxnResult,
+    Watcher,
+    prefix_end,
+)
+lazy from kvcluster.client.remote import RemoteClient, connect
+lazy from kvcluster.status_marker import STATUS_MARKER

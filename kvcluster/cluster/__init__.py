@@ -16,12 +16,9 @@ replacement    replaces a lost member
 Upstream: etcd's tests/framework.
 """
 
-from typing import TYPE_CHECKING
-
 from kvcluster.support.errors import ClusterError
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from kvcluster.cluster._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from kvcluster.cluster.in_process.aio import AsyncCluster
+lazy from kvcluster.cluster.in_process.sync import Cluster
+lazy from kvcluster.cluster.processes.cluster import ProcessCluster
+lazy from kvcluster.cluster.processes.state import MemberProcess
+lazy from kvcluster.cluster.status.members import MemberStatus

@@ -20,11 +20,12 @@ Modules are imported on first use, because an embedded member needs few of them.
 Upstream: server/embed.
 """
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from kvcluster.server._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from kvcluster.member.restore import describe_backup
+lazy from kvcluster.rpc import SERVER_VERSION
+lazy from kvcluster.server.assembly import build_member_config
+lazy from kvcluster.server.data_dir import check_data_format, find_peer_url
+lazy from kvcluster.server.driver import Driver
+lazy from kvcluster.server.listener import ClientListener
+lazy from kvcluster.server.member_server import MemberServer
+lazy from kvcluster.server.restoring import extract_database, open_database, restore_snapshot
+lazy from kvcluster.server.server import Server

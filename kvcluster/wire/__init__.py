@@ -25,9 +25,6 @@ call_counts    call counters, for metrics
 Upstream: grpc-go's internal/transport.
 """
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
 from kvcluster.wire import codes
 from kvcluster.wire.backlog import Backlog, ServerBacklog
 from kvcluster.wire.call_counts import CallCounts
@@ -46,7 +43,8 @@ from kvcluster.wire.method import (
     ServiceCall,
 )
 
-if TYPE_CHECKING:
-    from kvcluster.wire._lazy_exports import *
-else:  # an embedded member has no connections
-    __getattr__ = lazy_getattr(__name__)
+# An embedded member has no connections.
+lazy from kvcluster.wire.client import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome
+lazy from kvcluster.wire.limits import WireLimits
+lazy from kvcluster.wire.pipeline import Pipeline
+lazy from kvcluster.wire.server import ServerConnection

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from kvcluster.support.lazy import STUB
 from tests.helpers.ports import free_ports
 from tests.helpers.processes import RUN_PYTEST, list_modules
 
@@ -44,7 +43,7 @@ asyncio.run(main())
 def test_importing_a_package_does_not_load_its_modules(package: str):
     found = list_modules(f"import {package}, sys; print(*sys.modules)")
     ours = {name for name in found if name.startswith(("kvcluster.", "apiserver."))}
-    assert ours == {"kvcluster.support", "kvcluster.support.lazy"}
+    assert not ours
     assert "asyncio" not in found
 
 
@@ -177,16 +176,7 @@ def test_each_import_inside_a_function_has_a_reason():
     assert not [path for path in files if re.search(r"PLC0415(?!(, \w+)* - \S)", path.read_text())]
 
 
-IMPORT = re.compile(r"^\s*from ((?:apiserver|kvcluster)[\w.]*) import (\([^)]*\)|[^\n]*)", re.M)
-
-
-def read_with_lazy_exports(path: Path) -> str:
-    """Returns the source of a module. In that of a package, plain imports replace the import of its stub."""
-    source = path.read_text()
-    if path.name != "__init__.py" or not path.with_name(STUB).exists():
-        return source
-    lazy_imports = re.sub(r" as \w+", "", path.with_name(STUB).read_text())
-    return re.sub(r"from \S+ import \*", lazy_imports, source)
+IMPORT = re.compile(r"^\s*(?:lazy )?from ((?:apiserver|kvcluster)[\w.]*) import (\([^)]*\)|[^\n]*)", re.M)
 
 
 def imports(text: str) -> Iterator[tuple[str, list[str]]]:
@@ -202,7 +192,7 @@ def test_packages_offer_only_names_that_others_import():
     """Ruff does not report unused imports there, because offering names is what they are for. Public packages have __all__."""
     directories = ("apiserver", "kvcluster", "tests", "benchmarks", "examples", "tools")
     texts = {path: path.read_text() for top in directories for path in (ROOT / top).rglob("*.py")}
-    used = {(package, words[0]) for path in texts for package, words in imports(read_with_lazy_exports(path))}
+    used = {(package, words[0]) for text in texts.values() for package, words in imports(text)}
     wrong = []
     for path, text in texts.items():
         if (
@@ -212,8 +202,9 @@ def test_packages_offer_only_names_that_others_import():
         ):
             continue
         own = ".".join(path.relative_to(ROOT).parent.parts)
-        offered = {words[-1] for package, words in imports(text) if package.startswith(f"{own}.")}
-        offered.discard("*")  # lazy exports are used as attributes of the package, because an import would load them
+        # Lazy exports are used as attributes of the package, because an import would load them.
+        eager_imports = imports(text.replace("lazy from", "#"))
+        offered = {words[-1] for package, words in eager_imports if package.startswith(f"{own}.")}
         unused = sorted(name for name in offered if (own, name) not in used and text.count(name) == 1)
         wrong += [f"{path.relative_to(ROOT)}: nobody imports {name}" for name in unused]
     assert not wrong, "\n".join(wrong)
@@ -235,7 +226,7 @@ def test_no_modules_import_each_other():
     names = {".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path for path in files}
     imports: dict[str, set[str]] = {name: set() for name in names}
     for name, path in names.items():
-        for module, imported_name in list_imported_names(read_with_lazy_exports(path)):
+        for module, imported_name in list_imported_names(path.read_text()):
             submodule = f"{module}.{imported_name}"
             imported = submodule if submodule in names else module
             if imported in names and imported != name:

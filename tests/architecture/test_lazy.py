@@ -1,4 +1,4 @@
-"""Lazy exports are what type checkers see, and the packages need no files on disk."""
+"""Lazy imports are used only where they are safe, and the packages need no files on disk."""
 
 from __future__ import annotations
 
@@ -9,21 +9,19 @@ import pkgutil
 import re
 import subprocess
 import sys
-import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
 
-from kvcluster.support.lazy import STUB, read_exports
 from tests.helpers.repetitions import integration_if
 from tests.helpers.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = (ROOT / "kvcluster", ROOT / "apiserver")
-LAZY = sorted(
-    path for package in PACKAGES for path in package.rglob("__init__.py") if "lazy_getattr" in path.read_text()
-)
+SOURCES = {path: path.read_text() for package in PACKAGES for path in sorted(package.rglob("*.py"))}
+LAZY = [path for path, source in SOURCES.items() if "\nlazy " in source]
+EXPORTING = [path for path in LAZY if path.name == "__init__.py"]
 API_REFERENCE = "".join(map(Path.read_text, sorted(ROOT.glob("docs/api/*.md"))))
 PUBLIC_MODULES = re.findall(r"^::: (\S+)", API_REFERENCE, re.MULTILINE)
 
@@ -37,26 +35,26 @@ with apiserver.LocalCluster(nodes=0, authorization="RBAC") as kube:
 """
 
 
-def import_package(path: Path) -> str:
-    """Imports the package of an `__init__.py`, and returns its name."""
-    return importlib.import_module(".".join(path.parent.relative_to(ROOT).parts)).__name__
+def list_lazy_imports(path: Path) -> list[tuple[str, str]]:
+    """Returns the module and the name of each `lazy from MODULE import NAME`."""
+    statements = [statement for statement in ast.parse(SOURCES[path]).body if isinstance(statement, ast.ImportFrom)]
+    return [
+        (statement.module, alias.name) for statement in statements if statement.is_lazy for alias in statement.names
+    ]
 
 
-@pytest.mark.parametrize("path", LAZY, ids=lambda path: str(path.parent.relative_to(ROOT)))
-def test_type_checkers_see_exactly_the_lazy_exports(path: Path):
-    package = import_package(path)
-    statements = ast.parse(path.with_name(STUB).read_text()).body
-    declared = {alias.asname: statement.module for statement in statements for alias in statement.names}
-    assert read_exports(package) == declared
-    assert f"if TYPE_CHECKING:\n    from {package}._lazy_exports import *\nelse:" in re.sub(
-        "  #.*", "", path.read_text()
-    )
+def test_only_commands_and_exports_of_packages_are_lazy():
+    """freezegun resolves every lazy import of every module that a user's test has loaded, and so does pytest in a plugin.
+
+    mypyc makes them eager. No package's `__init__.py` and no command is compiled.
+    """
+    assert [path for path in LAZY if path not in EXPORTING and path.relative_to(ROOT).parts[1] != "cli"] == []
 
 
-def test_the_wheel_includes_the_stubs():
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    for package in PACKAGES:
-        assert "**/*.pyi" in settings["tool"]["setuptools"]["package-data"][package.name]
+def test_no_name_of_another_library_is_imported_lazily():
+    """If `lazy from m import f` is first used inside `mock.patch("m.f")`, it keeps the mock. `lazy import m` does not."""
+    modules = {module for path in LAZY for module, _ in list_lazy_imports(path)}
+    assert {module.partition(".")[0] for module in modules} == {"apiserver", "kvcluster"}
 
 
 @pytest.mark.integration
@@ -71,11 +69,11 @@ def test_a_cluster_runs_from_a_zip_file(tmp_path: Path):
     subprocess.run([sys.executable, "-c", USE_BOTH_PACKAGES], cwd=tmp_path, env=environment, check=True, timeout=WAIT_S)
 
 
-@pytest.mark.parametrize("path", LAZY, ids=lambda path: str(path.parent.relative_to(ROOT)))
+@pytest.mark.parametrize("path", EXPORTING, ids=lambda path: str(path.parent.relative_to(ROOT)))
 def test_no_submodule_hides_a_lazy_export(path: Path):
-    """Importing a submodule sets an attribute of its package, and `__getattr__` is then no longer asked for that name."""
-    package = import_package(path)
-    names = {name for name, module in read_exports(package).items() if module != package}
+    """Importing a submodule sets an attribute of its package, which replaces a lazy import of that name."""
+    package = ".".join(path.parent.relative_to(ROOT).parts)
+    names = {name for module, name in list_lazy_imports(path) if module != package}
     assert not names & {module.name for module in pkgutil.iter_modules([str(path.parent)])}
 
 

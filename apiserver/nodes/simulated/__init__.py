@@ -15,11 +15,11 @@ failures           the messages for what the simulation cannot do, which fails a
 The closest counterpart elsewhere is kwok (sigs.k8s.io/kwok).
 """
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from apiserver.nodes.simulated._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from apiserver.nodes.simulated.annotations import EXIT_CODE, SIMULATE
+lazy from apiserver.nodes.simulated.devices.device_driver import dry_run_devices
+lazy from apiserver.nodes.simulated.devices.devices import Devices, DeviceSource
+lazy from apiserver.nodes.simulated.faults.device_handle import DeviceHandle
+lazy from apiserver.nodes.simulated.faults.node_handle import NodeHandle
+lazy from apiserver.nodes.simulated.faults.pod_rules import PodRule, PodSelection, add_rules
+lazy from apiserver.nodes.simulated.fleet import Fleet
+lazy from apiserver.nodes.simulated.node.node_specs import NodeSpec

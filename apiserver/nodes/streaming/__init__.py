@@ -14,11 +14,6 @@ Modules are loaded on first use, because most API servers serve no streams.
 Upstream: k8s.io/kubelet/pkg/cri/streaming.
 """
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from apiserver.nodes.streaming._lazy_exports import *
-else:
-    __getattr__ = lazy_getattr(__name__)
+lazy from apiserver.nodes.streaming.commands import is_stream_request, serve_attached, serve_command
+lazy from apiserver.nodes.streaming.kubelet_server import KubeletServer, send_text
+lazy from apiserver.nodes.streaming.ports import serve_ports

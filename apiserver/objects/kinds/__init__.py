@@ -6,11 +6,13 @@ returns their resources in a version of Kubernetes. The module of a kind is impo
 Upstream: pkg/apis (defaults and validation), pkg/registry (strategies), pkg/printers (tables).
 """
 
-from typing import TYPE_CHECKING
-
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from apiserver.objects.kinds._lazy_exports import *
-else:  # for modules that rarely need these names, which are slow to load; all others import the defining module
-    __getattr__ = lazy_getattr(__name__)
+# For modules that rarely need these names, which are slow to load; all others import the defining module.
+lazy from apiserver.objects.kinds.builtin import catalog, catalog_of
+lazy from apiserver.objects.kinds.decoding import decode_object
+lazy from apiserver.objects.kinds.documents.openapi import (
+    OpenApiDocument,
+    OpenApiEncoder,
+    openapi_document,
+    openapi_index,
+    openapi_v2_document,
+)

@@ -8,8 +8,6 @@ plugins on and off by name, and puts them into kube-apiserver's order.
 Upstream: plugin/pkg/admission.
 """
 
-from typing import TYPE_CHECKING
-
 from apiserver.server.admission import (
     certificates,
     devices,
@@ -51,12 +49,11 @@ from apiserver.server.admission.pods import POD_TOPOLOGY, PRIORITY, RUNTIME_CLAS
 from apiserver.server.admission.quotas import RESOURCE_QUOTA
 from apiserver.server.admission.selection import select_plugins
 from apiserver.server.admission.storage import CLAIM_RESIZE, STORAGE_IN_USE
-from kvcluster.support.lazy import lazy_getattr
 
-if TYPE_CHECKING:
-    from apiserver.server.admission._lazy_exports import *
-else:  # most servers have no policies and no webhooks
-    __getattr__ = lazy_getattr(__name__)
+# Most servers have no policies and no webhooks.
+lazy from apiserver.server.admission.mutating_policies import MutatingPolicies
+lazy from apiserver.server.admission.validating_policies import ValidatingPolicies
+lazy from apiserver.server.admission.webhooks import Webhooks
 
 PLUGINS: tuple[Plugin, ...] = (
     NAMESPACE_LIFECYCLE,

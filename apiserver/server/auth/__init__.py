@@ -3,8 +3,6 @@
 Upstream: apiserver/pkg/authentication, apiserver/pkg/authorization and plugin/pkg/auth.
 """
 
-from typing import TYPE_CHECKING
-
 from apiserver.server.auth.authentication import (
     UNSECURED_USER,
     AuthChain,
@@ -56,9 +54,9 @@ from apiserver.server.auth.user import (
     kubelet_node_name,
     service_account_user,
 )
-from kvcluster.support.lazy import lazy_getattr
 
-if TYPE_CHECKING:
-    from apiserver.server.auth._lazy_exports import *
-else:  # only the modes RBAC and Node need these
-    __getattr__ = lazy_getattr(__name__)
+# Only the modes RBAC and Node need these.
+lazy from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy, read_default_role, reconcile
+lazy from apiserver.server.auth.escalation import escalation_message
+lazy from apiserver.server.auth.node_authorizer import NodeAuthorizer, Vertex, claim_of_volume, read_vertex
+lazy from apiserver.server.auth.rbac import RoleIndex

@@ -65,7 +65,7 @@ def test_fails():
 
 def test_process():
     ours = {name for name in sys.modules if name.startswith(("apiserver", "kvcluster"))}
-    assert ours == {"kvcluster", "kvcluster.support", "kvcluster.support.lazy", "kvcluster.pytest_plugin"}
+    assert ours == {"kvcluster", "kvcluster.pytest_plugin"}
     assert not [finder for finder in sys.meta_path if "kvcluster" in finder.__module__]
 """
     report = run_pytest(project, suite)
@@ -106,7 +106,7 @@ def test_modules(kube):
     assert len(ours) > 100
     rewritten = {module.__name__ for module in ours if "Rewriting" in type(module.__loader__).__name__}
     # pytest loads these to find the plugin.
-    assert rewritten <= {"kvcluster", "kvcluster.support", "kvcluster.support.lazy", "kvcluster.pytest_plugin"}
+    assert rewritten <= {"kvcluster", "kvcluster.pytest_plugin"}
     assert gc.get_freeze_count() == 0
 """
     report = run_pytest(project, suite)

@@ -17,6 +17,7 @@ from apiserver.features import DEFAULT_VERSION, FeatureSet, find_features, neare
 from kvcluster.cli.running import STOP_S
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.errors import KvClusterError
+lazy from apiserver.client import HttpTransport
 
 log = logging.getLogger(__name__)
 
@@ -29,8 +30,6 @@ KNOWN_ERRORS = (KvClusterError, StatusError, ServerUnreachableError, KubeconfigE
 
 def connect(kubeconfig: str | Path, user_agent: str = "") -> Client:
     """Returns a client, to be closed with `async with`. Raises KubeconfigError."""
-    from apiserver.client import HttpTransport  # noqa: PLC0415 - aiohttp is slow to load
-
     return Client(HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig)), user_agent=user_agent)
 
 

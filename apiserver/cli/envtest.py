@@ -14,6 +14,9 @@ from apiserver.config import ApiServerConfig, features_of
 from apiserver.envtest.assets import build_scripts, choose_directory, default_parent
 from kvcluster.cli import flags as etcd_flags
 from kvcluster.support.errors import ConfigError
+lazy from apiserver.controllers import choose_controllers
+lazy from apiserver.server import ApiServer
+lazy from kvcluster import AsyncCluster
 
 
 def run_envtest(flags: Sequence[str], parent: Path | None) -> int:
@@ -45,8 +48,6 @@ def _check_options(options: serve_flags.ServeOptions) -> str:
             "-h and --version would make the API server exit at once; see --help and --kubernetes-version"
         )
     if options.components.controllers:
-        from apiserver.controllers import choose_controllers  # noqa: PLC0415 - most commands need no controllers
-
         choose_controllers(options.components.controllers)
     server = options.server
     if server.runtime_config or server.enabled_admission or server.disabled_admission:
@@ -56,9 +57,6 @@ def _check_options(options: serve_flags.ServeOptions) -> str:
 
 async def _check_apis_and_plugins(server: ApiServerConfig) -> None:
     """Assembles a server without starting it. Omits settings that may depend on flags that the test suite adds."""
-    from apiserver.server import ApiServer  # noqa: PLC0415 - most calls do not need the server
-    from kvcluster import AsyncCluster  # noqa: PLC0415 - nor the store
-
     config = ApiServerConfig(
         version=server.version,
         feature_gates=server.feature_gates,

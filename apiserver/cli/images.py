@@ -1,7 +1,5 @@
 """`apiserver image`: builds, loads, runs and lists container images for the nodes of `up --runtime cri`."""
 
-# ruff: noqa: PLC0415 - --help and the other commands start faster without the container runtimes
-
 from __future__ import annotations
 
 import os
@@ -15,6 +13,13 @@ import click
 from kvcluster.cli.click_flags import PATH, Group, option, positional
 from kvcluster.cli.signals import Lifetime
 from kvcluster.support.terminal import echo
+lazy from apiserver.cli.running import fail
+lazy from apiserver.cluster.runtimes import check_runtime
+lazy from apiserver.nodes.runtime import RuntimeFailure
+lazy from apiserver.real_nodes.node_host import run_container
+lazy from apiserver.real_nodes.runtimes.cri import ArchiveError, BuildError, ImageArchives, build_image
+lazy from kvcluster.cli.running import run_command
+lazy from kvcluster.support.concurrency.lifecycle import EXIT_S
 
 app = Group("image", help="Build, load, run and list images for `up --runtime cri`.")
 
@@ -31,8 +36,6 @@ app = Group("image", help="Build, load, run and list images for `up --runtime cr
 @option("--target", help="Stage of the Dockerfile to build. Default: the last stage.")
 def build(directory: Path, tag: str, file: Path | None, build_arg: tuple[str, ...], target: str | None) -> None:
     """Build an image from a Dockerfile, with docker, buildah or podman. Pods then find it by its name."""
-    from apiserver.real_nodes.runtimes.cri import build_image
-
     build_args = {}
     for argument in build_arg:
         name, has_value, value = argument.partition("=")
@@ -49,16 +52,11 @@ def build(directory: Path, tag: str, file: Path | None, build_arg: tuple[str, ..
 @positional("file", type=PATH, help="Archive as `docker save` writes it, or an OCI archive.")
 def load(file: Path) -> None:
     """Load images from a file. Pods then find them by their names."""
-    from apiserver.real_nodes.runtimes.cri import ImageArchives
-
     _print_names(partial(ImageArchives().add, file))
 
 
 def _print_names(add: Callable[[], list[str]]) -> None:
     """Prints the names of the images that `add` returns, or its error."""
-    from apiserver.cli.running import fail
-    from apiserver.real_nodes.runtimes.cri import ArchiveError, BuildError
-
     try:
         for name in add():
             echo(name)
@@ -88,12 +86,6 @@ def _parse_port(text: str) -> tuple[int, int]:
 @option("--port", "-p", multiple=True, help="8080:80 publishes container port 80 on host port 8080. Can be repeated.")
 def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     """Run one container of an image, without a cluster, until it exits or you press Ctrl-C."""
-    from apiserver.cluster.runtimes import check_runtime
-    from apiserver.nodes.runtime import RuntimeFailure
-    from apiserver.real_nodes.node_host import run_container
-    from kvcluster.cli.running import run_command
-    from kvcluster.support.concurrency.lifecycle import EXIT_S
-
     ports = dict(map(_parse_port, port))
 
     def write(output: bytes) -> None:
@@ -110,7 +102,5 @@ def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
 @app.command(name="list")
 def list_images() -> None:
     """List the images that were built or loaded. Nodes also keep the images that they have pulled."""
-    from apiserver.real_nodes.runtimes.cri import ImageArchives
-
     for image in ImageArchives().list():
         echo(f"{image.size_bytes / 1e6:8.1f} MB  {image.name}")

@@ -25,6 +25,7 @@ from kvcluster.support.concurrency.lifecycle import EXIT_S
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.sockets.listening import listen_tcp
 from kvcluster.support.terminal import echo
+lazy from apiserver.real_nodes.nodes import RealNodes
 
 LOOPBACK = "127.0.0.1"
 REGISTER_S = 10.0
@@ -107,8 +108,6 @@ def run_nodes(
                 running = fleet.run()
                 registered = fleet.registered.wait()
             else:
-                from apiserver.real_nodes.nodes import RealNodes  # noqa: PLC0415 - an application
-
                 nodes = RealNodes(
                     client,
                     count,

@@ -11,6 +11,7 @@ import click
 from apiserver.cli.serve.flags import CONTROLLERS
 from apiserver.config import ApiServerConfig, Cloud, ExtraMount, Runtime
 from kvcluster.support.configuration.settings import Flag
+lazy from apiserver.cluster.runtimes import runtime_name
 
 RUNTIMES = (
     "How pods run: simulated (they only have a status), process (as binaries that are installed on the host), or cri (as "
@@ -49,8 +50,6 @@ class RuntimeOptions(NamedTuple):
         """The internal runtime name (see apiserver.cluster.runtimes). Raises click.BadParameter."""
         if self.socket is not None and self.kind != "cri":
             raise click.BadParameter("--runtime-socket is for --runtime cri")
-        from apiserver.cluster.runtimes import runtime_name  # noqa: PLC0415 - --help needs no cluster
-
         return runtime_name(self.kind, self.socket)
 
 

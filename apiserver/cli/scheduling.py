@@ -17,6 +17,7 @@ from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, check_c
 from apiserver.scheduler.runtime.profile import PluginNotFoundError
 from kvcluster.cli.running import UsageError
 from kvcluster.support.files.user_files import read_file
+lazy from apiserver.cli.simulate.command import run_simulation
 
 
 def load_scheduler_config(options: SchedulerOptions, version: KubernetesVersion) -> SchedulerConfig:
@@ -79,8 +80,6 @@ def run_scheduler(
 def run_simulate(
     nodes: list[Path], pods: list[Path], options: SchedulerOptions, *, reschedule: bool, with_scores: bool
 ) -> int:
-    from apiserver.cli.simulate.command import run_simulation  # noqa: PLC0415 - rich is slow to load
-
     try:
         loaded = load_scheduler_config(options, DEFAULT_VERSION)
         with using_features(find_features(DEFAULT_VERSION)):  # there is no server to ask; the manifests are decoded too

@@ -13,11 +13,11 @@ from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, Group, version_option
 from kvcluster.cli.clusters import clusters
 from kvcluster.cli.signals import Lifetime
 from kvcluster.cli.snapshots import snapshots
+lazy from kvcluster.cli.serving import main_serve
+lazy from kvcluster.server import SERVER_VERSION
 
 
 def _etcd_version() -> str:
-    from kvcluster.server import SERVER_VERSION  # noqa: PLC0415 - --help needs no server
-
     return f"etcd {SERVER_VERSION}"
 
 
@@ -36,8 +36,6 @@ def app() -> None:
 @click.pass_context
 def serve(context: click.Context) -> None:
     """Run one member in the foreground. It accepts etcd's flags."""
-    from kvcluster.cli.serving import main_serve  # noqa: PLC0415 - --help needs no server
-
     sys.exit(main_serve(context.args))
 
 

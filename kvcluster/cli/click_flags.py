@@ -19,6 +19,7 @@ from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.settings import Setting, build, settings_of
 from kvcluster.support.terminal import echo
 from kvcluster.version import build_version
+lazy from kvcluster.support.configuration import flag_help
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
@@ -56,8 +57,6 @@ def _write_sections(
     formatter: click.HelpFormatter, rows: Mapping[str, tuple[str, str]], sections: Mapping[str, str], *, shows_all: bool
 ) -> None:
     """Writes the rows of flags or subcommands, which are given by name, under the titles of their sections."""
-    from kvcluster.support.configuration import flag_help  # noqa: PLC0415 - only --help needs it
-
     divided = flag_help.divide_into_sections(rows, sections)
     hint = ""
     if not shows_all:

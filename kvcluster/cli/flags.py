@@ -21,6 +21,8 @@ from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.go_flags import GO_BOOLEANS, Value, parse_bool, parse_int, read_flags
 from kvcluster.support.configuration.settings import settings_of, split_list
+lazy from kvcluster.cli.help_sections import SERVE
+lazy from kvcluster.support.configuration.flag_help import format_flags
 
 FLAGS: dict[str, tuple[Value, str]] = {
     **{name: (setting.default_argument, setting.flag.help) for name, setting in settings_of(ServerConfig).items()},
@@ -235,9 +237,6 @@ def _split(argument: str) -> tuple[str, str | None]:
 
 def help_text(*, shows_all: bool) -> str:
     """Returns the output of --help, or of --help-all."""
-    from kvcluster.cli.help_sections import SERVE  # noqa: PLC0415 - only --help needs it
-    from kvcluster.support.configuration.flag_help import format_flags  # noqa: PLC0415 - only --help needs it
-
     lines = [
         "Usage: kvcluster serve [flags]",
         "",

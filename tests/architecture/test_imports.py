@@ -136,6 +136,38 @@ def test_the_fixture_etcd_and_its_health_check_load_no_large_package(tmp_path: P
     assert not RARELY_NEEDED & found
 
 
+THE_SMALLEST_TEST = """
+import sys
+import freezegun
+
+def test(kube):
+    kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}})
+    print(*sys.modules, end="\\nfrozen: ")
+    with freezegun.freeze_time():
+        print(*sys.modules)
+"""
+PACKAGES_OF_THE_SMALLEST_TEST = {
+    "apiserver": "applications client cluster config controllers errors features nodes objects protocols sandbox scheduler "
+    "server testing",
+    "kvcluster": "apply auth client cluster config embedded errors harness lease links member mvcc pb peer pytest_plugin "
+    "raft server steps support testing virtual_time watch wire",
+}
+
+
+@pytest.mark.integration
+def test_the_smallest_test_with_kube_loads_only_the_packages_that_it_needs(tmp_path: Path):
+    (tmp_path / "test_user.py").write_text(THE_SMALLEST_TEST)
+    output = subprocess.check_output([*RUN_PYTEST, "-s", "test_user.py"], cwd=tmp_path, text=True)
+    loaded, frozen = (set(names.split()) for names in output.split("frozen: "))
+
+    for top, packages in PACKAGES_OF_THE_SMALLEST_TEST.items():
+        assert {name.split(".")[1] for name in loaded if name.startswith(f"{top}.")} == set(packages.split())
+    assert not (RARELY_NEEDED - {"yaml"}) & loaded
+
+    # freezegun resolves the lazy imports of all loaded modules.
+    assert not {"apiserver.cli", "apiserver.objects.meta.cel", "click", "grpc", "jwt", "re2", "rich"} & frozen
+
+
 REQUEST_FROM_APISERVER_UP = """
 import os, signal, socket, ssl, sys, threading
 import apiserver.cli

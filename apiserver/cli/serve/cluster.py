@@ -15,6 +15,7 @@ from kvcluster import AsyncCluster
 from kvcluster.client import Client as KvClient
 from kvcluster.support.files.private_files import write_private_file
 from kvcluster.virtual_time.virtual_clock import Time
+lazy from apiserver.testing.test_api import serve_test_api
 
 TEST_URL_FILE = "test-api-url"
 """The file in --cert-dir with the URL of the test API, which contains a secret."""
@@ -56,8 +57,6 @@ async def _serving(cluster: LocalBackend, options: ServeOptions) -> AsyncIterato
         server.may_be_healthy.clear()
         await cluster.wait_ready()
         if options.components.test_api:
-            from apiserver.testing.test_api import serve_test_api  # noqa: PLC0415 - only this option needs it
-
             url = await stack.enter_async_context(serve_test_api(cluster))
             url_file = Path(options.config.access.cert_dir, TEST_URL_FILE)
             write_private_file(url_file, url)

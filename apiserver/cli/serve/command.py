@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from apiserver.cli.serve.flags import help_text, parse_flags
 from kvcluster.support.errors import ConfigError
 from kvcluster.support.terminal import echo
+lazy from apiserver.cli.serve.serving import run_serve
 
 
 def main_serve(arguments: Sequence[str]) -> int:
@@ -20,6 +21,4 @@ def main_serve(arguments: Sequence[str]) -> int:
         text = help_text(shows_all=options.shows_all_help) if shows_help else f"Kubernetes v{options.release}"
         echo(f"{text}\n", end="")  # in one write, because `head` may close the pipe
         return 0
-    from apiserver.cli.serve.serving import run_serve  # noqa: PLC0415 - --help needs no server
-
     return run_serve(options, ignored)

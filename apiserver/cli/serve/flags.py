@@ -29,6 +29,8 @@ from kvcluster.support.configuration.settings import (
     split_list,
 )
 from kvcluster.support.errors import ConfigError
+lazy from apiserver.cli.help_sections import SERVE
+lazy from kvcluster.support.configuration.flag_help import format_flags
 
 INFO_VERBOSITY, DEBUG_VERBOSITY = 2, 5
 """The lowest values of --v that mean --log-level info and debug."""
@@ -317,9 +319,6 @@ def describe_flags() -> dict[str, tuple[Value, str]]:
 
 def help_text(*, shows_all: bool) -> str:
     """Returns the output of --help, or of --help-all."""
-    from apiserver.cli.help_sections import SERVE  # noqa: PLC0415 - only --help needs it
-    from kvcluster.support.configuration.flag_help import format_flags  # noqa: PLC0415 - only --help needs it
-
     ignored = [name for name, flag in UPSTREAM_FLAGS.items() if flag.treatment == "ignored"]
     rejected = {name: flag.reason for name, flag in UPSTREAM_FLAGS.items() if flag.treatment == "rejected"}
     lines = [

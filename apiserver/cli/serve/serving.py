@@ -1,7 +1,5 @@
 """`apiserver serve`: runs the API server on its own. Upstream: cmd/kube-apiserver."""
 
-# ruff: noqa: PLC0415 - envtest starts this command for each Go package, so it loads only what its flags ask for
-
 from __future__ import annotations
 
 import asyncio
@@ -11,7 +9,6 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager
 from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from apiserver.cli.running import import_aiohttp, run_command, usage_errors
 from apiserver.cli.serve.flags import DEFAULT_PREFIX, ComponentOptions, ServeOptions
@@ -27,9 +24,16 @@ from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.support.terminal import echo
 from kvcluster.virtual_time.virtual_clock import Time, VirtualClock
-
-if TYPE_CHECKING:
-    from kvcluster import AsyncCluster
+lazy from apiserver.cli.default_kubeconfig import choose_default_kubeconfig
+lazy from apiserver.cli.serve.cluster import serve_cluster
+lazy from apiserver.client import Client
+lazy from apiserver.cluster.control import StoreControl, forward_request, request_components
+lazy from apiserver.cluster.kubeconfig import remove_kubeconfig, write_kubeconfig
+lazy from apiserver.cluster.records import Records
+lazy from apiserver.envtest.placeholder import exit_with_envtest
+lazy from apiserver.envtest.store import HostedStore, claim_data_dir
+lazy from kvcluster import AsyncCluster
+lazy from kvcluster.client.namespace import Relocated
 
 log = logging.getLogger(__name__)
 
@@ -77,8 +81,6 @@ def _with_prefix(kv: KvClient, prefix: str) -> KvClient:
     """Returns a client that stores the server's keys under --etcd-prefix."""
     if prefix == DEFAULT_PREFIX:
         return kv
-    from kvcluster.client.namespace import Relocated
-
     return Relocated(kv, DEFAULT_PREFIX.encode(), prefix.removesuffix("/").encode())
 
 
@@ -100,9 +102,6 @@ def _check_options(options: ServeOptions) -> None:
 
 async def _host_store(options: ServeOptions, time: Time, stack: AsyncExitStack) -> AsyncCluster | None:
     """Starts the store in this process if --etcd-servers names a placeholder. `stack` stops it."""
-    from apiserver.envtest.placeholder import exit_with_envtest
-    from apiserver.envtest.store import HostedStore, claim_data_dir
-
     exit_with_envtest(options.server.access.cert_dir)
     data_dir = await claim_data_dir(options.etcd_servers)
     return None if data_dir is None else await stack.enter_async_context(HostedStore(data_dir, time))
@@ -115,8 +114,6 @@ def _serving(
     if options.components == ComponentOptions():
         check_observer(options.config, has_simulated_nodes=False)
         return _serving_alone(options, kv)
-    from apiserver.cli.serve.cluster import serve_cluster
-
     return serve_cluster(options, kv, store, time)
 
 
@@ -127,8 +124,6 @@ async def _serving_alone(options: ServeOptions, kv: KvClient) -> AsyncIterator[A
     find_control = cache(partial(_build_control, options, server, kv))
     server.control = lambda request, serve: find_control()(request, serve)
     if options.control_socket:
-        from apiserver.cluster.control import request_components
-
         server.find_components = partial(request_components, options.control_socket)
     try:
         await server.start()
@@ -139,10 +134,6 @@ async def _serving_alone(options: ServeOptions, kv: KvClient) -> AsyncIterator[A
 
 def _build_control(options: ServeOptions, server: ApiServer, kv: KvClient) -> Extension:
     """Builds the handler of the control API, for `apiserver history`, `top` and `kill`."""
-    from apiserver.client import Client
-    from apiserver.cluster.control import StoreControl, forward_request
-    from apiserver.cluster.records import Records
-
     socket = options.control_socket
     store = StoreControl(options.etcd_servers, options.etcd_tls)
     control = partial(forward_request, socket) if socket else store.handle
@@ -150,8 +141,6 @@ def _build_control(options: ServeOptions, server: ApiServer, kv: KvClient) -> Ex
 
 
 def _write_admin_kubeconfig(path: Path, server: ApiServer, stack: AsyncExitStack) -> None:
-    from apiserver.cluster.kubeconfig import write_kubeconfig
-
     try:
         write_kubeconfig(path, server.url, server.credentials, reserve_until=stack)
     except ValueError as cause:
@@ -160,9 +149,6 @@ def _write_admin_kubeconfig(path: Path, server: ApiServer, stack: AsyncExitStack
 
 async def _write_default_kubeconfig(server: ApiServer, stack: AsyncExitStack) -> Path:
     """Writes an administrator's kubeconfig, which `stack` removes, and returns its path."""
-    from apiserver.cli.default_kubeconfig import choose_default_kubeconfig
-    from apiserver.cluster.kubeconfig import remove_kubeconfig
-
     with ExitStack() as name_lock:
         try:
             path = await choose_default_kubeconfig(name_lock)

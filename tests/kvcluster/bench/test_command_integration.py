@@ -112,7 +112,7 @@ def test_a_sweep_that_finds_no_limit_reports_its_finished_steps(
         empty = build_result(plan, [])
         return replace(empty, operations=300, generator=replace(empty.generator, saturated=plan.rate > 100))
 
-    monkeypatch.setattr("kvcluster.bench.run_plan", run_step)
+    monkeypatch.setattr("kvcluster.cli.bench_sweep.run_plan", run_step)
     monkeypatch.setattr("kvcluster.cli.running.exit_now", lambda code: None)  # a busy host may miss the time to stop
     with pytest.raises(SystemExit) as exit:
         cli.run(["bench", "sweep", "put"])

@@ -99,7 +99,7 @@ def plan_of(monkeypatch: pytest.MonkeyPatch) -> PlanOf:
         plans.append(plan)
         raise LoadError("no server")
 
-    monkeypatch.setattr("kvcluster.bench.run_plan", run_plan)
+    monkeypatch.setattr("kvcluster.cli.bench.run_plan", run_plan)
 
     def run(line: str) -> Plan:
         with pytest.raises(SystemExit):

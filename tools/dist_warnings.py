@@ -19,7 +19,6 @@ from apiserver.errors import StatusError
 from kvcluster import Cluster, ServerConfig, TlsFiles
 from kvcluster.client import TlsConfig
 from kvcluster.client.sync import connect
-from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 
 SITE_SCHEMA = {
@@ -100,7 +99,7 @@ def test_id_tokens(pki: Path):
             oidc_issuer_url=url, oidc_client_id="kubernetes", oidc_ca_file=str(pki / "ca.crt"), oidc_username_prefix="-"
         )
         claims = {"iss": url, "aud": "kubernetes", "sub": "ada", "exp": int(time.time()) + 3600}
-        token = jwt.encode(claims, bind_key(key, "RS256"), "RS256")
+        token = jwt.encode(claims, jwt.Key.load(key, "RS256"), "RS256")
         try:
             async with AsyncLocalCluster(nodes=0, tls=True, access=access) as kube:
                 # The server discovers the issuer in the background. The script that runs this suite has a timeout.

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from kvcluster.cli.click_flags import PATH, Group, option, positional
+from kvcluster.cli.click_flags import PATH, Group, option
 from kvcluster.cli.signals import Lifetime
 from kvcluster.support.terminal import echo
 lazy from apiserver.cli.running import fail
@@ -25,7 +25,7 @@ app = Group("image", help="Build, load, run and list images for `up --runtime cr
 
 
 @app.command()
-@positional("directory", type=PATH, help="Directory with the files that the Dockerfile copies.")
+@click.argument("directory", type=PATH, help="Directory with the files that the Dockerfile copies.")
 @option("--tag", "-t", required=True, help="Name of the image, such as web:1.")
 @option("--file", "-f", type=PATH, help="Dockerfile to build, or - for standard input. Default: the one in DIRECTORY.")
 @option(
@@ -49,7 +49,7 @@ def build(directory: Path, tag: str, file: Path | None, build_arg: tuple[str, ..
 
 
 @app.command()
-@positional("file", type=PATH, help="Archive as `docker save` writes it, or an OCI archive.")
+@click.argument("file", type=PATH, help="Archive as `docker save` writes it, or an OCI archive.")
 def load(file: Path) -> None:
     """Load images from a file. Pods then find them by their names."""
     _print_names(partial(ImageArchives().add, file))
@@ -81,8 +81,8 @@ def _parse_port(text: str) -> tuple[int, int]:
 
 # Flags after the image belong to the command.
 @app.command(context_settings={"allow_interspersed_args": False}, lifetime=Lifetime.WRAPPER)
-@positional("name", metavar="IMAGE", help="Name of the image, such as web:1.")
-@positional("command", nargs=-1, metavar="[COMMAND…]", help="Command to run instead of that of the image.")
+@click.argument("name", metavar="IMAGE", help="Name of the image, such as web:1.")
+@click.argument("command", nargs=-1, metavar="[COMMAND…]", help="Command to run instead of that of the image.")
 @option("--port", "-p", multiple=True, help="8080:80 publishes container port 80 on host port 8080. Can be repeated.")
 def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     """Run one container of an image, without a cluster, until it exits or you press Ctrl-C."""

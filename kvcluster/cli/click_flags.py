@@ -76,14 +76,6 @@ def _show_all_help(context: click.Context, _: click.Parameter, is_set: bool) -> 
         context.exit()
 
 
-class _DescribedArgument(click.Argument):
-    """A positional argument with a description, which `Command` shows. The arguments of click 8.1 have no `help`."""
-
-    def __init__(self, *arguments: Any, description: str, **attributes: Any) -> None:
-        super().__init__(*arguments, **attributes)
-        self.description = description
-
-
 class Command(click.Command):
     """A command that rejects a repeated flag which takes a single value. click would ignore all values but the last.
 
@@ -116,13 +108,6 @@ class Command(click.Command):
         prog = ctx.find_root().command.name or ""
         with handling_signals(self.find_lifetime(ctx), prog):
             return super().invoke(ctx)
-
-    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        super().format_help_text(ctx, formatter)
-        arguments = [parameter for parameter in self.params if isinstance(parameter, _DescribedArgument)]
-        if arguments:
-            with formatter.section("Positional arguments"):
-                formatter.write_dl([(argument.human_readable_name, argument.description) for argument in arguments])
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         _, _, given = self.make_parser(ctx).parse_args(list(args))
@@ -168,12 +153,6 @@ class Group(Command, click.Group):
         super().__init__(*arguments, **attributes)
         self.sections = sections
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        if not args and self.no_args_is_help and not ctx.resilient_parsing:
-            echo(ctx.get_help(), file=sys.stderr)
-            ctx.exit(2)  # click 8.1 would exit with 0
-        return super().parse_args(ctx, args)
-
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
 
@@ -214,11 +193,6 @@ class Group(Command, click.Group):
 def endless_with(flag: str) -> Callable[[Mapping[str, Any]], Lifetime]:
     """Returns the `lifetime` of a command that is endless with a flag such as "watch", and otherwise finite."""
     return lambda values: Lifetime.ENDLESS if values[flag] else Lifetime.FINITE
-
-
-def positional(name: str, *, help: str, **attributes: Any) -> Decorator:
-    """Like `click.argument`, with a description for --help."""
-    return click.argument(name, cls=_DescribedArgument, description=help, **attributes)
 
 
 def option(*names: str, **attributes: Any) -> Decorator:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import base64
 import binascii
-import re
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -26,9 +25,6 @@ DEFAULT_COST: Final = 10
 
 MAX_PASSWORD_BYTES: Final = 72
 """Maximum password length. bcrypt ignores the bytes beyond it."""
-
-_HASH_FORMAT = re.compile(rb"\$2[a-z]\$\d\d\$[./A-Za-z0-9]{53}")
-"""A bcrypt hash: the version, the cost, and then the salt and the digest."""
 
 MAX_CONCURRENT: Final = 2
 """Number of threads that hash or compare.
@@ -75,8 +71,6 @@ def check_password(password: str, hashed: bytes) -> bool:
 
     try:
         bcrypt_hash = base64.b64decode(hashed, validate=True)
-        if not _HASH_FORMAT.fullmatch(bcrypt_hash):
-            return False  # for a short salt, bcrypt 4.0 raises a BaseException instead of ValueError
         return bool(bcrypt.checkpw(password.encode()[:MAX_PASSWORD_BYTES], bcrypt_hash))
     except binascii.Error, ValueError:
         return False

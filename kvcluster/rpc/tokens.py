@@ -21,7 +21,6 @@ from kvcluster.member import Member
 from kvcluster.support.caches import make_room
 from kvcluster.support.configuration.settings import parse_duration
 from kvcluster.support.files.user_files import read_file
-from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.timing.clock import Clock
 
 DEFAULT_TTL_S: Final = 300
@@ -143,7 +142,7 @@ class JwtTokens:
         if not self._private_key:
             return None
         claims = {"username": user, "revision": revision, "exp": int(self._clock.now_s() + self._ttl_s)}
-        return jwt.encode(claims, bind_key(self._private_key, self._algorithm), algorithm=self._algorithm)
+        return jwt.encode(claims, jwt.Key.load(self._private_key, self._algorithm), algorithm=self._algorithm)
 
     def find(self, token: str) -> AuthInfo | None:
         cached = self._cache.get(token)
@@ -167,7 +166,7 @@ class JwtTokens:
         import jwt
 
         try:
-            key = bind_key(self._public_key, self._algorithm)
+            key = jwt.Key.load(self._public_key, self._algorithm)
             # PyJWT would compare `exp` with the system time. `find` compares it with our clock.
             claims: dict[str, Any] = jwt.decode(
                 token, key, algorithms=[self._algorithm], options={"require": ["exp"], "verify_exp": False}

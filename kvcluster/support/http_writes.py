@@ -25,7 +25,7 @@ _SAFE_METHODS = frozenset(("GET", "HEAD", "OPTIONS", "TRACE"))
 async def send_writes_once(
     request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
-    """A client middleware that keeps aiohttp from retrying a write. Middlewares exist since aiohttp 3.12.
+    """A client middleware that keeps aiohttp from retrying a write.
 
     Raises:
         aiohttp.ClientConnectionError: The connection broke before the response to a write, so its outcome is unknown.

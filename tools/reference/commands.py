@@ -189,8 +189,8 @@ def _describe_command(context: click.Context, guide: str, level: str) -> list[st
         blocks += [f"{level} Subcommands", format_table(("command", "what it does"), rows)]
 
     arguments = [parameter for parameter in command.params if isinstance(parameter, click.Argument)]
-    if described := [argument for argument in arguments if hasattr(argument, "description")]:
-        rows = ([format_code(each.human_readable_name), format_text(each.description)] for each in described)
+    if described := [argument for argument in arguments if argument.help]:
+        rows = ([format_code(each.human_readable_name), format_text(each.help)] for each in described)
         blocks += [f"{level} Arguments", format_table(("argument", "description"), rows)]
     return blocks
 

@@ -19,7 +19,6 @@ from apiserver.objects.meta import JSON_NAMES, decode_base64url, go_quote, parse
 from apiserver.server.auth.credentials import CREDENTIAL_ID
 from apiserver.server.auth.service_account_tokens import SIGNATURE_ONLY, Claims, InvalidTokenError, format_list
 from apiserver.server.auth.user import User, with_authenticated
-from kvcluster.support.security.jwt_keys import bind_key
 
 RSA_ALGORITHMS = ("PS256", "PS384", "PS512", "RS256", "RS384", "RS512")
 CURVE_ALGORITHMS = {"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}
@@ -122,7 +121,7 @@ def is_signed_by(token: str, key_id: str, keys: Iterable[IssuerKey]) -> bool:
         # An RSA key fits several algorithms. PyJWT rejects those that the token does not name before it computes anything.
         for algorithm in key.algorithms:
             try:
-                jwt.decode(token, bind_key(key.key, algorithm), algorithms=[algorithm], options=SIGNATURE_ONLY)
+                jwt.decode(token, jwt.Key.load(key.key, algorithm), algorithms=[algorithm], options=SIGNATURE_ONLY)
             except jwt.PyJWTError, RecursionError, ValueError:
                 continue
             return True

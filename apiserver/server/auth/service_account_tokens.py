@@ -23,7 +23,6 @@ from apiserver.server.auth.credentials import CREDENTIAL_ID
 from apiserver.server.auth.signing_keys import SigningKeys
 from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User, service_account_user
 from kvcluster.support.caches import make_room
-from kvcluster.support.security.jwt_keys import bind_key
 
 Claims = dict[str, Any]
 
@@ -227,7 +226,7 @@ class ServiceAccountTokens:
         keys = [key for key in self.keys.public if not wanted or key.id == wanted] or self.keys.public
         for key in keys:
             try:
-                public_key = bind_key(key.key, key.algorithm)
+                public_key = jwt.Key.load(key.key, key.algorithm)
                 claims: Claims = jwt.decode(token, public_key, algorithms=[key.algorithm], options=SIGNATURE_ONLY)
                 return claims
             except jwt.PyJWTError, RecursionError, ValueError:

@@ -19,7 +19,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from kvcluster.support.files.user_files import read_file
-from kvcluster.support.security.jwt_keys import bind_key
 
 _PEM_BLOCK = re.compile(rb"-----BEGIN [A-Z0-9 ]+-----.*?-----END [A-Z0-9 ]+-----", re.DOTALL)
 _CURVES = {
@@ -112,7 +111,7 @@ class SigningKeys:
         import jwt
 
         key = self.public[0]
-        private_key = bind_key(self._private, key.algorithm)
+        private_key = jwt.Key.load(self._private, key.algorithm)
         return jwt.encode(claims, private_key, algorithm=key.algorithm, headers={"kid": key.id, "typ": None})
 
 

@@ -21,7 +21,6 @@ import jwt
 
 from apiserver.real_nodes.runtimes.host import architecture
 from apiserver.real_nodes.runtimes.requirements import find_busybox
-from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.security.pki import issue_serving, make_ca
 from tests.helpers.ports import free_ports
 from tests.helpers.processes import run_process
@@ -97,7 +96,7 @@ def _sign_token(repositories: tuple[str, ...], actions: list[str]) -> str:
     access = [{"type": "repository", "name": name, "actions": actions} for name in repositories]
     claims = {"iss": "tests", "aud": "registry", "exp": _YEAR_2100, "access": access}
     certificate = base64.b64encode(ssl.PEM_cert_to_DER_cert(AUTHORITY.certificate.decode())).decode()
-    return jwt.encode(claims, bind_key(AUTHORITY.key, "ES256"), "ES256", headers={"x5c": [certificate]})
+    return jwt.encode(claims, jwt.Key.load(AUTHORITY.key, "ES256"), "ES256", headers={"x5c": [certificate]})
 
 
 @contextmanager

@@ -25,7 +25,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from apiserver.objects.meta import Object, decode_base64url
 from benchmarks.control_planes import kubernetes
-from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.security.pki import issue_serving, make_ca
 from kvcluster.support.security.trust import load_certificate
 from tests.apiserver.differential import recordings
@@ -138,7 +137,7 @@ def list_key_sets() -> Iterator[tuple[str, str, str]]:
 
 def sign(key_name: str, key_id: str, claims: Object) -> str:
     algorithm, key = key_named(key_name)
-    return jwt.encode(claims, bind_key(key, algorithm), algorithm, {"kid": key_id})
+    return jwt.encode(claims, jwt.Key.load(key, algorithm), algorithm, {"kid": key_id})
 
 
 async def record(directory: Path) -> None:

@@ -26,7 +26,6 @@ from apiserver.server.configuration import oidc_issuers
 from apiserver.server.http import authenticate_early
 from apiserver.server.upstreams import Egress
 from kvcluster.support.errors import ConfigError
-from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.security.pki import issue_serving, make_ca
 from kvcluster.support.security.trust import load_certificate
 from kvcluster.support.timing import unpatched
@@ -54,7 +53,7 @@ class Provider:
         return {"iss": self.access.oidc_issuer_url, "aud": "kubernetes", "sub": "ada", "exp": unpatched.time() + DAY_S}
 
     def token(self, **claims):
-        key = bind_key(self.key, self.algorithm)
+        key = jwt.Key.load(self.key, self.algorithm)
         return jwt.PyJWS().encode(json.dumps(self.claims() | claims).encode(), key, self.algorithm)
 
     async def serve(self, request):
@@ -154,8 +153,8 @@ async def test_oidc_alone_closes_a_server_and_no_token_is_logged(start, provider
     invalid = [
         "an-opaque-token",
         jwt.encode(provider.claims(), None, "none"),
-        jwt.encode(provider.claims(), bind_key(b"k" * 32, "HS256"), "HS256"),
-        jwt.encode(provider.claims(), bind_key(Provider().key, "ES256"), "ES256"),
+        jwt.encode(provider.claims(), jwt.Key.load(b"k" * 32, "HS256"), "HS256"),
+        jwt.encode(provider.claims(), jwt.Key.load(Provider().key, "ES256"), "ES256"),
         provider.token(exp=1),
     ]
     for claim in provider.claims():

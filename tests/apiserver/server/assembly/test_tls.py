@@ -26,7 +26,6 @@ from apiserver.server import ApiServer
 from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.tls import ApiServerTls
 from apiserver.server.auth import ADMIN_USER, User
-from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.security.pki import (
     KeyPair,
     PkiError,
@@ -306,7 +305,7 @@ async def test_tokens_can_be_verified_with_the_published_keys(secure, bot):
     [key] = jwt.PyJWKSet.from_dict(keys).keys
     claims = jwt.decode(
         token,
-        bind_key(key.key, key.algorithm_name),
+        jwt.Key.load(key.key, key.algorithm_name),
         [key.algorithm_name],
         audience="vault",
         issuer=configuration["issuer"],
@@ -384,7 +383,7 @@ async def test_without_authentication_service_account_tokens_are_still_checked(s
     server = await start(AccessConfig())
     assert (await whoami(server, token="anything"))[1]["username"] == "system:unsecured"
     forged = jwt.encode(
-        {"iss": "https://kubernetes.default.svc", "sub": "x"}, bind_key(b"k" * 32, "HS256"), algorithm="HS256"
+        {"iss": "https://kubernetes.default.svc", "sub": "x"}, jwt.Key.load(b"k" * 32, "HS256"), algorithm="HS256"
     )
     assert (await whoami(server, token=forged))[0] == 401
     empty = base64.urlsafe_b64encode(b"{}").decode()

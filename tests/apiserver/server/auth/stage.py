@@ -41,7 +41,6 @@ from apiserver.server import ApiServer
 from apiserver.server.configuration import authorization_webhook, oidc_issuers, webhook_calls
 from kvcluster import AsyncCluster
 from kvcluster.support.errors import ConfigError
-from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca
 from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.servers import running
@@ -217,7 +216,7 @@ class Stage(AsyncExitStack):
         key_id = spec.get("kid", key_name)
         algorithm = spec.get("alg", algorithm)
         token = jwt.PyJWS().encode(
-            json.dumps(claims).encode(), bind_key(key, algorithm), algorithm, key_id and {"kid": key_id}
+            json.dumps(claims).encode(), jwt.Key.load(key, algorithm), algorithm, key_id and {"kid": key_id}
         )
         return self.signed.setdefault(json.dumps(spec), token)
 

@@ -25,7 +25,6 @@ from apiserver.server.auth import (
 )
 from apiserver.server.auth.authentication import UNSECURED_USER
 from apiserver.server.auth.credentials import TokenFileError, find_certificate_user, parse_tokens
-from kvcluster.support.security.jwt_keys import bind_key
 from kvcluster.support.security.pki import make_key_file
 
 ISSUER = "https://kubernetes.default.svc"
@@ -273,7 +272,7 @@ def test_keys_come_from_files_and_are_published_as_jwks(tmp_path, kind):
     assert jwt.get_unverified_header(token) == {"alg": published["alg"], "kid": published["kid"]}
     checked = jwt.decode(
         token,
-        bind_key(jwt.PyJWK(published).key, published["alg"]),
+        jwt.Key.load(jwt.PyJWK(published).key, published["alg"]),
         [published["alg"]],
         audience=ISSUER,
         options={"verify_exp": False},

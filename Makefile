@@ -2,15 +2,22 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-NODE_CLIENT := @kubernetes/client-node@2.0.1
+NODE_CLIENT := @kubernetes/client-node@2.0.3
+# Google's CEL evaluator, a peer in the tests. It has no build for Python 3.15, so it gets an environment of its own.
+CEL_PEER := cel-expr-python==0.1.4
 # Biome formats and lints the dashboard's JavaScript. Only `make lint` installs it.
-BIOME_VERSION := 2.6.12
+BIOME_VERSION := 2.6.13
 BIOME_DIR := $(VENV)/biome-$(BIOME_VERSION)
 BIOME := $(BIOME_DIR)/node_modules/.bin/biome
 # Python compiles the modules that are imported, which are a small part of those that pip would compile.
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile -c constraints.txt
-# Builds of some packages come months after a new version of Python. pip then tries to compile them, and fails.
-EXPLAIN = { echo 'If a package could not be built: it has no build for this version of Python yet. Remove $(VENV), and choose another one: make PYTHON=python3.13'; exit 1; }
+EXPLAIN = { echo 'If orjson could not be installed: its wheel for Python 3.15 needs glibc 2.39, as in Debian 13 and Ubuntu 24.04.' \
+  'Older systems build it, so install a C compiler and the latest Rust (https://rustup.rs), and try again.' >&2; exit 1; }
+# Fails with a sentence unless the command $(1) is Python 3.15 or newer. The check runs on every Python, and without one.
+require_python = $(1) -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null || { \
+  echo 'kvcluster needs Python 3.15 or newer, which $(1) is not: get it from python.org or with `uv python install 3.15`,' \
+  'and run `$(strip make $(2) $(MAKECMDGOALS)) PYTHON=python3.15`.' >&2; exit 1; }
+CHECK_NODE := $(BIN)/python -m tools.host_node
 BINARIES := $(wildcard tools/binaries/*)
 TOOLS := build/packaging/bin
 # .ci/run sets CI_ARGS, so that a skipped test fails. ARGS is for the user.
@@ -30,7 +37,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 # Every target is in one of these groups. `make help` shows them in this order.
 DAILY_TARGETS := up test integration lint docs
-TEST_TARGETS := slow third-party test-core test-fast test-oldest real-images repeat
+TEST_TARGETS := slow third-party test-core test-fast real-images repeat
 SEARCH_TARGETS := sim torture fuzz mutants
 COMPARE_TARGETS := differential decisions conformance bench
 GENERATE_TARGETS := reference kinds proto compatibility constraints pictures explore-recordings load-recordings
@@ -53,11 +60,19 @@ help:  ## Show the targets
 	@$(call show_targets,Regenerate files,$(GENERATE_TARGETS))
 	@$(call show_targets,Other,$(OTHER_TARGETS))
 
+.PHONY: .check-python .check-venv
+
+.check-python:
+	@$(call require_python,$(PYTHON))
+
+# An environment keeps the Python with which it was created, whatever PYTHON says.
+.check-venv:
+	@test ! -e $(BIN)/python -a ! -e $(BIN)/pip || $(call require_python,$(BIN)/python,clean && make)
+
 # pip, not python: an environment that was made without the package python3-venv has no pip, and this completes it.
-$(BIN)/pip:
-	@$(PYTHON) -c 'import sys; sys.exit("kvcluster needs Python 3.11 or newer: make PYTHON=python3.11" if sys.version_info < (3, 11) else 0)'
+$(BIN)/pip: | .check-venv
+	@$(call require_python,$(PYTHON))
 	$(PYTHON) -m venv $(VENV)
-	@$(INSTALL) pip  # the pip of Python 3.11 takes twice as long to read the index
 
 $(PROJECT_STAMP): pyproject.toml constraints.txt | $(BIN)/pip
 	@echo 'Installing this project into $(VENV). This happens once, and takes about a minute.'
@@ -76,11 +91,14 @@ $(TEST_STAMP): $(PROJECT_STAMP) $(BINARIES)
 	@touch $@ $(RUN_STAMP)
 
 $(INTEGRATION_STAMP): $(TEST_STAMP)
-	@echo 'Installing Helm, Node, Playwright, Dask and other tools of the integration tests into $(VENV). This happens once.'
+	@echo 'Installing Helm, Playwright, Dask and other tools of the integration tests into $(VENV). This happens once.'
 	@$(BIN)/python tools/install_libraries.py integration
 	@$(BIN)/python tools/binaries helm || test -z "$$STRICT_INSTALL"  # or its tests are skipped
-	@PATH="$(CURDIR)/$(BIN):$$PATH" npm install --silent --no-fund --no-audit --fetch-retries=1 --fetch-retry-mintimeout=1000 --fetch-timeout=30000 --prefix $(VENV)/node $(NODE_CLIENT) \
+	@$(CHECK_NODE) && npm install --silent --no-fund --no-audit --fetch-retries=1 --fetch-retry-mintimeout=1000 --fetch-timeout=30000 --prefix $(VENV)/node $(NODE_CLIENT) \
 	  || echo 'no $(NODE_CLIENT): its tests will be skipped'
+	@python3.14 -m venv --clear --without-pip $(VENV)/cel \
+	  && $(BIN)/python -m pip --python $(VENV)/cel/bin/python install --quiet --disable-pip-version-check --only-binary :all: $(CEL_PEER) \
+	  || { rm -rf $(VENV)/cel; echo 'no $(CEL_PEER), which needs python3.14: its tests will be skipped'; }
 	@touch $@
 
 $(LINT_STAMP): pyproject.toml constraints.txt | $(BIN)/pip
@@ -100,20 +118,6 @@ test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
 	$(PYTEST) -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
 
-SITE_PACKAGES := -c 'import sysconfig; print(sysconfig.get_path("purelib"))'
-OLDEST_TESTS := tests/architecture/test_help.py tests/kvcluster/cli/test_commands.py \
-  tests/apiserver/cli/test_cli.py tests/apiserver/cli/test_kind.py \
-  tests/kvcluster/rpc/test_auth.py tests/kvcluster/rpc/test_passwords.py
-
-# The environment has only these two packages. It finds the checkout and all other packages through a .pth file.
-test-oldest: $(TEST_STAMP)  ## Test the command lines and authentication with the oldest click and bcrypt that are accepted
-	$(BIN)/python -m venv --clear --without-pip build/oldest
-	$(BIN)/python -m pip --python build/oldest/bin/python install --quiet --disable-pip-version-check bcrypt==4.0.1 click==8.1.8
-	{ pwd; $(BIN)/python $(SITE_PACKAGES); } >"$$(build/oldest/bin/python $(SITE_PACKAGES))/shared.pth"
-	ln -s "$(CURDIR)/$(BIN)/kubectl" "$(CURDIR)/$(BIN)/etcdctl" build/oldest/bin  # `up` looks for them beside Python
-	PATH="$(CURDIR)/$(BIN):$$PATH" build/oldest/bin/python -m pytest $(CI_ARGS) -p tests.plugins.oldest_versions -n 2 --dist worksteal \
-	  -m 'oldest or not (integration or slow or third_party)' $(OLDEST_TESTS) $(ARGS)
-
 APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/load apiserver/manifest_check apiserver/real_nodes
 
 # Copies the tracked files into the directory $(1). Some tests ask git for the list of files, so the copy is a repository too.
@@ -131,11 +135,11 @@ test-core:  ## Run `make test` in a copy of the checkout from which the applicat
 	$(MAKE) --directory build/core test
 
 # The compiled packages are installed there; the source stays as it is, so that an edit always counts in all other targets.
-fast:  ## Compile the packages with most of the work, and install all in build/fast (docs/installation.md)
+fast: .check-python  ## Compile the packages with most of the work, and install all in build/fast (docs/installation.md)
 	rm -rf build/fast build/lib.*  # what an earlier version has compiled would be installed, too
 	$(PYTHON) -m venv build/fast
 	KVCLUSTER_COMPILE=1 build/fast/bin/python -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir build/fast .
-	build/fast/bin/python -m pip install --quiet --disable-pip-version-check -c constraints.txt build/fast/*.whl
+	@build/fast/bin/python -m pip install --quiet --disable-pip-version-check -c constraints.txt build/fast/*.whl || $(EXPLAIN)
 	build/fast/bin/kvcluster --version
 
 # In the copy, the compiled modules lie beside their sources, and Python prefers them. So the processes that tests start use them too.
@@ -172,16 +176,13 @@ lint: $(LINT_STAMP) docs lint-javascript  ## Check style, types, layers, the pub
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/python tools/check_api.py
 	$(BIN)/python -m tools.reference --check
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/check_search.py
+	$(BIN)/python -m tools.check_search
 
-# Without Node, this fails only in CI, which sets STRICT_INSTALL.
-lint-javascript:  ## Check the format of the dashboard's JavaScript and CSS, and lint it (ARGS=--write fixes the format)
-ifeq ($(shell command -v npm),)
-	@echo 'The JavaScript was not checked, because that needs Node.'; test -z "$$STRICT_INSTALL"
-else
-	@test -x $(BIOME) || npm install --silent --no-fund --no-audit --ignore-scripts --prefix $(BIOME_DIR) @biomejs/biome@$(BIOME_VERSION)
+# Without Node.js 26, this fails only in CI, which sets STRICT_INSTALL.
+lint-javascript: | $(BIN)/pip  ## Check the format of the dashboard's JavaScript and CSS, and lint it (ARGS=--write fixes the format)
+	@$(CHECK_NODE) || { echo 'The JavaScript was not checked.'; test -z "$$STRICT_INSTALL"; exit; }; \
+	test -x $(BIOME) || npm install --silent --no-fund --no-audit --ignore-scripts --prefix $(BIOME_DIR) @biomejs/biome@$(BIOME_VERSION); \
 	$(BIOME) check --config-path tools/biome.json --error-on-warnings $(ARGS) apiserver/dashboard/static
-endif
 
 reference: $(LINT_STAMP)  ## Rebuild the generated pages: docs/commands, docs/fixtures and the list of tolerances
 	$(BIN)/python -m tools.reference
@@ -239,9 +240,9 @@ fuzz: $(INTEGRATION_STAMP)  ## Attack both servers while another client works, t
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.run --seconds $(or $(FOR),600)
 
 # Cosmic Ray has an environment of its own, so that its dependencies do not restrict ours.
-build/mutants/bin/cosmic-ray:
+build/mutants/bin/cosmic-ray: | .check-python
 	$(PYTHON) -m venv build/mutants
-	build/mutants/bin/python -m pip install --quiet --disable-pip-version-check cosmic-ray==8.9.0
+	build/mutants/bin/python -m pip install --quiet --disable-pip-version-check cosmic-ray==8.10.0
 
 mutants: $(INTEGRATION_STAMP) build/mutants/bin/cosmic-ray  ## Run the nearest tests on 60 random mutants of the newest code (ARGS='--path kvcluster/raft --guards --seed 2')
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/mutants.py build/mutants/bin/cosmic-ray $(ARGS)
@@ -269,24 +270,23 @@ decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with 
 	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),$(PYTEST) tests/decisions)
 	$(if $(and $(RECORD),$(MANAGER_LOG)),$(BIN)/python -m tests.decisions.cron_cases $(RECORD) $(MANAGER_LOG))
 
-$(TOOLS)/uv: constraints.txt
-	$(PYTHON) -m venv build/packaging
+$(TOOLS)/uv: constraints.txt | .check-python
+	$(PYTHON) -m venv --clear build/packaging
 	$(TOOLS)/python -m pip install --quiet --disable-pip-version-check --no-compile -c constraints.txt uv
 	$(TOOLS)/uv pip install --quiet --python $(TOOLS)/python --constraints constraints.txt build twine
 	@touch $@
 
-# One file for all versions of Python. It also pins the tools that write it.
+# One file for all platforms. It also pins the tools that write it.
 constraints: $(TOOLS)/uv  ## Pin the newest versions that pyproject.toml allows in constraints.txt
-	$(TOOLS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --all-extras --group packaging --no-annotate \
+	$(TOOLS)/uv pip compile --quiet --upgrade --universal --python-version 3.15 --all-extras --group packaging --no-annotate \
 	  --custom-compile-command 'make constraints' --output-file constraints.txt pyproject.toml
 
 # The wheel is built from the sdist, so both are tested. The newest versions are what pip gives a user.
 USER_PYTHON := build/dist/bin/python
 INSTALL_newest = $(USER_PYTHON) -m pip install --quiet --disable-pip-version-check --no-compile "$$(echo dist/*.whl)[pytest$(EXTRAS:%=,%)]"
 INSTALL_lowest = $(TOOLS)/uv pip install --quiet --python $(USER_PYTHON) --compile-bytecode --resolution lowest-direct \
-  --only-binary :all: --requirements pyproject.toml --extra pytest$(EXTRAS:%=,%) dist/*.whl
+  --requirements pyproject.toml --extra pytest$(EXTRAS:%=,%) dist/*.whl
 
-# The user's environment gets the pinned pip, because the pip of Python 3.11 is slow.
 # -I and -c keep the checkout's packages and settings out of the tests.
 dist: $(TOOLS)/uv  ## Build dist/, check the wheels of all platforms, and run every command of the installed wheel (VERSIONS=newest or lowest, EXTRAS=plots,dask,explain)
 	$(if $(INSTALL_$(or $(VERSIONS),newest)),,$(error VERSIONS must be newest or lowest))
@@ -294,9 +294,8 @@ dist: $(TOOLS)/uv  ## Build dist/, check the wheels of all platforms, and run ev
 	$(TOOLS)/python -m build --quiet --installer uv
 	$(TOOLS)/twine check --strict dist/*
 	$(TOOLS)/python tools/check_wheels.py
-	$(PYTHON) -m venv --without-pip build/dist
-	$(TOOLS)/uv pip install --quiet --python $(USER_PYTHON) --constraints constraints.txt pip
-	$(INSTALL_$(or $(VERSIONS),newest))
+	$(PYTHON) -m venv build/dist
+	@$(INSTALL_$(or $(VERSIONS),newest)) || $(EXPLAIN)
 	PATH="$$PATH:$(CURDIR)/$(BIN)" $(USER_PYTHON) tools/binaries kubectl etcdctl
 	$(USER_PYTHON) -m pip freeze --disable-pip-version-check --exclude kvcluster | xargs
 	EXTRAS=$(EXTRAS) $(USER_PYTHON) -I -m pytest -q -c /dev/null --rootdir tools -p no:cacheprovider tools/dist_smoke.py $(ARGS)

@@ -7,6 +7,10 @@ from typing import Any
 
 from setuptools import setup
 
+# pip checks `requires-python` only after setuptools has read the version from our source, which an older Python cannot parse.
+if sys.version_info < (3, 15):
+    sys.exit("kvcluster needs Python 3.15 or newer: get it from python.org or with `uv python install 3.15`.")
+
 COMPILED = {
     "kvcluster": "version raft mvcc lease watch apply member wire rpc wal",
     "kvcluster/client": "codec",
@@ -76,7 +80,7 @@ The two packages are skipped, because they import nearly all others."""
 
 def compile_options() -> dict[str, Any]:
     if not {"bdist_wheel", "editable_wheel", "build_ext"} & set(sys.argv):  # pip asks first what it must install
-        return {"setup_requires": ["mypy>=1.14,<3"]}
+        return {"setup_requires": ["mypy>=2.5,<3"]}
     from mypyc.build import mypycify
 
     interpreted = {Path(directory, f"{name}.py") for directory, names in INTERPRETED.items() for name in names.split()}

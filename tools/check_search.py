@@ -1,8 +1,8 @@
 """Checks that the search of the documentation site finds the right page for each example query.
 
     make docs
-    python tools/check_search.py             the queries of tools/search_queries.txt; `make lint` runs this
-    python tools/check_search.py "QUERY"     shows the first results of any query
+    python -m tools.check_search             the queries of tools/search_queries.txt; `make lint` runs this
+    python -m tools.check_search "QUERY"     shows the first results of any query
 
 The search is the site's own code, which Node runs on the index of the built site. If a query misses, give the page a heading
 in the words of the query, or write the section that is missing. A word in a heading counts a thousand times as much as a
@@ -13,10 +13,11 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
+
+from tools.host_node import NoNodeError, find_node
 
 ROOT = Path(__file__).resolve().parents[1]
 SITE = ROOT / "build/site"
@@ -46,8 +47,10 @@ def search(queries: list[str]) -> dict[str, list[str]]:
 
 
 def main(own_queries: list[str]) -> int:
-    if shutil.which("node") is None:
-        print("The search of the site was not checked, because that needs Node.")
+    try:
+        find_node()
+    except NoNodeError as error:
+        print(f"The search of the site was not checked. {error}")
         return 1 if own_queries or os.environ.get("STRICT_INSTALL") else 0  # CI sets that variable
 
     if own_queries:

@@ -33,23 +33,20 @@ class Platform:
     is_pinned: bool = True
 
 
+PLATFORMS = (
+    # orjson has no wheel for an older glibc.
+    Platform("x86_64-manylinux_2_39"),
+    Platform("aarch64-manylinux_2_39"),
+    Platform("aarch64-apple-darwin"),
+    # The newest versions of bcrypt and cryptography have no wheels for Intel Macs.
+    Platform("x86_64-apple-darwin", is_pinned=False),
+    Platform("x86_64-pc-windows-msvc"),
+)
+
+
 def list_python_versions() -> list[str]:
     classifiers = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["classifiers"]
     return [line.split()[-1] for line in classifiers if line.startswith(PYTHON_CLASSIFIER)]
-
-
-def list_platforms(python: str) -> list[Platform]:
-    glibc = "2_28"
-    if python == "3.15":
-        glibc = "2_39"  # orjson has no wheel for this Python and an older glibc
-    return [
-        Platform(f"x86_64-manylinux_{glibc}"),
-        Platform(f"aarch64-manylinux_{glibc}"),
-        Platform("aarch64-apple-darwin"),
-        # The newest versions of bcrypt and cryptography have no wheels for Intel Macs.
-        Platform("x86_64-apple-darwin", is_pinned=False),
-        Platform("x86_64-pc-windows-msvc"),
-    ]
 
 
 def resolve(platform: Platform, python: str) -> subprocess.CompletedProcess[str]:
@@ -66,7 +63,7 @@ def resolve(platform: Platform, python: str) -> subprocess.CompletedProcess[str]
 def main() -> None:
     failures = 0
     for python in list_python_versions():
-        for platform in list_platforms(python):
+        for platform in PLATFORMS:
             result = resolve(platform, python)
             if result.returncode != 0:
                 failures += 1

@@ -3,7 +3,7 @@
 Wheels for a new version of Python can take months. A library without one is left out and listed in MISSING, and
 tests/plugins/missing_libraries.py skips the tests that need it. Nothing is compiled, because that can take an hour and then fail.
 
-pip fails in the same way without a network. So CI, which sets STRICT_INSTALL=1, tolerates only the gaps that are known.
+pip fails in the same way without a network. So CI, which sets STRICT_INSTALL=1, tolerates no gap.
 """
 
 from __future__ import annotations
@@ -20,8 +20,6 @@ ROOT = Path(__file__).resolve().parents[1]
 MISSING = Path(sys.prefix) / "missing-libraries.txt"
 ESSENTIAL = {"hypothesis", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist"}
 """No test runs without these."""
-KNOWN_GAPS = {"cel-expr-python"} if sys.version_info >= (3, 15) else set()
-"""The libraries that have no wheel for a Python version that we support."""
 
 
 def list_requirements(extra: str) -> list[str]:
@@ -59,8 +57,8 @@ def main(extra: str) -> None:
     missing = [re.split("[<=>]", line)[0] for line in install_available(list_requirements(extra), install_wheels)]
     if essential := ESSENTIAL.intersection(missing):
         sys.exit(f"The tests cannot run without {', '.join(sorted(essential))}.")
-    if os.environ.get("STRICT_INSTALL") and (unexpected := set(missing) - KNOWN_GAPS):
-        sys.exit(f"CI must not skip the tests that need {', '.join(sorted(unexpected))}.")
+    if os.environ.get("STRICT_INSTALL") and missing:
+        sys.exit(f"CI must not skip the tests that need {', '.join(missing)}.")
     MISSING.write_text("".join(f"{name}\n" for name in missing))
     if missing:
         print(

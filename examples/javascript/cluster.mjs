@@ -1,4 +1,4 @@
-// Starts a Kubernetes cluster for tests in JavaScript. Needs Node.js 20 and the command `apiserver` (docs/testing.md installs it).
+// Starts a Kubernetes cluster for tests in JavaScript. Needs Node.js 26 and the command `apiserver` (docs/testing.md installs it).
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';

@@ -133,9 +133,9 @@ async def kubectl(cluster: LocalBackend, tmp_path: Path) -> Kubectl:
 def install(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., None]:
     """Installs packages, and puts their commands on the PATH of this test and of its pods."""
 
-    def install(name: str, *requirements: str, constraints: Path = CONSTRAINTS) -> None:
+    def install(name: str, *requirements: str, constraints: Path = CONSTRAINTS, python: str = sys.executable) -> None:
         try:
-            commands = fetch.install(name, requirements, constraints)
+            commands = fetch.install(name, requirements, constraints, python)
         except fetch.NotFetched as error:
             pytest.skip(f"{name} cannot be installed: {error}")
         monkeypatch.setenv("PATH", f"{commands}:{Path(sys.executable).parent}:{os.environ['PATH']}")

@@ -137,8 +137,8 @@ CLOSED = pipes_message("closed")
 
 @pytest.fixture
 def run_job(install, monkeypatch: pytest.MonkeyPatch) -> tuple[str, str]:
-    """Installs Dagster, and returns the command that runs its job."""
-    install("dagster", "dagster-k8s", constraints=LAUNCHERS / "dagster_constraints.txt")
+    """Installs Dagster, which has no build for Python 3.15, and returns the command that runs its job."""
+    install("dagster", "dagster-k8s", constraints=LAUNCHERS / "dagster_constraints.txt", python="python3.14")
     monkeypatch.setenv("DAGSTER_DISABLE_TELEMETRY", "1")
     return "python", str(LAUNCHERS / "dagster_job.py")
 

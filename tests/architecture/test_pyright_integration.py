@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import importlib.resources
 import json
 import subprocess
 import sys
 from pathlib import Path
+
+from tests.helpers.processes import require_node
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -60,7 +63,9 @@ def test_stored_objects_can_be_indexed_and_an_override_can_rename_its_arguments(
     (tmp_path / "pyrightconfig.json").write_text(
         json.dumps({"typeCheckingMode": "standard", "extraPaths": [str(ROOT)]})
     )
-    command = [sys.executable, "-m", "basedpyright", "--outputjson", "--pythonpath", sys.executable]
+    # The package's own command would run it with the older Node.js that comes with the package.
+    script = importlib.resources.files("basedpyright") / "index.js"
+    command = [require_node(), str(script), "--outputjson", "--pythonpath", sys.executable]
     done = subprocess.run(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True)
 
     lines = USER_CODE.splitlines()

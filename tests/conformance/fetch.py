@@ -73,12 +73,13 @@ def fetch(suite: Suite) -> None:
     (directory / "stamp").write_text(_fingerprint(suite))
 
 
-def install(name: str, requirements: Sequence[str], constraints: Path) -> Path:
+def install(name: str, requirements: Sequence[str], constraints: Path, python: str = sys.executable) -> Path:
     """Installs packages from PyPI, unless that was done before. Returns their bin directory. Raises NotFetched.
 
     `constraints` is a file that pins all packages, including transitive dependencies.
+    `python` is the command of another Python, for packages that have no build for ours.
     """
-    directory, entry = CACHE / name, repr((requirements, constraints.read_text(), sys.version_info[:2]))
+    directory, entry = CACHE / name, repr((requirements, constraints.read_text(), python, sys.version_info[:2]))
     directory.mkdir(parents=True, exist_ok=True)
     with (directory / "stamp").open("a+") as stamp:
         fcntl.flock(stamp, fcntl.LOCK_EX)  # other test processes may need the same packages
@@ -86,14 +87,14 @@ def install(name: str, requirements: Sequence[str], constraints: Path) -> Path:
         if stamp.read() != entry:
             stamp.truncate(0)
             shutil.rmtree(directory / "venv", ignore_errors=True)
-            _make_environment(directory, ["--constraint", str(constraints), *requirements])
+            _make_environment(directory, ["--constraint", str(constraints), *requirements], python)
             stamp.write(entry)
     return directory / "venv" / "bin"
 
 
-def _make_environment(directory: Path, arguments: Sequence[str]) -> list[str]:
+def _make_environment(directory: Path, arguments: Sequence[str], python: str = sys.executable) -> list[str]:
     """Makes `venv/` with the packages that the arguments of `pip install` name. Returns the command that runs its pip."""
-    _run([sys.executable, "-m", "venv", str(directory / "venv")])
+    _run([python, "-m", "venv", str(directory / "venv")])
     pip = [str(directory / "venv" / "bin" / "python"), "-m", "pip", "--quiet", "--disable-pip-version-check"]
     _run([*pip, "install", *arguments])
     return pip

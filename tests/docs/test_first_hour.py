@@ -41,10 +41,15 @@ def copy_repository(directory: Path) -> Path:
 
 
 def clean_environment(home: Path) -> dict[str, str]:
-    """Nothing of the caller's shell, except where pip finds packages."""
+    """Nothing of the caller's shell, except where pip finds packages, and Rust, which the README asks for on older systems."""
     home.mkdir()
     path = f"{Path(sys.base_prefix) / 'bin'}:/usr/bin:/bin"
-    return {"PATH": path, "HOME": str(home), **{name: text for name, text in os.environ.items() if name[:4] == "PIP_"}}
+    environment = {name: text for name, text in os.environ.items() if name.startswith("PIP_")}
+    if cargo := shutil.which("cargo"):
+        path += f":{Path(cargo).parent}"
+        environment["CARGO_HOME"] = os.environ.get("CARGO_HOME", str(Path.home() / ".cargo"))
+        environment["RUSTUP_HOME"] = os.environ.get("RUSTUP_HOME", str(Path.home() / ".rustup"))
+    return {"PATH": path, "HOME": str(home), **environment}
 
 
 def test_an_environment_without_pip_is_made_again(tmp_path: Path):

@@ -82,21 +82,22 @@ def test_the_demo(shop: Path, runtime: str, settings: dict[str, str]):
     run_demo(shop, runtime, settings)
 
 
-PACKAGES = """python3 python3-minimal python3.11 python3.11-minimal libpython3.11-minimal libpython3.11-stdlib
-libc6 libssl3 zlib1g libexpat1 libffi8 libbz2-1.0 liblzma5 libuuid1 media-types"""
-BUILD_PYTHON = f"""
+BUILD_PYTHON = """
 for name in bin lib lib64 sbin; do mkdir -p usr/$name; ln -s usr/$name $name; done
 mkdir tmp
+python=$(readlink /usr/bin/python3)
+packages="python3 python3-minimal $python $python-minimal lib$python-minimal lib$python-stdlib libc6 media-types"
+libraries=$(ldd /usr/bin/python3 /usr/lib/$python/lib-dynload/*.so | awk '$2 == "=>" {print $3}')
 imported='import html, http.server, sys, urllib.request; print(*(getattr(m, "__cached__", "") for m in sys.modules.values()))'
-(dpkg -L {" ".join(PACKAGES.split())}; /usr/bin/python3.11 -I -S -c "$imported" | tr ' ' '\\n') |
+(dpkg -L $packages; echo "$libraries"; realpath $libraries; /usr/bin/python3 -I -S -c "$imported" | tr ' ' '\\n') |
 grep -Ev '/gconv/|^/usr/share/' | sort -u | while read -r file
 do if [ -L "$file" ] || [ -f "$file" ]; then echo "$file"; fi; done | tar -cPf - -T - | tar -x --keep-directory-symlink
 tar -cf ../base.tar .
 cd ..
 printf 'FROM scratch\nADD base.tar /\n' > Dockerfile
-buildah build --isolation chroot --tag docker.io/library/python:3.13-slim .
+buildah build --isolation chroot --tag docker.io/library/python:3.15-slim .
 """
-"""Builds the base image of the shop's Dockerfile from the host's Python, because tests need no network.
+"""Builds the base image of the shop's Dockerfile from Debian's Python, because tests need no network.
 
 It has the bytecode of the modules that the shop imports, which each pod would otherwise compile.
 """
@@ -104,7 +105,7 @@ It has the bytecode of the modules that the shop imports, which each pod would o
 
 @needs_containerd
 @pytest.mark.skipif(
-    not (shutil.which("buildah") and Path("/usr/bin/python3.11").exists()), reason="needs Debian 12 with buildah"
+    not all(map(shutil.which, ("buildah", "dpkg", "/usr/bin/python3"))), reason="needs Debian with buildah and python3"
 )
 def test_the_demo_with_its_own_image(shop: Path, settings: dict[str, str], tmp_path: Path):
     (tmp_path / "root").mkdir()

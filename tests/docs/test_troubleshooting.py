@@ -12,7 +12,8 @@ HEADINGS = re.findall(r"^### .*", (ROOT / "docs/troubleshooting.md").read_text()
 MESSAGES = [message for heading in HEADINGS for message in re.findall(r'"(.+?)"', heading)]
 
 SOURCES = {
-    "kvcluster needs Python 3.11 or newer": "Makefile",
+    "kvcluster needs Python 3.15 or newer": "Makefile",
+    "If orjson could not be installed": "Makefile",
     "kube.env() blocked a connection": "apiserver/testing/connection_guard.py",
     "the object has been modified": "apiserver/errors.py",
     "its CustomResourceDefinition is not installed": "apiserver/diagnosis/unserved_kinds.py",

@@ -15,7 +15,7 @@ import pytest
 
 from apiserver.real_nodes.runtimes.node_network import open_node
 from tests.helpers.guides import read_section
-from tests.helpers.processes import WITHOUT_UNUSED_PLUGINS, find_binary, run_etcd
+from tests.helpers.processes import WITHOUT_UNUSED_PLUGINS, find_binary, require_node, run_etcd
 from tests.helpers.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -57,11 +57,11 @@ async def skip_without_namespaces() -> None:
 
 
 def test_the_javascript_example(tmp_path: Path):
-    run(tmp_path, "node", "--test", str(ROOT / "examples/javascript/cluster.test.mjs"))
+    run(tmp_path, require_node(), "--test", str(ROOT / "examples/javascript/cluster.test.mjs"))
 
 
 def test_the_test_api_from_javascript(tmp_path: Path):
-    run(tmp_path, "node", "--input-type=module", "--eval", snippets("test-api.md", "javascript"))
+    run(tmp_path, require_node(), "--input-type=module", "--eval", snippets("test-api.md", "javascript"))
 
 
 @pytest.mark.skipif(not (shutil.which("jq") and shutil.which("curl")), reason="jq or curl is not installed")

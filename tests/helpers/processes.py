@@ -20,6 +20,7 @@ from kvcluster.client.sync import connect
 from kvcluster.support.process.inspection import find_identity, is_alive, is_paused
 from tests.helpers.ports import free_ports
 from tests.helpers.waiting import WAIT_S
+from tools.host_node import NoNodeError, find_node
 
 _UNUSED_PLUGINS = "cacheprovider randomly schemathesis anyio hypothesispytest platformdirs fakefs time_machine xdist"
 WITHOUT_UNUSED_PLUGINS = [f"-pno:{name}" for name in _UNUSED_PLUGINS.split()]
@@ -40,6 +41,14 @@ def find_bundled(name: str) -> str | None:
 def find_binary(name: str) -> str | None:
     """Returns the path of a binary from the test environment, or else from PATH."""
     return find_bundled(name) or shutil.which(name)
+
+
+def require_node() -> str:
+    """Returns the path of the host's Node.js. Skips the test if there is none that is new enough."""
+    try:
+        return find_node()
+    except NoNodeError as error:
+        pytest.skip(str(error))
 
 
 def kubectl_command(kubeconfig: Path) -> list[str]:

@@ -13,7 +13,7 @@ from tools import install_libraries
 
 def test_all_libraries_with_a_wheel_are_installed():
     requirements = install_libraries.list_requirements("integration")
-    without_wheel = [line for line in requirements if line.startswith(("cel-expr-python", "playwright"))]
+    without_wheel = [line for line in requirements if line.startswith(("grpcio-tools", "playwright"))]
     installed: list[str] = []
 
     def install(selected: Sequence[str]) -> bool:
@@ -27,11 +27,11 @@ def test_all_libraries_with_a_wheel_are_installed():
 
 @pytest.mark.parametrize(
     ("module", "outcome"),
-    [("grpc_tools", "skipped"), ("cel_expr_python.ext", "skipped"), ("grpc", "failed"), ("kopf", "failed")],
+    [("grpc_tools", "skipped"), ("playwright.sync_api", "skipped"), ("grpc", "failed"), ("kopf", "failed")],
 )
 def test_only_a_listed_library_skips_a_test(module: str, outcome: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(install_libraries, "MISSING", tmp_path / "missing.txt")
-    install_libraries.MISSING.write_text("cel-expr-python\ngrpcio-tools\n")
+    install_libraries.MISSING.write_text("playwright\ngrpcio-tools\n")
     report = pytest.CollectReport("test_client.py", "failed", f"ModuleNotFoundError: No module named {module!r}", [])
     missing_libraries.skip_if_library_is_missing(report)
     assert report.outcome == outcome

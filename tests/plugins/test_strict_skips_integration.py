@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 ROOT = Path(__file__).resolve().parents[2]
-TARGETS = ("test", "test-oldest", "integration", "lint", "dist")
+TARGETS = ("test", "integration", "lint", "dist")
 """What .ci/run makes if it has no arguments."""
 
 
@@ -39,11 +39,11 @@ def test_only_a_listed_reason_may_skip_a_test(tmp_path: Path, code: str, workers
 
 
 def run_ci(
-    tmp_path: Path, *targets: str, missing: str = "nothing", failing: str = "nothing", **variables: str
+    tmp_path: Path, *targets: str, missing: str = "nothing", failing: str = "nothing"
 ) -> subprocess.CompletedProcess[str]:
     """Runs .ci/run with stubs, with which make only prints its commands.
 
-    The package `missing` cannot be installed, and the target `failing` fails. `variables` are added to the environment.
+    The package `missing` cannot be installed, and the target `failing` fails.
     """
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     stubs = {
@@ -52,8 +52,6 @@ def run_ci(
         "git": "true",
         "make": f"""
             printf 'argument of make: %s\\n' "$@"
-            echo "Python of make: $PYTHON"
-            touch {tmp_path}/make-started
             case " $* " in *" {failing} "*) exit 2;; esac
             case "$1" in --keep-going) exec {shutil.which("make")} --dry-run --directory "{ROOT}" "$@";; esac
         """,
@@ -61,7 +59,7 @@ def run_ci(
     for name, script in stubs.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", **variables}
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
     return subprocess.run([tmp_path / ".ci/run", *targets], env=environment, capture_output=True, text=True)
 
 
@@ -80,21 +78,6 @@ def test_ci_runs_all_targets_and_fails_if_any_of_them_fails(tmp_path: Path, fail
         assert f"argument of make: {target}\n" in run.stdout
 
 
-@pytest.mark.parametrize(("variables", "python"), [({}, "/usr/bin/python3"), ({"PYTHON": "python3"}, "python3")])
-def test_each_target_gets_the_python_of_debian_unless_another_is_named(
-    tmp_path: Path, variables: dict[str, str], python: str
-):
-    lines = run_ci(tmp_path, **variables).stdout.splitlines()
-    assert {line for line in lines if line.startswith("Python of make:")} == {f"Python of make: {python}"}
-
-
-def test_a_python_without_venv_is_completed_before_any_target_starts(tmp_path: Path):
-    """Here the installation fails, so no target may have started."""
-    run = run_ci(tmp_path, missing="faketime", PYTHON="false")
-    assert run.returncode == 1
-    assert not (tmp_path / "make-started").exists()
-
-
 def test_only_the_third_party_tests_need_java(tmp_path: Path):
     for target, exit_code in (("slow", 0), ("third-party", 1)):
         (tmp_path / target).mkdir()
@@ -104,7 +87,7 @@ def test_only_the_third_party_tests_need_java(tmp_path: Path):
 @pytest.mark.parametrize("targets", [(), ("slow", "third-party", "test-fast")])
 def test_each_run_of_the_tests_in_ci_fails_on_a_skip(tmp_path: Path, targets: tuple[str, ...]):
     commands = [line for line in run_ci(tmp_path, *targets).stdout.splitlines() if "-m pytest" in line]
-    assert len(commands) == 3
+    assert len(commands) == (len(targets) or 2)
     assert all("-p tests.plugins.strict_skips" in command for command in commands)
 
 
@@ -113,4 +96,5 @@ def test_each_job_on_linux_calls_the_script(workflow: Path):
     for job in yaml.safe_load(workflow.read_text())["jobs"].values():
         if not job["runs-on"].startswith("macos"):
             assert job["steps"][-1]["run"].startswith(".ci/run")
-            assert job["env"]["PYTHON"] == "python3", "the job would not test the Python of its image"
+            # Debian 13 is the first release whose glibc is new enough for the wheel of orjson.
+            assert job["container"]["image"] == f"python:{(ROOT / '.python-version').read_text().strip()}-trixie"

@@ -55,7 +55,7 @@ def version_of(binary: str) -> tuple[int, ...]:
     command = [binary, "version", *(["--client"] if Path(binary).name == "kubectl" else [])]
     try:
         output = subprocess.run(command, capture_output=True, text=True, timeout=VERSION_TIMEOUT_S).stdout
-    except OSError, subprocess.TimeoutExpired:
+    except (OSError, subprocess.TimeoutExpired):
         return ()
     found = re.search(r"(\d+)\.(\d+)\.\d+", output)
     return tuple(map(int, found.groups())) if found else ()
@@ -134,6 +134,8 @@ def install(names: Sequence[str]) -> list[str]:
 
 
 if __name__ == "__main__":
+    if sys.version_info < (3, 15):
+        sys.exit("kvcluster needs Python 3.15 or newer: get it from python.org or with `uv python install 3.15`.")
     if sys.prefix == sys.base_prefix and not IS_CONDA:
         sys.exit("Run this with the Python of a virtual or conda environment: the binaries are installed there.")
     if missing := install(sys.argv[1:]):

@@ -18,7 +18,7 @@ from lightkube.models.meta_v1 import ObjectMeta
 from lightkube.resources.core_v1 import ConfigMap, Namespace
 
 from apiserver import LocalCluster
-from tests.helpers.processes import find_binary, kubectl_command
+from tests.helpers.processes import find_binary, kubectl_command, require_node
 from tests.helpers.waiting import WAIT_S
 
 CONFIGMAPS = "/api/v1/namespaces/default/configmaps"
@@ -84,9 +84,7 @@ def pem(kube: LocalCluster, tmp_path: Path) -> Path:
 
 def test_a_burst_of_large_writes_succeeds(kube: LocalCluster, pem: Path):
     """Node interleaves the bodies, which are together half as large again as the limit on unfinished ones."""
-    node = find_binary("node")
-    if node is None:
-        pytest.skip("node is not installed")
+    node = require_node()
     assert run([node, "--eval", BURST_WITH_NODE, kube.url + CONFIGMAPS, str(pem), "50"]).split() == ["201"] * 50
 
 

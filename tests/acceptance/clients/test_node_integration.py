@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.clients.conftest import SHIRT
-from tests.helpers.processes import find_binary
+from tests.helpers.processes import require_node
 from tests.helpers.waiting import WAIT_S
 
 TESTS = Path(__file__).parent / "client_node.test.mjs"
@@ -21,11 +21,9 @@ MODULES = Path(sys.prefix) / "node"
 
 def run_tests(kubeconfig: str, home: Path, *flags: str) -> None:
     """Runs `node --test` with these flags."""
-    node = find_binary("node")
-    if node is None or not (MODULES / "node_modules" / "@kubernetes" / "client-node").is_dir():
-        pytest.skip(
-            "node or @kubernetes/client-node is missing; `make integration` installs the package if there is npm"
-        )
+    node = require_node()
+    if not (MODULES / "node_modules" / "@kubernetes" / "client-node").is_dir():
+        pytest.skip("@kubernetes/client-node is missing; `make integration` installs it if there is npm")
     environment = {
         "PATH": os.environ["PATH"],
         "HOME": str(home),

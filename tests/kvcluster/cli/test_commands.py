@@ -79,7 +79,6 @@ def test_up_succeeds_without_standard_streams(kvcluster: Command, environment: d
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 def test_up_status_down(kvcluster: Command, tmp_path: Path):
     up = kvcluster("up", "--base-port", "0")
     assert up.code == 0, up.err
@@ -191,7 +190,6 @@ def test_a_cluster_of_one_member_in_another_state_directory(kvcluster: Command, 
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 def test_an_interrupted_up_leaves_no_process_and_no_file(environment: dict[str, str], tmp_path: Path):
     command = [sys.executable, "-m", "kvcluster", "up", "--base-port", "0", "--faults"]
     state = tmp_path / "state/kvcluster/cluster.json"
@@ -262,7 +260,6 @@ def test_invalid_flags_of_serve_are_reported(run_invalid: RunInvalid, arguments:
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 def test_a_used_port_is_reported(kvcluster: Command, environment: dict[str, str]):
     with serving(environment) as (_, url):
         output = kvcluster("serve", "--in-memory", "--listen-client-urls", url)
@@ -324,7 +321,6 @@ def test_signals_stop_serve(environment: dict[str, str], number: signal.Signals)
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 def test_serve_may_open_as_many_files_as_the_system_allows(environment: dict[str, str]):
     usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (256, most))  # each client needs one, and a shell allows few
@@ -337,7 +333,6 @@ def test_serve_may_open_as_many_files_as_the_system_allows(environment: dict[str
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 def test_ctrl_c_does_not_wait_for_an_open_watch(environment: dict[str, str]):
     with serving(environment) as (process, url):
         watch = OpenWatch(url)
@@ -348,7 +343,6 @@ def test_ctrl_c_does_not_wait_for_an_open_watch(environment: dict[str, str]):
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 def test_sigterm_waits_for_an_open_watch_until_a_second_signal(environment: dict[str, str]):
     with serving(environment, "--election-timeout=50000") as (process, url):
         watch = OpenWatch(url)
@@ -361,7 +355,6 @@ def test_sigterm_waits_for_an_open_watch_until_a_second_signal(environment: dict
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 def test_a_member_whose_parent_is_gone_does_not_wait_for_an_open_watch(environment: dict[str, str]):
     command = child_command("kvcluster", "serve", "--in-memory", *ANY_PORTS)
     with run_process(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
@@ -379,7 +372,6 @@ def test_flags_without_a_meaning_here_are_ignored_with_a_log_line(environment: d
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 @pytest.mark.parametrize("transport", ["native", "grpcio"])
 async def test_both_transports_work(environment: dict[str, str], transport: str):
     from kvcluster import connect
@@ -395,7 +387,6 @@ async def test_both_transports_work(environment: dict[str, str], transport: str)
 
 
 @pytest.mark.integration
-@pytest.mark.oldest
 async def test_old_revisions_are_compacted_automatically(environment: dict[str, str]):
     from kvcluster import connect, errors
 

@@ -36,14 +36,17 @@ IGNORES_TERM = ["sh", "-c", "trap '' TERM; (setsid sleep 1000 &) ; echo ready; w
 
 
 def find_python(user: int) -> str:
-    """Returns the interpreter of these tests, or the system's if the user cannot read this one."""
+    """Returns the interpreter of these tests. If the user cannot follow the links to it, returns their target.
+
+    The system's Python is no alternative, because it may be too old for our code.
+    """
     if user == os.getuid():
         return sys.executable
-    for python in (sys.executable, "/usr/bin/python3"):
+    for python in (sys.executable, os.path.realpath(sys.executable)):
         with suppress(OSError, subprocess.CalledProcessError):
             subprocess.run([python, "-c", ""], user=user, group=user, check=True)
             return python
-    pytest.skip("an ordinary user cannot run any Python on the host")
+    pytest.skip("an ordinary user cannot run the Python of these tests")
 
 
 @pytest.fixture(params=["root", "ordinary user"])

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import pickle
+import subprocess
+import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from apiserver.objects.meta.cel import DYN, Budget, CompileError, EvaluationError, compile_expression
-from tools.install_libraries import KNOWN_GAPS
+from tests.helpers.waiting import WAIT_S
 
-NO_WHEEL = "does not apply: cel-expr-python has no wheel for this version of Python"
-cel = pytest.importorskip("cel_expr_python.cel", reason=NO_WHEEL if "cel-expr-python" in KNOWN_GAPS else None)
+PEER_PYTHON = Path(sys.prefix, "cel/bin/python")
+"""Where `make integration` installs cel-expr-python."""
 
 DATA = {"i": 7, "d": 2.5, "s": "hello world", "l": [3, 1, 2], "m": {"a": 1, "b": {"c": "x"}}, "n": None}
 FEW = ("i", "s", "l", "m", "m.b.d", "l[1]", "true")
@@ -25,12 +29,14 @@ BINARY = (
 )  # fmt: skip
 
 
-def _theirs(environment: Any, text: str) -> Any:
-    try:
-        made = environment.compile(text).eval(data=DATA)
-        return "error" if made.type().name() == "ERROR" else made.plain_value()
-    except RuntimeError, ValueError, TypeError:
-        return "error"
+def _theirs(texts: list[str]) -> list[Any]:
+    if not PEER_PYTHON.exists():
+        pytest.skip("cel-expr-python is missing; `make integration` installs it if there is python3.14")
+    command = [PEER_PYTHON, "-I", Path(__file__).with_name("peer.py")]
+    request = pickle.dumps((DATA, texts))
+    return pickle.loads(
+        subprocess.run(command, input=request, stdout=subprocess.PIPE, check=True, timeout=WAIT_S).stdout
+    )
 
 
 def _ours(text: str) -> Any:
@@ -42,22 +48,16 @@ def _ours(text: str) -> Any:
 
 @pytest.mark.parametrize("values", [pytest.param(FEW, id="few"), pytest.param(MANY, id="many", marks=pytest.mark.slow)])
 def test_both_evaluators_agree(values):
-    from cel_expr_python.ext import ext_strings
-
-    environment = cel.NewEnv(variables=dict.fromkeys(DATA, cel.Type.DYN), extensions=[ext_strings.ExtStrings()])
     dynamic = [f"dyn({value})" for value in values]
     texts = [form.format(value) for form in UNARY for value in dynamic]
     texts += [form.format(one, other) for form in BINARY for one in dynamic for other in dynamic]
     wrong = []
-    for text in texts:
+    for text, theirs in zip(texts, _theirs(texts), strict=True):
         if text == "int(dyn(true))":  # an error in cel-go, which Kubernetes uses
             continue
-        ours, theirs = _ours(text), _theirs(environment, text)
-        if " in " in text and (ours, theirs) == (
-            False,
-            "error",
-        ):  # cel-go finds no list or null among the keys of a map
-            continue
+        ours = _ours(text)
+        if " in " in text and (ours, theirs) == (False, "error"):
+            continue  # cel-go finds no list or null among the keys of a map
         if type(ours) is not type(theirs) or ours != theirs:
             wrong.append(f"{text}: {ours!r}, but {theirs!r}")
     assert not wrong, f"{len(wrong)} of {len(texts)} expressions differ:\n" + "\n".join(wrong[:60])

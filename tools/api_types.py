@@ -57,7 +57,7 @@ and `Informer` return typed objects. For any other string, they return `dict[str
 """
 '''
 STUB_HEAD = '''
-from typing import Any, Generic, Literal, TypedDict, TypeVar
+from typing import Any, Literal, TypedDict
 
 # _Stored marks a field that a server always returns. pyright lets code index only required fields. mypy lets it index all
 # fields, so there they stay optional, for objects that are built in steps. mypy takes the name MYPY as true, whatever its type.
@@ -67,18 +67,15 @@ if MYPY:
 else:
     from typing import Required as _Stored
 
-_Kind = TypeVar("_Kind")
-
-class Resource(str, Generic[_Kind]):
+class Resource[Kind](str):
     """The name of a resource, with the type of its objects."""
 '''
 MODULE_HEAD = '''
-from typing import Any, Generic, TypeVar
+from typing import Any
 
-_Kind = TypeVar("_Kind")
 _Object = dict[str, Any]
 
-class Resource(str, Generic[_Kind]):
+class Resource[Kind](str):
     """The name of a resource, with the type of its objects."""
 '''
 

@@ -52,12 +52,18 @@ def read_imports(module: str) -> dict[str, tuple[str, str]]:
     return {alias.asname or alias.name: (node.module, alias.name) for node in imports for alias in node.names}
 
 
+@cache
+def read_type_parameters(module: str) -> set[str]:
+    nodes = ast.walk(ast.parse(inspect.getsource(sys.modules[module])))
+    return {node.name for node in nodes if isinstance(node, ast.TypeVar)}
+
+
 def resolve(dotted_name: str, module: str) -> list[Any]:
     """Returns what a name can mean in a module. A docstring may name an error that its module does not import."""
     name, *attributes = dotted_name.split(".")
     if hasattr(sys.modules[module], name):
         found = [getattr(sys.modules[module], name)]
-    elif hasattr(builtins, name):
+    elif hasattr(builtins, name) or name in read_type_parameters(module):
         return []
     elif name in PACKAGES:
         found = [import_module(name)]

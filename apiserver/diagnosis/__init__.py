@@ -14,6 +14,7 @@ ports           warnings about Services, probes and hooks whose port no containe
 ineffective     warnings about Services, NetworkPolicies, PDBs and DaemonSets that are valid but unlikely to work
 policy_mistakes  warnings about NetworkPolicies that contradict the other objects
 connections     whether NetworkPolicies allow a connection between two objects
+forecast        the objects that decide where such a connection goes
 denied_connections  adds the NetworkPolicies that keep an unready pod from a Service to its problem
 named_services  finds the Services that a pod names
 readiness       the states of pods and workloads, in kubectl's terms

@@ -17,6 +17,7 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects import api
 from apiserver.objects.placement.network_policies import Verdict, list_addresses
 from apiserver.objects.placement.references import find_references
+from apiserver.objects.placement.routing import Source, find_service, list_routes
 
 
 async def add_denials(client: Client, problems: Sequence[Problem]) -> Sequence[Problem]:
@@ -39,7 +40,7 @@ def explain_denial(topology: Topology, pod: api.Pod, texts: Sequence[str]) -> st
     source = topology.policies.describe_pod(pod)
     lookup = topology.policies.decide_dns(source)
     for named in dict.fromkeys(find_named_services(pod["metadata"]["namespace"], texts)):
-        if (service := topology.services.get(named.key)) is None:
+        if (service := find_service(topology.view, named.key)) is None:
             continue
         if lookup.is_denied:
             return f"it cannot look up {name_of(service, 'Service')}: {lookup}"
@@ -55,7 +56,8 @@ def _decide(topology: Topology, pod: api.Pod, service: api.Service, named: Named
     declared = [entry["port"] for entry in service["spec"].get("ports") or () if entry["protocol"] == "TCP"]
     for port in [named.port] if named.port else declared:
         with suppress(LookupError):  # the connection fails for another reason
-            for route in topology.list_routes(service, port, "TCP"):
+            routing = topology.route_by_name(Source(source.address, source.node), service, port, "TCP")
+            for route in list_routes(topology.view, topology.policies, routing):
                 yield topology.policies.decide(source, route)
 
 

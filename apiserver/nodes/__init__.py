@@ -7,5 +7,7 @@ registration   node registration and lease renewal
 reports        conditions, events and admission checks
 prober         the HTTP, TCP and gRPC requests of probes and hooks
 stand_ins      real processes in the place of simulated containers
+network_view   the cached objects that decide where a connection goes
+cluster_dns    the cluster's DNS server
 streaming      the kubelet's exec, attach and port-forward endpoints
 """

@@ -16,7 +16,7 @@ pod_fields          the downward API
 volume_files        the contents of ConfigMap, Secret, downward API and projected volumes; PVC lookup
 pod_certificates    requests and renews the certificates of projected volumes
 atomic_writer       writes those contents to a directory atomically
-hosts               the host name and the /etc/hosts of a pod
+hosts               the host name, the /etc/hosts and the /etc/resolv.conf of a pod
 
 Upstream: pkg/kubelet and pkg/kubelet/kuberuntime.
 """
@@ -35,7 +35,9 @@ from apiserver.nodes.pods.environment import Find, build_environment, expand_sub
 from apiserver.nodes.pods.hosts import (
     MAX_HOSTNAME,
     ClusterDns,
+    dns_config,
     find_hostname_problem,
+    format_resolver,
     host_network_hosts_file,
     hostname_of,
     hosts_file,

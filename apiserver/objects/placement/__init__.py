@@ -14,6 +14,8 @@ claim_templates   the volumes that a StatefulSet's claim templates give its pods
 resource_claims   the ResourceClaims of a pod
 devices           CEL selectors and taints of devices
 services          headless Services, endpoint readiness and the addresses of ServiceCIDRs
+routing           where a connection goes
+dns_records       the DNS records of Services and pods
 network_policies  whether NetworkPolicies allow a connection
 mirroring         what is mirrored from custom Endpoints to EndpointSlices
 sysctls           the sysctls that are safe

@@ -11,8 +11,8 @@ from ipaddress import IPv4Address
 from typing import NamedTuple
 
 from apiserver.objects.placement.network_policies import API_SERVER_KEY
+from apiserver.objects.placement.routing import Endpoint, ServicePort
 from apiserver.protocols.forwarding import forward
-from apiserver.real_nodes.proxy.service_ports import Endpoint, ServicePort
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace, connect_outside
 
 _Server = asyncio.Server | asyncio.BaseTransport | ExitStack

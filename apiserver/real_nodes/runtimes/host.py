@@ -31,12 +31,3 @@ def read_node_resolver(server: str) -> DnsConfig:
     """Returns the settings of a node: those of the host, with `server` as the only nameserver unless it is ""."""
     host = read_resolver()
     return host._replace(servers=[server]) if server else host
-
-
-def format_resolver(dns: DnsConfig) -> str:
-    """Returns the content of a resolv.conf with these settings."""
-    lines = [f"search {' '.join(dns.searches)}"] if dns.searches else []
-    lines += [f"nameserver {server}" for server in dns.servers]
-    if dns.options:
-        lines.append(f"options {' '.join(dns.options)}")
-    return "".join(line + "\n" for line in lines)

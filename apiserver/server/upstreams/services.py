@@ -8,15 +8,17 @@ Upstream: apiserver/pkg/util/proxy, which is also the source of the messages.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from random import SystemRandom
 from socket import socket as Socket
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, cast
 from urllib.parse import urlsplit
 
 from apiserver.errors import not_found, service_unavailable
+from apiserver.objects import api
 from apiserver.objects.meta import Object, check_dns1123_label
-from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
+from apiserver.objects.placement.routing import list_candidates
+from apiserver.objects.placement.services import SERVICE_NAME
 
 
 class ServiceLister(Protocol):
@@ -131,31 +133,20 @@ class ServiceAddresses:
         ]
         if only_in_cluster:
             own = [endpoint_slice for endpoint_slice in own if endpoint_slice.get("addressType") != "FQDN"]
-        ready = list(_ready_endpoints(own, ports[0].get("name", ""))) if ports else []
+        candidates = list_candidates(cast("list[api.EndpointSlice]", own), ports[0]) if ports else ()
+        ready = [candidate for candidate in candidates if candidate.is_ready]  # unlike kube-proxy, no terminating ones
         if not ready:
             raise service_unavailable(f'no endpoints available for service "{name}"')
-        endpoint, number = SystemRandom().choice(ready)  # as in kube-apiserver
-        host = endpoint["addresses"][0]
+        chosen = SystemRandom().choice(ready)  # as in kube-apiserver
+        host, number = chosen.endpoint
         upstream = Upstream(
             f"{scheme}://[{host}]:{number}" if ":" in host else f"{scheme}://{host}:{number}", f"{name}.{namespace}.svc"
         )
-        target = endpoint.get("targetRef") or {}
-        if target.get("kind") != "Pod" or not endpoint.get("nodeName"):
+        if not chosen.pod or not chosen.node:
             return upstream
-        node = await self._objects.find_cached("nodes", "", endpoint["nodeName"])
+        node = await self._objects.find_cached("nodes", "", chosen.node)
         socket = "" if node is None else self._socket_of(node)
         if not socket:
             return upstream
         was_replaced = (namespace, name) in self._taken_over
-        return upstream._replace(socket=socket, pod=f"{namespace}/{target['name']}", was_replaced=was_replaced)
-
-
-def _ready_endpoints(slices: list[Object], port_name: str) -> Iterator[tuple[Object, int]]:
-    """Yields the ready endpoints, with the number of their port."""
-    for endpoint_slice in slices:
-        number = next(
-            (port["port"] for port in endpoint_slice.get("ports") or () if port.get("name", "") == port_name), None
-        )
-        for endpoint in endpoint_slice.get("endpoints") or ():
-            if number and is_endpoint_ready(endpoint):
-                yield endpoint, number
+        return upstream._replace(socket=socket, pod=f"{namespace}/{chosen.pod}", was_replaced=was_replaced)

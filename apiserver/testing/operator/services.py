@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object
 from apiserver.errors import StatusError, service_unavailable
-from apiserver.nodes.pods import find_port
 from apiserver.nodes.stand_ins import Dial
 from apiserver.objects import api
+from apiserver.objects.placement.network_policies import find_target_port
 from apiserver.server.upstreams import Upstream, connect, tls_context
 from kvcluster.support.security import pki
 
@@ -122,13 +122,9 @@ class PodServices:
     def _find_target_port(self, service: Object | None, port: int | str) -> int | None:
         if service is None or self._pod is None or not self._selects_pod(service):
             return None
-        ports = [named for container in self._pod["spec"]["containers"] for named in container.get("ports") or ()]
         for offered in service["spec"].get("ports") or ():
             if port in (offered["port"], offered.get("name", "")):
-                try:
-                    return find_port({"name": "", "ports": ports}, {"port": offered["targetPort"]})
-                except ValueError:
-                    return None
+                return find_target_port(offered, self._pod["spec"])
         return None
 
     async def list_own_webhooks(self) -> list[Webhook]:

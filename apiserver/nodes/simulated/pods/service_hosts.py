@@ -12,17 +12,19 @@ Specification: Kubernetes DNS-Based Service Discovery 1.0.1.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable
 from typing import NamedTuple
 
-from apiserver.client import Informer, InformerFactory, key_of
+from apiserver.client import InformerFactory, key_of
+from apiserver.nodes.network_view import NetworkView
 from apiserver.nodes.pods import hostname_of
 from apiserver.nodes.simulated.shell import Host
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import API_SERVER_KEY, find_service_port, list_slice_endpoints
-from apiserver.objects.placement.services import is_endpoint_ready, is_headless, service_key_of
+from apiserver.objects.placement.dns_records import list_records
+from apiserver.objects.placement.network_policies import API_SERVER_PORTS
+from apiserver.objects.placement.routing import Routing, Source, find_service, route_service
+from apiserver.objects.placement.services import is_headless, service_key_of
 
-_SERVICE_INDEX = "service"
 _SHORT_NAME = re.compile(r"(?![0-9]+\Z)[a-z0-9_-]+")
 """A name without a dot. A number is an IPv4 address."""
 _FULL_NAME = re.compile(r"([a-z0-9_.-]+)\.svc(?:\.cluster\.local\.?)?")
@@ -76,24 +78,22 @@ class ServiceHosts:
     def __init__(self, informers: InformerFactory, on_change: Callable[[Hashable], object]) -> None:
         self._informers = informers
         self._on_change = on_change
-        self._caches: tuple[Informer[api.Service], Informer[api.EndpointSlice]] | None = None
+        self._local_keys: set[str] = set()
+        self._view: NetworkView | None = None
         self._hosts: dict[str, dict[ServiceName, Host | None]] = {}  # The watched names, by the key of their Service.
         self._watchers: dict[ServiceName, dict[Hashable, None]] = {}  # The inner dict serves as an ordered set.
 
     async def start(self) -> None:
         """Waits until the other methods can be called."""
-        if self._caches is None:
-            services, slices = self._caches = (
-                self._informers.informer(api.SERVICES),
-                self._informers.informer(api.ENDPOINT_SLICES),
-            )
-            slices.store.add_index(_SERVICE_INDEX, lambda endpoint_slice: (service_key_of(endpoint_slice),))
+        if self._view is None:
+            services, slices = self._informers.informer(api.SERVICES), self._informers.informer(api.ENDPOINT_SLICES)
+            self._view = NetworkView(services, slices)
             services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
             slices.add_handler(
                 on_add=self._slices_changed, on_update=self._slices_changed, on_delete=self._slices_changed
             )
-        for informer in self._caches:
-            await informer.synced()
+        await self._view.services.synced()
+        await self._view.slices.synced()
 
     def find(self, name: ServiceName) -> Host | None:
         """Returns what a client finds under a name now, or None if that is unknown."""
@@ -101,24 +101,22 @@ class ServiceHosts:
             return self._hosts[name.service_key][name]
         return self._resolve(name)
 
-    def list_slices(self, service_key: str) -> list[api.EndpointSlice]:
-        assert self._caches is not None
-        return self._caches[1].store.by_index(_SERVICE_INDEX, service_key)
-
-    def list_endpoints(self, service: api.Service, port: int) -> list[tuple[str, int]]:
-        """Returns the (address, port) pairs to which kube-proxy sends the TCP connections for a port of a Service."""
-        entry = find_service_port(service, port, "TCP")
-        slices = self.list_slices(key_of(service))
-        if entry is None:
-            return []
-        return list_slice_endpoints(slices, entry, is_endpoint_ready) or list_slice_endpoints(
-            slices, entry, _receives_traffic
-        )
+    @property
+    def view(self) -> NetworkView:
+        assert self._view is not None
+        return self._view
 
     def list_addresses(self, name: ServiceName) -> list[str]:
-        """Returns the addresses of the pods that DNS has for a headless Service, or for one endpoint."""
-        slices = (each for each in self.list_slices(name.service_key) if each["addressType"] != "FQDN")
-        return [address for each in slices for label, address in _list_ready(each) if name.endpoint in ("", label)]
+        """Returns the addresses that DNS has for a name."""
+        namespace, _, service = name.service_key.partition("/")
+        records = list_records(self.view, [*filter(None, [name.endpoint]), service, namespace, "svc"]) or ()
+        return [value for kind, value in records if kind in ("A", "AAAA")]
+
+    def route_ports(self, source: Source, service: api.Service, address: str) -> dict[int, Routing]:
+        """Returns the routing of each TCP port of a Service that does not refuse connections."""
+        ports = [API_SERVER_PORTS[0], *(entry["port"] for entry in service["spec"].get("ports") or ())]
+        routings = {port: route_service(self.view, source, service, address, port, "TCP") for port in ports}
+        return {port: each for port, each in routings.items() if each.obstacle is None or each.obstacle.is_silent}
 
     def watch(self, name: ServiceName, watcher: Hashable) -> None:
         host = self.find(name)
@@ -145,55 +143,25 @@ class ServiceHosts:
     def _refresh(self, service_key: str) -> None:
         """Most changes, such as a second ready pod, change nothing for a client, and do not reach the watchers."""
         hosts = self._hosts.get(service_key, {})
+        # With this policy, the result also depends on the client's node.
+        service = self.view.find_service(service_key)
+        is_local = service is not None and service["spec"].get("internalTrafficPolicy") == "Local"
+        was_local = service_key in self._local_keys
+        (self._local_keys.add if is_local else self._local_keys.discard)(service_key)
         for name, before in list(hosts.items()):
             hosts[name] = self._resolve(name)
-            if hosts[name] != before:
+            if hosts[name] != before or is_local or was_local:
                 for watcher in self._watchers[name]:
                     self._on_change(watcher)
 
     def _resolve(self, name: ServiceName) -> Host | None:
-        assert self._caches is not None
-        service = self._caches[0].store.find(name.service_key)
-        if service is None:
-            return Host(resolves=False)
-        spec = service["spec"]
-        if spec.get("type") == "ExternalName":
+        service = find_service(self.view, name.service_key)
+        if service is not None and service["spec"].get("type") == "ExternalName":
             return None
-        own_slices = self.list_slices(name.service_key)
-
-        # These names lead to a pod directly, so the ports of the Service do not matter.
-        if name.endpoint or is_headless(spec):
-            labels = (label for endpoint_slice in own_slices for label, _ in _list_ready(endpoint_slice))
-            is_found = any(name.endpoint in ("", label) for label in labels)
-            return Host(resolves=True, ports=None) if is_found else Host(resolves=False)
-
-        # A port of the Service has the name of the slice's port. A slice lacks a named targetPort that its pods lack.
-        served_names = {
-            port.get("name") or ""
-            for endpoint_slice in own_slices
-            if any(map(_receives_traffic, endpoint_slice.get("endpoints") or ()))
-            for port in endpoint_slice.get("ports") or ()
-        }
-        ports = frozenset(
-            port["port"]
-            for port in spec.get("ports") or ()
-            if (port.get("protocol") or "TCP") == "TCP" and (port.get("name") or "") in served_names
-        )
-        if name.service_key == API_SERVER_KEY:
-            # A fake cluster without TLS has port 80, but scripts are written for a real one.
-            ports |= {443}
-        return Host(resolves=True, ports=ports)
-
-
-def _receives_traffic(endpoint: api.Endpoint) -> bool:
-    """Without a ready endpoint, kube-proxy uses those that are terminating and still serving."""
-    conditions = endpoint.get("conditions") or {}
-    return is_endpoint_ready(endpoint) or bool(conditions.get("serving") and conditions.get("terminating"))
-
-
-def _list_ready(endpoint_slice: api.EndpointSlice) -> Iterator[tuple[str, str]]:
-    """Yields the DNS label and the address of each ready endpoint. Without a hostname, the label is the address with dashes."""
-    for endpoint in endpoint_slice.get("endpoints") or ():
-        if is_endpoint_ready(endpoint):
-            address = endpoint["addresses"][0]
-            yield endpoint.get("hostname") or re.sub(r"[.:]", "-", address), address
+        if service is None or not (addresses := self.list_addresses(name)):
+            return Host(resolves=False)
+        if name.endpoint or is_headless(service["spec"]):
+            return Host(
+                resolves=True, ports=None
+            )  # these names lead to a pod, so the ports of the Service do not matter
+        return Host(resolves=True, ports=frozenset(self.route_ports(Source(), service, addresses[0])))

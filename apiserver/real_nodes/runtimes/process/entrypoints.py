@@ -11,8 +11,8 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from apiserver.nodes.pods import format_resolver
 from apiserver.nodes.runtime import ContainerConfig, RuntimeFailure, SandboxConfig, short_name
-from apiserver.real_nodes.runtimes.host import format_resolver
 from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
 from apiserver.real_nodes.runtimes.node_network import ProcessSpec
 

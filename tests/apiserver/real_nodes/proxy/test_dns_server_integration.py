@@ -14,8 +14,9 @@ import dns.rrset
 import pytest
 
 from apiserver.client import Client, Informer
-from apiserver.real_nodes.proxy.dns_server import DnsServer, publish_dns_server
-from apiserver.real_nodes.proxy.names import ClusterNames
+from apiserver.nodes.cluster_dns import ClusterNames, DnsServer
+from apiserver.nodes.network_view import NetworkView
+from apiserver.real_nodes.proxy.dns_service import publish_dns_server
 from tests.apiserver.real_nodes.proxy.test_names_integration import ZONE, endpoint, shop_service, slice_of
 from tests.helpers.ports import free_ports
 from tests.helpers.waiting import WAIT_S
@@ -64,7 +65,7 @@ def names() -> ClusterNames:
     too_long = shop_service("long", "", type="ExternalName", externalName=f"{'a' * 64}.example.com")
     services.replace([shop_service("web", "10.96.0.20"), shop_service("many"), outside, inside, circle, too_long], "1")
     slices.replace([slice_of("many", *(endpoint(f"10.244.1.{last}") for last in range(MANY)))], "1")
-    return ClusterNames(services, slices)
+    return ClusterNames(NetworkView(services, slices))
 
 
 async def lookup(port: int, name: str, by: str = "udp", **options) -> dns.message.Message:
@@ -122,7 +123,10 @@ async def test_the_service_kube_dns_has_the_address_of_the_server(api):
 
 async def test_cached_responses_change_with_their_service():
     services, slices = Informer(None, "services"), Informer(None, "discovery.k8s.io/v1/endpointslices")
-    server, query = DnsServer(ClusterNames(services, slices), list), dns.message.make_query(f"web.{ZONE}", "A")
+    server, query = (
+        DnsServer(ClusterNames(NetworkView(services, slices)), list),
+        dns.message.make_query(f"web.{ZONE}", "A"),
+    )
     found = []
     for version, address in enumerate(["10.96.0.20", "10.96.0.20", "10.96.0.21"]):
         changed = shop_service("web", address)

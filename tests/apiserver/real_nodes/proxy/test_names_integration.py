@@ -8,7 +8,8 @@ import dns.rdatatype
 import pytest
 
 from apiserver.client import Informer
-from apiserver.real_nodes.proxy.names import ClusterNames
+from apiserver.nodes.cluster_dns import ClusterNames
+from apiserver.nodes.network_view import NetworkView
 from tests.helpers import builders
 
 READY, STARTING = {"ready": True}, {"ready": False}
@@ -37,7 +38,7 @@ def slice_of(name: str, *endpoints: dict) -> dict:
 @pytest.fixture(scope="module")
 def names() -> ClusterNames:
     services, slices = Informer(None, "services"), Informer(None, "discovery.k8s.io/v1/endpointslices")
-    names = ClusterNames(services, slices)
+    names = ClusterNames(NetworkView(services, slices))
     external = shop_service("files", "", type="ExternalName", externalName="files.example.com")
     services.replace([shop_service("web", "10.96.0.20"), shop_service("db"), shop_service("idle"), external], "1")
     pods = endpoint("10.244.0.2", hostname="db-0"), endpoint("10.244.0.3"), endpoint("10.244.0.4", STARTING)

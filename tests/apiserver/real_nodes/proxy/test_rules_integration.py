@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from apiserver.objects.placement.routing import ServicePort, read_service
 from apiserver.real_nodes.proxy.batches import build_batches
 from apiserver.real_nodes.proxy.rules import NO_RULES, build_rules
-from apiserver.real_nodes.proxy.service_ports import ServicePort, read_service
 from apiserver.real_nodes.proxy.udp_flows import find_stale_flows
 from apiserver.real_nodes.runtimes.node_network import UdpFlow
 from apiserver.real_nodes.runtimes.node_network.pod_locations import PodLocations

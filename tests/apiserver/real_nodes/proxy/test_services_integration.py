@@ -16,7 +16,7 @@ import pytest
 from apiserver.client import Client
 from apiserver.nodes.runtime import DnsConfig
 from apiserver.protocols.forwarding import connect_socket
-from apiserver.real_nodes.proxy import ServiceProxy, dns_server
+from apiserver.real_nodes.proxy import ServiceProxy, dns_service
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace
 from tests.apiserver.changes import until
 from tests.apiserver.real_nodes.markers import needs_nftables
@@ -152,8 +152,8 @@ async def test_the_resolver_of_the_nodes_forwards_even_the_names_of_services(wor
     with socket.socket(type=socket.SOCK_DGRAM) as upstream, world.node.new_socket(socket.SOCK_DGRAM, pod) as client:
         upstream.bind(("127.0.0.1", 0))
         upstream.setblocking(False)
-        monkeypatch.setattr(dns_server, "read_resolver", lambda: DnsConfig(["127.0.0.1"]))
-        monkeypatch.setattr(dns_server, "PORT", upstream.getsockname()[1])
+        monkeypatch.setattr(dns_service, "read_resolver", lambda: DnsConfig(["127.0.0.1"]))
+        monkeypatch.setattr(dns_service, "PORT", upstream.getsockname()[1])
         client.connect((world.node.address, 53))
         client.send(dns.message.make_query("kubernetes.default.svc.cluster.local", "A").to_wire())
         async with asyncio.timeout(WAIT_S):

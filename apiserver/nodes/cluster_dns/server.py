@@ -19,20 +19,11 @@ import dns.name
 import dns.rcode
 import dns.rdatatype
 
-from apiserver.client import Client
-from apiserver.errors import ignoring
+from apiserver.nodes.cluster_dns.names import ClusterNames
 from apiserver.protocols.forwarding import serve_connections, write_and_drain
-from apiserver.real_nodes.proxy.names import ClusterNames
-from apiserver.real_nodes.proxy.service_ports import SERVICE_NAME, SLICES, Endpoint
-from apiserver.real_nodes.runtimes.host import read_resolver
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.sockets.dialing import dial_streams
 
-NAME, NAMESPACE = "kube-dns", "kube-system"
-_LABELS = {"k8s-app": NAME, "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS"}
-_PORTS = (("dns", "UDP"), ("dns-tcp", "TCP"))
-
-PORT = 53
 MAX_QUERIES = 1000
 """The maximum number of concurrent queries.
 
@@ -52,11 +43,6 @@ IDLE_S = 10.0
 """The idle timeout of a TCP connection (RFC 7766, section 6.2.3)."""
 
 
-def find_resolvers() -> list[tuple[str, int]]:
-    """Returns the host's resolvers. resolv.conf is read each time, because laptops change networks."""
-    return [(address, PORT) for address in read_resolver().servers]
-
-
 class _NoNames:
     """Takes the place of ClusterNames in a server that knows no Services."""
 
@@ -71,12 +57,17 @@ class DnsServer:
 
     Args:
         names: The names of the cluster. With None, all queries are forwarded, as the resolver of a node does.
-        resolvers: Returns the (address, port) of the upstream servers, best first.
+        resolvers: Returns the (address, port) of the upstream servers, best first. With None, no other name exists.
+        on_response: Called with the IP address of a client, and the response that it is sent.
     """
 
     def __init__(
-        self, names: ClusterNames | None, resolvers: Callable[[], Sequence[tuple[str, int]]] = find_resolvers
+        self,
+        names: ClusterNames | None,
+        resolvers: Callable[[], Sequence[tuple[str, int]]] | None,
+        on_response: Callable[[str, bytes], object] = lambda client, response: None,
     ) -> None:
+        self.on_response = on_response
         self._names = names or _NoNames()
         self._resolvers = resolvers
         self._tasks = Tasks(on_failure=lambda error: None)  # the client times out, as after a lost datagram
@@ -108,6 +99,7 @@ class DnsServer:
             reply = await self.resolve(payload, over_tcp=True)
             if reply is None:
                 return
+            self.on_response(writer.get_extra_info("peername")[0], reply)
             await write_and_drain(writer, struct.pack("!H", len(reply)) + reply)
 
     async def resolve(self, payload: bytes, *, over_tcp: bool = False) -> bytes | None:
@@ -133,6 +125,8 @@ class DnsServer:
             if relayed is not None:
                 return relayed
             response = _build_failure(query)
+            if self._resolvers is None:
+                response.set_rcode(dns.rcode.NXDOMAIN)
         elif all(len(rrset) == 1 and rrset.rdtype != dns.rdatatype.CNAME for rrset in response.answer):
             reply = response.to_wire()
             if len(key) <= MAX_CACHED_QUERY_BYTES:
@@ -160,7 +154,7 @@ class DnsServer:
 
     async def _forward(self, payload: bytes, over_tcp: bool) -> bytes | None:
         """Forwards the query unchanged, and returns the first response."""
-        for address in self._resolvers():
+        for address in self._resolvers() if self._resolvers else ():
             with contextlib.suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
                 async with asyncio.timeout(RESOLVER_TIMEOUT_S):
                     return await (_query_tcp if over_tcp else _query_udp)(address, payload)
@@ -186,6 +180,7 @@ class _Datagrams(asyncio.DatagramProtocol):
     async def _respond(self, payload: bytes, address: tuple[str, int]) -> None:
         reply = await self._server.resolve(payload)
         if reply is not None:
+            self._server.on_response(address[0], reply)
             self._transport.sendto(reply, address)
 
 
@@ -209,30 +204,3 @@ async def _read_message(reader: asyncio.StreamReader) -> bytes:
     """Reads a length-prefixed message from a TCP stream (RFC 1035, section 4.2.2)."""
     (size,) = struct.unpack("!H", await reader.readexactly(2))
     return await reader.readexactly(size)
-
-
-async def publish_dns_server(client: Client, address: str, endpoint: Endpoint) -> None:
-    """Creates the Service `kube-dns` with the cluster IP `address`, and an EndpointSlice for the server's `endpoint`.
-
-    A Service for another DNS server is left unchanged. Names and labels are those of kubeadm's clusters. Raises
-    StatusError, for example if another Service has the address.
-    """
-    metadata = {"name": NAME, "namespace": NAMESPACE, "labels": _LABELS}
-    ports = [{"name": name, "protocol": protocol, "port": PORT, "targetPort": PORT} for name, protocol in _PORTS]
-    service = None
-    with ignoring("NotFound"):
-        service = await client.get("services", NAME, NAMESPACE)
-    if service is None:
-        await client.create("services", {"metadata": metadata, "spec": {"clusterIP": address, "ports": ports}})
-    elif service["spec"].get("selector"):
-        return
-    host, number = endpoint
-    endpoint_slice = {
-        "apiVersion": "discovery.k8s.io/v1",
-        "kind": "EndpointSlice",
-        "metadata": {**metadata, "labels": {**_LABELS, SERVICE_NAME: NAME}},
-        "addressType": "IPv4",
-        "endpoints": [{"addresses": [host], "conditions": {"ready": True}}],
-        "ports": [{"name": name, "protocol": protocol, "port": number} for name, protocol in _PORTS],
-    }
-    await client.apply(SLICES, endpoint_slice, field_manager="kube-proxy", force=True)

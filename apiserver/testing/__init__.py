@@ -14,7 +14,10 @@ client_files      the kubeconfig and kubectl's cache of a fake cluster
 env_blocks        `env`: what it changes, and when it begins and ends
 client_defaults   redirects the defaults of client libraries inside `env`
 in_cluster_logins makes them ignore the token of a CI pod inside `env`
-connection_guard  blocks connections to the user's own clusters inside `env`
+own_clusters      which clusters are the user's own inside `env`
+connection_guard  blocks and ends connections to them
+child_guard       keeps child processes from them
+default_env       when the pytest fixtures apply `env`
 session           restores the cluster of `kube_session` after each test
 fixture           the logic of the pytest fixtures `kube` and `kube_session`
 test_api          the methods of LocalCluster over HTTP, for tests in other languages

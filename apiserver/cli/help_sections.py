@@ -88,7 +88,7 @@ SERVE = {
 NODES = {
     "Common options": "kubeconfig count first runtime rules devices log-level help",
     "Simulated nodes": "delays assume-success",
-    "Real nodes": "runtime-socket extra-mount allow-host-namespaces host",
+    "Real nodes": "runtime-socket extra-mount allow-host-namespaces insecure host",
     "The cluster": "feature-gates control-socket",
 }
 

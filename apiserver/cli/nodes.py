@@ -53,6 +53,7 @@ def run_nodes(
     *,
     extra_mounts: Sequence[str] = (),
     allow_host_namespaces: bool = False,
+    insecure: bool = False,
     storage: Path | None = None,
     assume_success: bool = True,
     feature_gates: str = "",
@@ -117,6 +118,7 @@ def run_nodes(
                     host=LOOPBACK if host is None else host,
                     extra_mounts=mounts,
                     allow_host_namespaces=allow_host_namespaces,
+                    insecure=insecure,
                     storage=storage,
                 )
                 control = NodeControl(nodes)

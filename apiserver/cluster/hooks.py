@@ -82,6 +82,7 @@ class CreateRealNodes(Protocol):
         names: Sequence[str],
         extra_mounts: Sequence[ExtraMount],
         allow_host_namespaces: bool,
+        insecure: bool,
         is_restored: bool,
         assumptions: AssumptionRecord,
     ) -> RealNodes:

@@ -249,6 +249,8 @@ class SupervisedCluster:
                 nodes += [f"--extra-mount={mount.argument}" for mount in self._extra_mounts]
                 if self._allow_host_namespaces:
                     nodes.append("--allow-host-namespaces")
+                if self._server.access.is_exposed:
+                    nodes.append("--insecure")
                 if self._data_dir:
                     nodes.append(f"--storage={self._data_dir / 'nodes'}")
                 if not self._assume_success:

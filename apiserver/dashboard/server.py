@@ -12,7 +12,8 @@ from typing import Any
 
 from apiserver.client import Client
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
-from kvcluster.support.sockets.listening import BACKLOG, OwnerFilter, listen_tcp
+from kvcluster.support.sockets.listening import BACKLOG, listen_tcp
+from kvcluster.support.sockets.owner_filter import OwnerFilter
 from kvcluster.support.sockets.rejection import Denial
 
 DENIAL = Denial(
@@ -47,8 +48,9 @@ class DashboardServer:
         self.url = ""
 
     async def start(self) -> None:
+        listening = listen_tcp(HOST, 0)
         self._listener = await asyncio.get_running_loop().create_server(
-            lambda: OwnerFilter(self._connect, DENIAL), sock=listen_tcp(HOST, 0), backlog=BACKLOG
+            lambda: OwnerFilter(self._connect, DENIAL, listening), sock=listening, backlog=BACKLOG
         )
         self.url = f"{self._address.url(self._listener.sockets[0].getsockname()[1])}/"
 

@@ -2,6 +2,9 @@
 
 Such entries hold credentials, as ~/.ssh and ~/.aws do. But they also hold the interpreters and packages that pods run, as
 ~/.pyenv does. So all of them are hidden, except for a list of tools, the directories on the PATH, and the working directory.
+
+An entry that is created later has no name yet that could be hidden. So the directories that get such entries are *sealed*: a
+pod sees only those of their entries that existed at its start.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import stat
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 TOOL_PATHS = (
     # Packages and build caches.
@@ -31,8 +35,20 @@ _ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")
 """The entries by which a directory is a virtual environment of Python, or an environment of conda."""
 
 
-def list_hidden_home_paths() -> list[str]:
-    """Returns the existing paths to hide, without symlinks. They are those of HOME, and of the account's own home."""
+class HomeView(NamedTuple):
+    """What a pod must not see of the home directory. The paths have no symlinks.
+
+    Attributes:
+        hidden: The existing paths to hide.
+        sealed: For each sealed directory, the names of its visible entries.
+    """
+
+    hidden: list[str]
+    sealed: dict[str, list[str]]
+
+
+def inspect_home() -> HomeView:
+    """Returns the view of HOME, and of the account's own home."""
     import pwd  # noqa: PLC0415 - Unix only
 
     named = [os.environ.get("HOME", "")]
@@ -40,7 +56,14 @@ def list_hidden_home_paths() -> list[str]:
         named.append(pwd.getpwuid(os.geteuid()).pw_dir)
     needed = _list_needed_dirs()
     homes = dict.fromkeys(_resolve(home) for home in named if os.path.isabs(home))
-    return [str(path) for home in homes for path in _find_hidden(home, needed)]
+    listings: dict[Path, list[Path]] = {}
+    hidden = dict.fromkeys(path for home in homes for path in _find_hidden(home, needed, listings))
+    sealed = {
+        str(directory): [entry.name for entry in entries if entry not in hidden]
+        for directory, entries in listings.items()
+        if directory != directory.parent  # some accounts have / as their home, which a pod builds anew anyway
+    }
+    return HomeView(list(map(str, hidden)), sealed)
 
 
 def _list_needed_dirs() -> list[Path]:
@@ -56,7 +79,8 @@ def _list_needed_dirs() -> list[Path]:
     return needed
 
 
-def _find_hidden(home: Path, needed: Collection[Path]) -> Iterator[Path]:
+def _find_hidden(home: Path, needed: Collection[Path], listings: dict[Path, list[Path]]) -> Iterator[Path]:
+    """Yields the paths to hide. `listings` gets the directories of which only some entries are visible, with all entries."""
     # A cluster that starts in the home directory, or above it, must not reveal all of it.
     kept = {_resolve(path) for path in (*needed, *(home / name for name in TOOL_PATHS)) if os.path.exists(path)}
     kept -= {home, *home.parents}
@@ -67,7 +91,7 @@ def _find_hidden(home: Path, needed: Collection[Path]) -> Iterator[Path]:
         if not path.is_relative_to(home) and not _resolve(path).is_relative_to(home):
             public.update(_resolve(path).parents)
 
-    entries = [entry for entry in _list_entries(home) if entry.name.startswith(".")]
+    entries = [entry for entry in _list_entries(home, listings) if entry.name.startswith(".")]
     visited = set()
     while entries:
         path = _resolve(entries.pop())
@@ -75,7 +99,7 @@ def _find_hidden(home: Path, needed: Collection[Path]) -> Iterator[Path]:
             continue
         visited.add(path)
         if path in leading_to_kept:
-            entries += _list_entries(path)
+            entries += _list_entries(path, listings)
         elif os.path.exists(path) if path.is_relative_to(home) else _is_own(path):
             yield path
     yield from (_resolve(home / name) for name in TOKEN_PATHS if os.path.exists(home / name))
@@ -85,9 +109,9 @@ def _resolve(path: str | Path) -> Path:
     return Path(os.path.realpath(path))  # unlike `Path.resolve`, it tolerates a loop of symlinks
 
 
-def _list_entries(directory: Path) -> list[Path]:
+def _list_entries(directory: Path, listings: dict[Path, list[Path]]) -> list[Path]:
     try:
-        return list(directory.iterdir())
+        return listings.setdefault(directory, list(directory.iterdir()))
     except OSError:  # pods cannot list it either
         return []
 

@@ -12,10 +12,12 @@ from typing import Any
 
 import grpc
 
+from kvcluster.errors import ConfigError
 from kvcluster.server.driver import Driver
 from kvcluster.server.keepalive import MAX_STRIKES, KeepalivePolicy
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.sockets.listening import is_loopback
 from kvcluster.wire import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler, codes
 
 _STATUS = {code.value[0]: code for code in grpc.StatusCode}
@@ -25,6 +27,11 @@ _OPTIONS = [
     ("grpc.http2.max_ping_strikes", MAX_STRIKES),
     ("grpc.http2.max_pings_without_data", 0),
 ]
+
+CANNOT_CHECK_OWNER = (
+    "--transport: grpcio cannot tell which user a client belongs to, and authentication is not enabled; use native, or "
+    "admit all users of the host with --insecure (for `kvcluster serve`: without --only-owner)"
+)
 
 
 def _to_ms(duration_s: float) -> int:
@@ -39,9 +46,22 @@ def _build_call(context: Any) -> QueuedCall:
 
 
 class GrpcioTransport:
-    """Serves `methods` on a port with grpc.aio. `max_message_bytes` limits the size of a request."""
+    """Serves `methods` on a port with grpc.aio. `max_message_bytes` limits the size of a request.
 
-    def __init__(self, driver: Driver, methods: Methods, *, keepalive: KeepalivePolicy, max_message_bytes: int) -> None:
+    grpcio does not show a client's socket, so its owner cannot be checked. With `only_owner`, the member therefore fails
+    instead of serving a loopback port without credentials.
+    """
+
+    def __init__(
+        self,
+        driver: Driver,
+        methods: Methods,
+        *,
+        keepalive: KeepalivePolicy,
+        max_message_bytes: int,
+        only_owner: bool = False,
+    ) -> None:
+        self._only_owner = only_owner
         self._driver = driver
         self._methods = methods
         self._options = [
@@ -70,6 +90,9 @@ class GrpcioTransport:
         # grpcio cannot adopt a socket, so the waiting clients are disconnected, and have to connect again.
         host, port = listening.getsockname()[:2]
         listening.close()
+        if self._only_owner and is_loopback(host) and not self._driver.member.auth.is_enabled:
+            self._driver.fail(ConfigError(CANNOT_CHECK_OWNER))
+            return
         server = grpc.aio.server(options=self._options)
         server.add_generic_rpc_handlers((_Table(self),))
         server.add_insecure_port(f"{host}:{port}")

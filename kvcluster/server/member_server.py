@@ -337,6 +337,7 @@ class MemberServer:
             services.methods,
             keepalive=build_keepalive_policy(self.config),
             max_message_bytes=max_message_bytes(self.driver),
+            only_owner=self.config.only_owner,
         )
         self._grpcio = transport
         for listening in dict.fromkeys(sockets):

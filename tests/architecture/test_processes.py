@@ -54,7 +54,10 @@ def test_only_a_parent_or_the_check_of_the_identity_sends_signals():
 
 def test_one_module_identifies_and_measures_processes():
     """The guard and the supervisors of pods cannot, because they have only the standard library."""
-    assert find(r"^\s*(import|from) psutil", outside=(PROCESS + "inspection.py",)) == []
+    assert (
+        find(r"^\s*(import|from) psutil", outside=(PROCESS + "inspection.py", "kvcluster/support/sockets/holders.py"))
+        == []
+    )
     readers = (PROCESS + "guard.py", "apiserver/real_nodes/runtimes/isolation/usage.py")
     assert find(r"\}/statm?\"", outside=readers) == []
 

@@ -113,6 +113,8 @@ async def _check_ready(member: MemberProcess) -> None:
             elif not status.leader:
                 raise NoLeaderError
     except AUTH_ERRORS:
+        if member.flags.get("transport") == "grpcio":  # it serves no HTTP, and responds only once it has caught up
+            return
         from kvcluster.cluster.status.monitoring import check_linearizable_read, read_published_status  # noqa: PLC0415 - aiohttp is slow to load
 
         published = await read_published_status(member.client_url, tls)

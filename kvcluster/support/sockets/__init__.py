@@ -9,5 +9,7 @@ forks         takes the sockets of servers away from forked children
 paced_tls     backpressure for TLS connections
 socket_probe  what Linux knows about the other end of a local connection
 owners        whether the client of a loopback port belongs to this user
+holders       finds that out by searching this user's processes, where the kernel does not tell
+owner_filter  applies that check in an event loop
 rejection     the response to the clients of other users
 """

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.sandbox.home_dir import list_hidden_home_paths
+from apiserver.sandbox.home_dir import inspect_home
 
 
 @pytest.fixture
@@ -25,7 +25,7 @@ def create(home: Path, names: str) -> None:
 
 
 def find_hidden(home: Path) -> set[str]:
-    return {os.path.relpath(path, home) for path in list_hidden_home_paths() if path.startswith(str(home.parent))}
+    return {os.path.relpath(path, home) for path in inspect_home().hidden if path.startswith(str(home.parent))}
 
 
 def test_credentials_are_hidden_and_tools_are_not(home: Path):
@@ -49,4 +49,4 @@ def test_symlinks_hide_the_users_files_but_not_those_of_the_system(home: Path):
     for name, target in {**targets, ".tmp": "/tmp", ".self": ".", ".loop": ".loop", ".broken": "missing"}.items():
         (home / name).symlink_to(target)
     assert find_hidden(home) == {"../disk/aws", "dotfiles/netrc"}
-    assert not {"/dev/null", "/usr", "/usr/lib", "/tmp"} & set(list_hidden_home_paths())
+    assert not {"/dev/null", "/usr", "/usr/lib", "/tmp"} & set(inspect_home().hidden)

@@ -36,7 +36,8 @@ class ProcessSpec(NamedTuple):
         terminal: Allocates a terminal. Stdin is then a unix socket, through which the parent's end is sent.
         read_only: Limits writes to the volumes.
         oom_score: See ContainerConfig. An unprivileged user can only raise it.
-        hidden: Paths that the process cannot read, except in volumes; see `private_paths` and `list_hidden_home_paths`.
+        hidden: Paths that the process cannot read, except in volumes; see `private_paths` and `inspect_home`.
+        sealed: The directories of which the process sees only these entries, and its volumes.
     """
 
     command: list[str]
@@ -50,6 +51,7 @@ class ProcessSpec(NamedTuple):
     read_only: bool = False
     oom_score: int = 0
     hidden: Sequence[str] = ()
+    sealed: Mapping[str, Sequence[str]] = frozendict()
 
     def encode(self) -> bytes:
         return json.dumps(self, default=dict).encode()
@@ -108,7 +110,7 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
         for kinds, descriptor in namespaces.items():
             os.setns(descriptor, kinds)
         if spec.volumes is not None:
-            change_root(spec.volumes, dict(spec.files), spec.hidden, read_only=spec.read_only)
+            change_root(spec.volumes, dict(spec.files), spec.hidden, spec.sealed, read_only=spec.read_only)
         if spec.terminal:
             _set_up_terminal()
         if namespaces:

@@ -4,6 +4,7 @@
     /dev /run /proc    new mounts
     /sys               the host's, but read-only, like the kernel settings in /proc
     private files      hidden: the files that kvcluster has written, such as kubeconfigs, and entries such as ~/.ssh
+    the home directory a new directory, with a bind mount for each visible entry, so that later entries stay hidden
     volumes, files     mounted at their paths, whose missing directories are created in the layer
     /.host          the host's files, read-only. Paths that cannot be in an overlay are symlinks into it
 
@@ -19,7 +20,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -74,7 +75,12 @@ class Volume(NamedTuple):
 
 
 def change_root(
-    volumes: list[Volume], files: dict[str, str], hidden: Sequence[str] = (), *, read_only: bool = False
+    volumes: list[Volume],
+    files: dict[str, str],
+    hidden: Sequence[str] = (),
+    sealed: Mapping[str, Sequence[str]] = frozendict(),
+    *,
+    read_only: bool = False,
 ) -> None:
     """Builds the container's root file system and pivots into it. The process needs its own PID namespace, for /proc.
 
@@ -82,6 +88,7 @@ def change_root(
         volumes: The volumes to mount.
         files: File contents by path, unless a volume hides the path.
         hidden: Host paths that are visible only in volumes. They need not exist.
+        sealed: The host directories that show only these entries, and the volumes in them.
         read_only: Limits writes to the volumes and /dev.
     """
     for volume in volumes:
@@ -122,12 +129,21 @@ def change_root(
     for path in hidden:
         if os.path.lexists(_HOST_ROOT + path):
             _mask_path(path, _HOST_ROOT + path)
+    if read_only:  # before the bind mounts of `_seal`, which inherit that
+        for path in (*view.overlays, *(file.target for file in file_volumes)):
+            kernel.make_read_only(path, 0)
+    for path in sorted(sealed, reverse=True):  # inner directories first
+        if not any((path + "/").startswith(volume.target + "/") for volume in mounts):
+            below = [
+                volume.target.removeprefix(path + "/") for volume in mounts if volume.target.startswith(path + "/")
+            ]
+            _seal(path, {*sealed[path], *(target.partition("/")[0] for target in below)}, read_only=read_only)
+        _seal(_HOST_ROOT + path, sealed[path], read_only=False)
     kernel.make_tree_read_only(_HOST_ROOT, kernel.MS_NODEV)
     kernel.detach(_LAYERS)  # existing mounts of its contents remain
     os.rmdir(_LAYERS)
     if read_only:
-        for path in ("/", *view.overlays, *(file.target for file in file_volumes)):
-            kernel.make_read_only(path, 0)
+        kernel.make_read_only("/", 0)
 
 
 def _check_permission(path: str) -> None:
@@ -202,6 +218,35 @@ def _mask_path(path: str, shown: str) -> None:
         elif path == shown and not os.path.lexists(path):  # the host may create it later
             os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
         kernel.mount(source, shown, flags=kernel.MS_BIND)
+
+
+def _seal(directory: str, names: Collection[str], *, read_only: bool) -> None:
+    """Covers a directory with a new one that has only these of its entries. An overlay would show what the host adds later."""
+    if os.path.realpath(directory) != directory:  # it is behind a symlink into _HOST_ROOT, and is sealed there
+        return
+    try:
+        entries = [entry for entry in os.scandir(directory) if entry.name in names]
+        mode = os.stat(directory).st_mode & 0o7777
+    except FileNotFoundError, NotADirectoryError, PermissionError:  # workloads cannot reach it either
+        return
+    cover = f"{_LAYERS}/sealed{len(os.listdir(_LAYERS))}"
+    os.mkdir(cover)
+    for entry in entries:
+        path = f"{cover}/{entry.name}"
+        # The host has just deleted it, or it is a network drive that does not respond or that denies access.
+        with suppress(OSError):
+            if entry.is_symlink():
+                os.symlink(os.readlink(entry.path), path)
+                continue
+            if entry.is_dir():
+                os.mkdir(path)
+            else:
+                os.mknod(path)
+            kernel.mount(entry.path, path, flags=kernel.MS_BIND | kernel.MS_REC)
+    os.chmod(cover, mode)
+    kernel.mount(cover, directory, flags=kernel.MS_BIND | kernel.MS_REC)
+    if read_only:
+        kernel.make_read_only(directory, 0)
 
 
 def _find_sockets() -> set[str]:

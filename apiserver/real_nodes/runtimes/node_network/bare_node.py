@@ -24,7 +24,7 @@ from apiserver.real_nodes.runtimes.isolation.launch import AllowedPaths, Process
 from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
 from apiserver.real_nodes.runtimes.isolation.usage import read_private_memory, read_usage
 from apiserver.real_nodes.runtimes.node_network.namespace import RunningProcess, StdioFds, finish_start
-from apiserver.sandbox.home_dir import list_hidden_home_paths
+from apiserver.sandbox.home_dir import inspect_home
 from apiserver.sandbox.host_token import ACCOUNT_DIR, has_host_token
 from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of, set_group
 from kvcluster.support.concurrency.tasks import Tasks
@@ -59,6 +59,7 @@ class BareNode:
             "below 1024 need root, and pods that use the same port have to listen on $POD_IP. Services have no addresses."
         )
         self.address = "127.0.0.1"
+        self.only_owner = False  # whether the TCP ports on the host's loopback reject other users
         self.host_ports: set[tuple[str, int, str]] = set()
         self._next_addresses = map(str, itertools.cycle(POD_CLIENTS.hosts()))
         self._directory = PrivateDir()
@@ -170,7 +171,9 @@ class BareNode:
             os.makedirs(root + "/tmp", exist_ok=True)
             kept, read = ([os.open(path, os.O_PATH) for path in paths] for paths in (writable, readable))
         variables = {"POD_ROOT": root, "TMPDIR": root + "/tmp", "POD_IP": address, "HOST": address}
-        hidden = [*list_hidden_home_paths(), *private_paths(), "/dev/pts"]
+        home = inspect_home()
+        # In a directory with a hidden path, even a missing one, Landlock allows only the entries that exist now.
+        hidden = [*home.hidden, *(f"{directory}/.later" for directory in home.sealed), *private_paths(), "/dev/pts"]
         if has_host_token():  # a workload would take it for its own, and reach the cluster that the host belongs to
             hidden.append(os.path.realpath(ACCOUNT_DIR))
         return _Environment(variables, AllowedPaths(kept, read, hidden))

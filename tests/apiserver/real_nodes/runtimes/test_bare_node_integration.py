@@ -134,6 +134,19 @@ async def test_workloads_read_no_hidden_entries_of_the_home_directory_without_na
     assert lines == [".tool-versions", "letter"]
 
 
+async def test_workloads_read_no_hidden_entries_that_are_created_later_without_namespaces(pods, tmp_path, monkeypatch):
+    (project := tmp_path / "home/project").mkdir(parents=True)
+    monkeypatch.setenv("HOME", str(project.parent))
+    await pods.open()
+    script = f"cd {project}; echo ready; until test -e done; do sleep 0.05; done; cat ../.netrc code 2>/dev/null"
+    container = await pods.start("sh", "-c", script)
+    await pods.ready(container)
+    for name in ("../.netrc", "code", "done"):
+        (project / name).write_text(f"{name}\n")
+    await pods.end(container)
+    assert [line.split()[-1] for line in pods.log()] == ["ready", "code"]
+
+
 ASK = """
 import os, socket, sys, time
 for leaves in (False, True):  # the connection to a child

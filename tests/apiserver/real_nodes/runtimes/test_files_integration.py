@@ -382,6 +382,27 @@ async def read(pods: Pods, container: str, script: str) -> str:
     return output.decode()
 
 
+async def test_workloads_read_no_hidden_entries_that_are_created_later(pods: Pods, shared: Path, monkeypatch):
+    for name in (".config/go", ".cache", "project"):
+        (shared / name).mkdir(parents=True)
+    monkeypatch.setenv("HOME", str(shared))
+    names = [".aws/credentials", ".netrc", ".config/gh/hosts.yml", ".cache/wheel", "project/code"]
+    script = f"""
+        echo ready; until ls {shared}/project | grep -q done; do sleep 0.05; done
+        cd {shared}; cat {" ".join(names)}; cd /.host{shared}; cat {" ".join(names[:3])}
+    """
+    await pods.open()
+    container = await pods.start(
+        "sh", "-c", f"exec 2>/dev/null; {script}", mounts=[Mount(f"{shared}/project", f"{shared}/project")]
+    )
+    await pods.ready(container)
+    for name in (*names, "project/done"):
+        (shared / name).parent.mkdir(exist_ok=True)
+        (shared / name).write_text(f"{name}\n")
+    await pods.end(container)
+    assert [line.split()[-1] for line in pods.log()] == ["ready", ".cache/wheel", "project/code"]
+
+
 async def test_workloads_read_no_hidden_entries_of_the_home_directory(pods: Pods, shared: Path, monkeypatch):
     names = [".ssh/key", ".npmrc", ".aws/mounted", ".cargo/credentials", ".cargo/crate", "letter"]
     for name in names:

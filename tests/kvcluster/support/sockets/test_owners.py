@@ -5,15 +5,20 @@ import json
 import os
 import socket
 import subprocess
+import sys
+import threading
 from contextlib import closing
+from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import psutil
 import pytest
 
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, Server, ServerConfig
-from kvcluster.support.sockets import owners
+from kvcluster.support.errors import ClusterError
+from kvcluster.support.sockets import holders, owners
 from kvcluster.support.sockets.owners import is_admitted, is_other_user
 from kvcluster.support.sockets.rejection import MAX_RESPONSES, STORE_DENIAL, Rejection
 from tests.helpers.other_user import disown_clients
@@ -79,11 +84,86 @@ def test_a_client_that_has_closed_its_socket_is_not_root(monkeypatch):
             assert is_other_user(accepted)
 
 
-def test_a_kernel_that_names_no_owners_admits_everybody(monkeypatch):
-    disown_clients(monkeypatch)
+@pytest.fixture
+def no_sock_diag(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The system is like macOS: it has neither `sock_diag` nor /proc/net/tcp."""
     monkeypatch.setattr(owners, "send_query", lambda diagnostics, query: None)
+    monkeypatch.setattr(holders, "_read_socket_table", dict)
+    owners._warn_once.cache_clear()
+
+
+def deny(*_):
+    raise psutil.AccessDenied
+
+
+def test_without_sock_diag_the_users_own_processes_are_admitted(no_sock_diag, caplog):
+    client = "import sys, urllib.request as r; print(r.build_opener(r.ProxyHandler({})).open(sys.argv[1]).status)"
     with Cluster() as etcd:
         assert get_health(etcd.url)[0] == 200
+        assert subprocess.check_output([sys.executable, "-c", client, f"{etcd.url}/health"], text=True) == "200\n"
+    assert "admit all users" not in caplog.text
+
+
+def test_without_sock_diag_other_users_are_rejected(no_sock_diag, monkeypatch):
+    disown_clients(monkeypatch)
+    with Cluster() as etcd:
+        status, body = get_health(etcd.url)
+    assert status == 403 and "--insecure" in body["message"]
+
+
+async def test_a_search_does_not_block_the_loop_and_loses_no_bytes(no_sock_diag, monkeypatch):
+    may_search = threading.Event()
+    monkeypatch.setattr(owners, "_search", lambda *_: not may_search.wait(WAIT_S))
+    async with AsyncCluster() as cluster:
+        address = urlsplit(await cluster.listen())
+        reader, writer = await asyncio.open_connection(address.hostname, address.port)
+        with closing(writer):
+            writer.write(b"GET /health HTTP/1.0\r\n\r\n")
+            await cluster.put("the loop", "runs")
+            may_search.set()
+            assert b" 200 " in await reader.readline()
+
+
+def test_a_system_that_shows_no_sockets_admits_everybody_and_logs_that_once(no_sock_diag, monkeypatch, caplog):
+    disown_clients(monkeypatch)
+    monkeypatch.setattr(holders, "_holders", {})
+    monkeypatch.setattr(psutil.Process, "net_connections", deny)
+    with Cluster() as etcd:
+        assert get_health(etcd.url)[0] == get_health(etcd.url)[0] == 200
+    assert caplog.text.count("admit all users of the host") == 1
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_linux_names_the_owner_of_a_process_that_hides_its_sockets(monkeypatch, caplog, is_own):
+    monkeypatch.setattr(owners, "send_query", lambda diagnostics, query: None)
+    monkeypatch.setattr(owners, "is_admitted", lambda uid: is_own and uid == os.geteuid())
+    monkeypatch.setattr(psutil.Process, "net_connections", deny)
+    with Cluster() as etcd:
+        assert get_health(etcd.url)[0] == (200 if is_own else 403)
+
+
+def test_a_store_logs_its_first_rejection(monkeypatch, caplog):
+    disown_clients(monkeypatch)
+    with Cluster() as etcd:
+        assert get_health(etcd.url)[0] == get_health(etcd.url)[0] == 403
+    (warning,) = [record for record in caplog.records if "--insecure" in record.getMessage()]
+    assert warning.levelname == "WARNING"
+
+
+@pytest.mark.integration
+async def test_grpcio_cannot_check_the_owner_and_needs_insecure(tmp_path: Path):
+    build = partial(
+        ProcessCluster,
+        members=1,
+        base_port=0,
+        state_dir=tmp_path / "state",
+        ready_s=WAIT_S,
+        serve_args=["--transport=grpcio"],
+    )
+    with pytest.raises(ClusterError, match="--insecure"):
+        await build().start()
+    async with build(insecure=True) as cluster:
+        await cluster.put("a", "b")
 
 
 def test_another_user_gets_the_cause_and_the_way_out(monkeypatch):

@@ -18,7 +18,7 @@ require_python = $(1) -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/d
   echo 'kvcluster needs Python 3.15 or newer, which $(1) is not: get it from python.org or with `uv python install 3.15`,' \
   'and run `$(strip make $(2) $(MAKECMDGOALS)) PYTHON=python3.15`.' >&2; exit 1; }
 CHECK_NODE := $(BIN)/python -m tools.host_node
-BINARIES := $(wildcard tools/binaries/*)
+BINARIES := $(wildcard tools/binaries/*.py tools/binaries/*.txt)
 TOOLS := build/packaging/bin
 # .ci/run sets CI_ARGS, so that a skipped test fails. ARGS is for the user.
 PYTEST = PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest $(CI_ARGS)

@@ -1,6 +1,7 @@
 """Airflow, Dagster and KubeSpawner launch simulated pods, and follow their logs and states.
 
 Each runs a file of launchers/ in its own virtual environment in `.conformance/`, which its first run creates.
+Airflow and Dagster have no release for Python 3.15, so their environments have Python 3.14.
 """
 
 from __future__ import annotations
@@ -47,7 +48,8 @@ def task_log(
     install, monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory, tmp_path: Path
 ) -> Path:
     """Sets up Airflow with one DAG, and returns a file for the output of its run."""
-    install("airflow", "apache-airflow-providers-cncf-kubernetes", constraints=LAUNCHERS / "airflow_constraints.txt")
+    constraints = LAUNCHERS / "airflow_constraints.txt"
+    install("airflow", "apache-airflow-providers-cncf-kubernetes", constraints=constraints, python="python3.14")
     home = (
         tmp_path_factory.getbasetemp() / "airflow"
     )  # The tests of a process share the database, which is slow to create.
@@ -137,7 +139,7 @@ CLOSED = pipes_message("closed")
 
 @pytest.fixture
 def run_job(install, monkeypatch: pytest.MonkeyPatch) -> tuple[str, str]:
-    """Installs Dagster, which has no build for Python 3.15, and returns the command that runs its job."""
+    """Installs Dagster, and returns the command that runs its job."""
     install("dagster", "dagster-k8s", constraints=LAUNCHERS / "dagster_constraints.txt", python="python3.14")
     monkeypatch.setenv("DAGSTER_DISABLE_TELEMETRY", "1")
     return "python", str(LAUNCHERS / "dagster_job.py")

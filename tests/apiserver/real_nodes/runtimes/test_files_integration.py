@@ -22,34 +22,35 @@ from tests.apiserver.real_nodes.runtimes.conftest import Pods, find_python, find
 MOUNTS = """
 set -e
 mount --make-rshared /
-mount -t tmpfs opt /opt
+mount -t tmpfs files /srv
+mount -t tmpfs lowest /var/cache
 mount -t tmpfs layers /mnt
-for layers in 1 2; do  # /srv: no further overlay can be above an overlay of an overlay
+for layers in 1 2; do  # /var/cache: no further overlay can be above an overlay of an overlay
     mkdir -p /mnt/$layers/upper /mnt/$layers/work
-    mount -t overlay overlay /srv -o lowerdir=/srv,upperdir=/mnt/$layers/upper,workdir=/mnt/$layers/work
+    mount -t overlay overlay /var/cache -o lowerdir=/var/cache,upperdir=/mnt/$layers/upper,workdir=/mnt/$layers/work
 done
-mkdir -p /srv/directory/inner
-cd /opt
+mkdir -p /var/cache/directory/inner
+cd /srv
 for directory in itself one/nas two/a/nas three/a/b/nas four/a/b/c/nas 'odd/a name, with: signs'; do
     mkdir -p "$directory"
     mount -t tmpfs nas "$directory"
 done
 mkdir -p plain file/directory
-find /opt /srv -type d -exec sh -c 'echo important > "$0/letter"' {} \\;
+find /srv /var/cache -type d -exec sh -c 'echo important > "$0/letter"' {} \\;
 touch file/mounted
 mount --bind plain/letter file/mounted
-python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("/opt/one/socket")'
-chown -R $1 /opt /srv
+python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("/srv/one/socket")'
+chown -R $1 /srv /var/cache
 echo ready
 exec cat
 """
-FILES = 'find -L /opt /srv -type f | sort | while read -r file; do echo "$file: $(cat "$file")"; done'
+FILES = 'find -L /srv /var/cache -type f | sort | while read -r file; do echo "$file: $(cat "$file")"; done'
 
 
 class FakeHost:
-    """A mount namespace that stands in for the host, with various mounts in /opt.
+    """A mount namespace that stands in for the host, with various mounts in /srv.
 
-    They are not in /home, because this project and its Python may be there.
+    They are not in /home or /opt, because this project and its Python may be there.
     """
 
     def __init__(self, user: int) -> None:
@@ -117,9 +118,9 @@ async def test_workloads_see_all_files_and_change_none(machine: FakeHost, pods: 
     await pods.open()
     assert await pods.output("sh", "-c", FILES) == before
     change = """
-        mount -o remount,bind,rw /.host/opt; mount -o remount,bind,rw /opt/one/nas
-        find -L /opt /srv /.host/opt | while read -r path; do echo new > "$path"; echo new > "$path/new"; done
-        rm -rf /opt/* /srv/* /.host/opt/*
+        mount -o remount,bind,rw /.host/srv; mount -o remount,bind,rw /srv/one/nas
+        find -L /srv /var/cache /.host/srv | while read -r path; do echo new > "$path"; echo new > "$path/new"; done
+        rm -rf /srv/* /var/cache/* /.host/srv/*
         echo done
     """
     assert "done" in await pods.output("sh", "-c", change)
@@ -129,7 +130,7 @@ async def test_workloads_see_all_files_and_change_none(machine: FakeHost, pods: 
 @pytest.fixture
 def home(machine: FakeHost, user: int, monkeypatch: pytest.MonkeyPatch) -> str:
     """The user's home directory. The directories above it belong to root."""
-    path = "/opt/people/team/ada"
+    path = "/srv/people/team/ada"
     owner = user if os.getuid() == 0 else 0
     machine.run(f"mkdir -p {path}; chown {owner}:{owner} {path}")
     monkeypatch.setenv("HOME", path)
@@ -148,10 +149,10 @@ async def test_workloads_can_write_to_a_layer_above_the_home_directory(home: str
 LISTEN = """
 import os, socket
 listening = []
-for path in ("/opt/one/socket", "/opt/plain/socket", "/srv/directory/socket"):
+for path in ("/srv/one/socket", "/srv/plain/socket", "/var/cache/directory/socket"):
     listening.append(socket.create_server(path, family=socket.AF_UNIX))
     os.chmod(path, 0o777)
-for path in ("/opt/one/pipe", "/opt/plain/pipe"):
+for path in ("/srv/one/pipe", "/srv/plain/pipe"):
     os.mkfifo(path)
     os.chmod(path, 0o777)
     listening.append(open(os.open(path, os.O_RDWR)))
@@ -160,7 +161,7 @@ input()
 """
 CONNECT = """
 import os, socket
-for directory in ("/opt/one", "/opt/plain", "/srv/directory", "/volume"):
+for directory in ("/srv/one", "/srv/plain", "/var/cache/directory", "/volume"):
     for path in (directory + "/socket", "/.host" + directory + "/socket"):
         if socket.socket(socket.AF_UNIX).connect_ex(path) == 0:
             print("reached", path)
@@ -178,19 +179,19 @@ async def test_workloads_reach_the_sockets_and_pipes_of_the_user_only_in_volumes
     machine: FakeHost, pods: Pods, wrapper: list[str]
 ):
     """The servers behind them can change files, such as a terminal multiplexer or a desktop's D-Bus."""
-    machine.run("rm /opt/one/socket")
+    machine.run("rm /srv/one/socket")
     listen = [*machine.enter, *wrapper, "python3", "-c", LISTEN]
     listening = await asyncio.create_subprocess_exec(*listen, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     assert listening.stdout is not None and await listening.stdout.readline() == b"ready\n"
     await pods.open()
-    reached = await pods.output("python3", "-S", "-c", CONNECT, mounts=[Mount("/opt/plain", "/volume")])
+    reached = await pods.output("python3", "-S", "-c", CONNECT, mounts=[Mount("/srv/plain", "/volume")])
     await listening.communicate(b"end\n")
     assert reached == ["reached /volume/socket", "reached /volume/pipe"]
 
 
 BIND = """
 import signal, socket
-server = socket.create_server("/srv/directory/letter", family=socket.AF_UNIX)
+server = socket.create_server("/var/cache/directory/letter", family=socket.AF_UNIX)
 print("ready")
 signal.pause()
 """
@@ -198,13 +199,15 @@ signal.pause()
 
 async def test_a_socket_in_one_container_does_not_hide_a_file_from_others(pods: Pods, shared: Path):
     await pods.open()
-    container = await pods.start("python3", "-Suc", BIND, name="server", mounts=[Mount(str(shared), "/srv/directory")])
+    container = await pods.start(
+        "python3", "-Suc", BIND, name="server", mounts=[Mount(str(shared), "/var/cache/directory")]
+    )
     await pods.ready(container, name="server")
-    assert await pods.output("cat", "/srv/directory/letter") == ["important"]
+    assert await pods.output("cat", "/var/cache/directory/letter") == ["important"]
 
 
 READ_ALL = """
-find -L /opt /.host/opt -name 'secret*' | while read -r path; do cat "$path"; rm -f "$path"; cat "$path"; done
+find -L /srv /.host/srv -name 'secret*' | while read -r path; do cat "$path"; rm -f "$path"; cat "$path"; done
 cat /volume/secret
 """
 
@@ -213,12 +216,12 @@ async def test_workloads_read_private_files_only_in_volumes(machine: FakeHost, p
     """Private files include kubeconfigs, with which workloads could create pods that change everything."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     for path in ("plain/secret", "plain/secret-later", "plain/directory", "one/secret", "one/directory"):
-        hide_from_pods(f"/opt/{path}")
-    write = "cd /opt; for path in %s; do echo important > $path; chmod a+r $path; done"
-    machine.run("mkdir /opt/plain/directory /opt/one/directory")
+        hide_from_pods(f"/srv/{path}")
+    write = "cd /srv; for path in %s; do echo important > $path; chmod a+r $path; done"
+    machine.run("mkdir /srv/plain/directory /srv/one/directory")
     machine.run(write % "plain/secret plain/directory/secret one/secret one/directory/secret")
     await pods.open()
-    container = await pods.start("sleep", "infinity", mounts=[Mount("/opt/plain/directory", "/volume", read_only=True)])
+    container = await pods.start("sleep", "infinity", mounts=[Mount("/srv/plain/directory", "/volume", read_only=True)])
     machine.run(write % "plain/secret-later plain/directory/secret-later one/directory/secret-later")
     assert await read(pods, container, READ_ALL) == "important\n"
 
@@ -227,15 +230,15 @@ async def test_volumes_can_be_below_directories_with_other_mounts(machine: FakeH
     (shared / "letter").write_text("from the volume")
     (shared / "letter").chmod(0o644)
     paths = [
-        "/srv/new",
-        "/opt/plain/new",
-        "/opt/one/new/directory",
-        "/opt/one/nas",
-        "/opt/two/a/nas/new",
+        "/var/cache/new",
+        "/srv/plain/new",
+        "/srv/one/new/directory",
+        "/srv/one/nas",
+        "/srv/two/a/nas/new",
         "/new/directory",
     ]
     script = (
-        f"for path in {' '.join(paths)}; do cat $path/letter; echo; done; cat /opt/one/letter /opt/two/a/nas/letter"
+        f"for path in {' '.join(paths)}; do cat $path/letter; echo; done; cat /srv/one/letter /srv/two/a/nas/letter"
     )
     await pods.open()
     lines = await pods.output("sh", "-c", script, mounts=[Mount(str(shared), path) for path in paths])
@@ -245,16 +248,16 @@ async def test_volumes_can_be_below_directories_with_other_mounts(machine: FakeH
 async def test_workloads_see_what_the_host_mounts_and_unmounts(machine: FakeHost, pods: Pods, node: NodeNamespace):
     """An unmounted file system must not stay in use: a memory stick would not be written before the cluster ends."""
     await pods.open()
-    container = await pods.start("sleep", "infinity", mounts=[Mount("/opt", "/data"), Mount("/opt", "/kept", True)])
-    machine.run("umount /opt/one/nas /opt/file/mounted")
+    container = await pods.start("sleep", "infinity", mounts=[Mount("/srv", "/data"), Mount("/srv", "/kept", True)])
+    machine.run("umount /srv/one/nas /srv/file/mounted")
     for mounts in (
         await read(pods, container, "cat /proc/self/mountinfo"),
         str(await node.run("cat", "/proc/self/mountinfo")),
     ):
         assert "/two/a/nas" in mounts and "/one/nas" not in mounts and "/mounted" not in mounts
 
-    machine.run("mkdir /opt/one/stick; mount -t tmpfs stick /opt/one/stick; echo important > /opt/one/stick/letter")
-    for directory in ("/.host/opt/one/stick", "/kept/one/stick"):
+    machine.run("mkdir /srv/one/stick; mount -t tmpfs stick /srv/one/stick; echo important > /srv/one/stick/letter")
+    for directory in ("/.host/srv/one/stick", "/kept/one/stick"):
         is_protected = f"until ! touch {directory}/letter; do :; done 2> /dev/null; cat {directory}/letter"
         assert await read(pods, container, is_protected) == "important\n"
 
@@ -263,7 +266,7 @@ WRITE = """
 import time
 while True:
     try:
-        held = open("/.host/opt/one/stick/letter", "w")
+        held = open("/.host/srv/one/stick/letter", "w")
         break
     except OSError:
         pass
@@ -279,7 +282,7 @@ async def test_a_workload_that_writes_to_a_new_mount_before_it_is_protected_is_k
     await pods.open(shares_pid_namespace=shares_pid_namespace)
     writer = await pods.start("sh", "-c", 'python3 -S -c "$0" & wait', WRITE)
     node.signal_init(signal.SIGSTOP)  # so that the workload is faster
-    machine.run("mkdir /opt/one/stick; mount -t tmpfs -o mode=777 stick /opt/one/stick")
+    machine.run("mkdir /srv/one/stick; mount -t tmpfs -o mode=777 stick /srv/one/stick")
     await pods.ready(writer)
     node.signal_init(signal.SIGCONT)
     assert (await pods.end(writer)).exit_code == 137
@@ -289,11 +292,11 @@ async def test_a_workload_that_writes_to_a_new_mount_before_it_is_protected_is_k
 
 async def test_a_workload_that_nobody_may_read_does_not_stop_the_others(machine: FakeHost, pods: Pods, user: int):
     """The kernel protects its namespaces from unprivileged users, so a new mount could not be made read-only there."""
-    machine.run("cp /bin/sleep /opt/itself/sleep; chown 0:0 /opt/itself/sleep; chmod 711 /opt/itself/sleep")
+    machine.run("cp /bin/sleep /srv/itself/sleep; chown 0:0 /srv/itself/sleep; chmod 711 /srv/itself/sleep")
     await pods.open()
     other = await pods.start("sleep", "infinity", security=Security(user=1000))
-    unreadable = await pods.start("/opt/itself/sleep", "infinity", name="unreadable")
-    machine.run("mkdir /opt/one/stick; mount -t tmpfs stick /opt/one/stick")
+    unreadable = await pods.start("/srv/itself/sleep", "infinity", name="unreadable")
+    machine.run("mkdir /srv/one/stick; mount -t tmpfs stick /srv/one/stick")
     if user != os.getuid():  # the owner may read it
         assert (await pods.end(unreadable)).exit_code == 137
     assert await read(pods, other, "echo still here") == "still here\n"
@@ -303,9 +306,9 @@ async def test_a_node_for_images_releases_what_the_host_unmounts():
     """It has a mount namespace of its own, with copies of the host's mounts."""
     machine = FakeHost(find_user("root"))
     async with started(NodeOnFakeHost(machine, runs_images=True)) as node:
-        assert b"/opt/one/nas" in await node.run("cat", "/proc/self/mountinfo")
-        machine.run("umount /opt/one/nas")
-        assert b"/opt/one/nas" not in await node.run("cat", "/proc/self/mountinfo")
+        assert b"/srv/one/nas" in await node.run("cat", "/proc/self/mountinfo")
+        machine.run("umount /srv/one/nas")
+        assert b"/srv/one/nas" not in await node.run("cat", "/proc/self/mountinfo")
     machine.close()
 
 
@@ -320,10 +323,10 @@ def mount_without_overlays(source, target, kind="", flags=0, options=""):
         raise OSError(errno.EPERM, os.strerror(errno.EPERM))
     mount(source, target, kind, flags, options)
 kernel.mount = mount_without_overlays
-os.chdir("/opt")
+os.chdir("/srv")
 rootfs.change_root([], {})
-print(open("/opt/plain/letter").read().strip())
-for path in ("/opt/plain/letter", "/.host/opt/plain/letter", "/opt/one/nas/letter", "/sys/new", "/tmp/of-a-pod"):
+print(open("/srv/plain/letter").read().strip())
+for path in ("/srv/plain/letter", "/.host/srv/plain/letter", "/srv/one/nas/letter", "/sys/new", "/tmp/of-a-pod"):
     try:
         open(path, "w").close()
         print("can write", path)

@@ -14,9 +14,9 @@ from tests.apiserver.differential.histories.explained import unexplained_differe
 from tests.apiserver.differential.histories.player import CONTROLLERS, History, observe_all
 from tests.apiserver.differential.histories.recorder import Recording
 from tests.apiserver.differential.histories.states import DECISIVE_PARTS
+from tests.apiserver.differential.versions import compared_version
 from tests.helpers.waiting import WAIT_S
 
-VERSION = "1.34"
 _STEP_S = 20
 """The virtual time between two steps, in which batches and short backoffs end."""
 
@@ -53,7 +53,9 @@ def replay(recordings: list[Recording]) -> list[Outcome]:
 
 async def _replay(clock: VirtualClock, recordings: list[Recording]) -> list[Outcome]:
     outcomes = [Outcome(recording) for recording in recordings]
-    async with AsyncLocalCluster(version=VERSION, nodes=0, time=clock, seed=1, controllers=CONTROLLERS) as kube:
+    async with AsyncLocalCluster(
+        version=compared_version(), nodes=0, time=clock, seed=1, controllers=CONTROLLERS
+    ) as kube:
         client = kube.client(User("admin", groups=("system:masters",)))
         running: dict[History, Outcome] = {}
         for outcome in outcomes:

@@ -40,6 +40,7 @@ def main() -> int:
     parser.add_argument("--save", type=Path, metavar="FILE", help="write the recording to this file")
     parser.add_argument("--replay", type=Path, metavar="FILE", help="replay a saved recording instead")
     arguments = parser.parse_args()
+    recordings.select_version(arguments.replay)
     logging.getLogger("apiserver").setLevel(logging.ERROR)  # the controllers would log each pod that a quota denies
     if arguments.replay:
         recorded = list(recordings.load(arguments.replay))

@@ -5,7 +5,7 @@ python -m tests.apiserver.differential.kinds.run --record FILE                  
 python -m tests.apiserver.differential.kinds.run --replay FILE --only 'apps/|/pods/'  only the second, without kube-apiserver
 python -m tests.apiserver.differential.kinds.run --replay FILE --only /pods/48$ --steps   one scenario, with all its requests
 
-`python tools/binaries kube-apiserver kubectl` installs the real server. Ours runs in this process, with version 1.34.
+`python tools/binaries kube-apiserver kubectl` installs the real server. Ours runs in this process, with the same version.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from tests.apiserver.differential.kinds.comparison import Comparison
 from tests.apiserver.differential.kinds.coverage import FieldCoverage
 from tests.apiserver.differential.kinds.recorder import Recorded, record
 from tests.apiserver.differential.kinds.servers import real_server, with_our_server
+from tests.apiserver.differential.versions import comparing
 
 SCENARIOS_PER_WRITE = 100
 
@@ -62,7 +63,8 @@ def replay_file(path: Path, only: str = "", requests: int = sys.maxsize, *, prin
                 break
         return comparison
 
-    return with_our_server(Recorded.from_row(next(recordings.load(path))).seed, replay)
+    with comparing(recordings.version_of(path)):
+        return with_our_server(Recorded.from_row(next(recordings.load(path))).seed, replay)
 
 
 def main() -> int:
@@ -77,6 +79,7 @@ def main() -> int:
         "--width", type=int, default=400, help="characters in a line of an example; 0 leaves the examples out"
     )
     arguments = parser.parse_args()
+    recordings.select_version(arguments.replay)
     with tempfile.TemporaryDirectory() as directory:
         path = arguments.replay or arguments.record or Path(directory) / "recording.jsonl.xz"
         if not arguments.replay:

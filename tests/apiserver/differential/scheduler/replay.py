@@ -18,9 +18,8 @@ from apiserver.scheduler.cache.pod_info import nomination_of
 from apiserver.scheduler.cycle.cycle import SchedulingCycle
 from apiserver.scheduler.profile_builder import build_profiles
 from tests.apiserver.differential.scheduler.decisions import Decision, compare
+from tests.apiserver.differential.versions import compared_version
 from tests.apiserver.scheduler.informers import fill_informers
-
-VERSION = "1.34"
 
 
 class Difference(NamedTuple):
@@ -34,13 +33,13 @@ class Difference(NamedTuple):
 
 def replay(recording: list[Any]) -> list[Difference]:
     """Returns the pods of one scenario for which our decision differs from the recorded one."""
-    with using_features(find_features(VERSION)):
+    with using_features(find_features(compared_version())):
         return list(_replay(*recording))
 
 
 def _replay(name: str, configuration: Object, objects: list[Object], events: list[Any]) -> Iterator[Difference]:
     cache = Cache()
-    profiles = build_profiles(parse_config(configuration, version=VERSION), None)
+    profiles = build_profiles(parse_config(configuration, version=compared_version()), None)
     cycles = {}
     for profile_name, profile in profiles.items():
         fill_informers(profile, objects)

@@ -42,6 +42,7 @@ def main() -> int:
     parser.add_argument("--replay", type=Path, metavar="FILE", nargs="+", help="replay saved recordings instead")
     parser.add_argument("--inputs", action="store_true", help="also count the decisions that depend on each input")
     arguments = parser.parse_args()
+    recordings.select_version(arguments.replay[0] if arguments.replay else None)
     if arguments.replay:
         recorded = [recording for path in arguments.replay for recording in recordings.load(path)]
     else:

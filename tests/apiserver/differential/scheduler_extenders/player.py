@@ -23,7 +23,8 @@ from kvcluster import AsyncCluster
 from kvcluster.support.concurrency.tasks import cancel_tasks
 from tests.apiserver.differential.fields import differing_fields
 from tests.apiserver.differential.scheduler_extenders.scenarios import NODES, Case, Scenario, configuration, node
-from tests.apiserver.differential.scheduler_queue.player import DISABLED_ADMISSION, NAMESPACE, VERSION
+from tests.apiserver.differential.scheduler_queue.player import DISABLED_ADMISSION, NAMESPACE
+from tests.apiserver.differential.versions import compared_version
 from tests.apiserver.servers import running
 from tests.helpers.clocks import ManualTimerClock
 from tests.helpers.waiting import WAIT_S
@@ -98,7 +99,7 @@ async def replay(recording: list[Any]) -> list[str]:
     """Describes the cases that end differently on our scheduler."""
     scenario = Scenario(*recording[:-1])
     differences = []
-    config = ApiServerConfig(version=VERSION, disabled_admission=DISABLED_ADMISSION)
+    config = ApiServerConfig(version=compared_version(), disabled_admission=DISABLED_ADMISSION)
     async with (
         AsyncCluster(members=1) as store,
         running(ApiServer(config, store.client())) as server,
@@ -106,8 +107,12 @@ async def replay(recording: list[Any]) -> list[str]:
     ):
         client = Client(server.in_process_transport(User("admin", groups=("system:masters",))))
         await create_objects(client, scenario)
-        profiles = parse_config(configuration(scenario.extenders, extenders.url, NO_RETRY_S), version=VERSION)
-        scheduler = Scheduler(client, profiles, clock=ManualTimerClock(), version=VERSION, feature_gates=FEATURE_GATES)
+        profiles = parse_config(
+            configuration(scenario.extenders, extenders.url, NO_RETRY_S), version=compared_version()
+        )
+        scheduler = Scheduler(
+            client, profiles, clock=ManualTimerClock(), version=compared_version(), feature_gates=FEATURE_GATES
+        )
         task = asyncio.create_task(scheduler.run())
         try:
             for number, (row, outcome) in enumerate(zip(scenario.cases, recording[-1], strict=True)):
@@ -155,5 +160,5 @@ def _comparable(real: Outcome, ours: Outcome) -> tuple[Object, Object]:
     # kube-scheduler's preemption ignores `filter`, and fails on a node that needs no victims. Ours gives the extender's reason.
     if "preemption: expected at least one victim" in real.message:
         real = real._replace(message=real.message.partition(" preemption: ")[0])
-        ours = ours._replace(message=ours.message.partition(" no new claims to deallocate, preemption: ")[0])
+        ours = ours._replace(message=re.split(" (?:no new claims to deallocate, )?preemption: ", ours.message)[0])
     return real._replace(requests=requests)._asdict(), ours._asdict()

@@ -19,10 +19,10 @@ from kvcluster.support.concurrency.tasks import cancel_tasks
 from kvcluster.virtual_time.virtual_clock import VirtualClock
 from tests.apiserver.differential.fields import differing_fields
 from tests.apiserver.differential.scheduler_queue.scenarios import BACKOFF_S, CONFIGURATION, Pods, PodState, Step
+from tests.apiserver.differential.versions import compared_version
 from tests.apiserver.servers import running
 from tests.helpers.clocks import ManualTimerClock
 
-VERSION = "1.34"
 NAMESPACE = "default"
 DISABLED_ADMISSION = ("ServiceAccount", "TaintNodesByCondition", "Priority")
 """These plugins would need controllers, or would reject the priority in a pod."""
@@ -74,13 +74,13 @@ def replay(recording: list[Any]) -> list[str]:
 
 
 async def _replay(clock: VirtualClock, name: str, steps: list[Any], preemptions: list[str]) -> list[str]:
-    config = ApiServerConfig(version=VERSION, disabled_admission=DISABLED_ADMISSION)
+    config = ApiServerConfig(version=compared_version(), disabled_admission=DISABLED_ADMISSION)
     async with AsyncCluster(members=1) as store, running(ApiServer(config, store.client(), clock)) as server:
         client = Client(server.in_process_transport(User("admin", groups=("system:masters",))), clock=clock)
         # The virtual clock tells when the event loop is idle, but it would skip the scheduler's backoffs.
         scheduler_clock = ManualTimerClock()
-        scheduler_config = parse_config(CONFIGURATION, version=VERSION)
-        scheduler = Scheduler(client, scheduler_config, clock=scheduler_clock, version=VERSION)
+        scheduler_config = parse_config(CONFIGURATION, version=compared_version())
+        scheduler = Scheduler(client, scheduler_config, clock=scheduler_clock, version=compared_version())
         task = asyncio.create_task(scheduler.run())
         try:
             await scheduler.is_watching.wait()

@@ -20,6 +20,7 @@ from tests.apiserver.differential import recordings
 from tests.apiserver.differential.scheduler_queue.player import DISABLED_ADMISSION, replay
 from tests.apiserver.differential.scheduler_queue.recorder import record
 from tests.apiserver.differential.scheduler_queue.scenarios import BATCH_SCENARIOS
+from tests.apiserver.differential.versions import compared_version, set_compared_version
 
 CONTROL_PLANES = 5
 """The number of scenarios that are recorded at once. A recorder spends most of its time waiting for backoffs."""
@@ -61,6 +62,7 @@ def main() -> int:
     parser.add_argument("--save", type=Path, metavar="FILE", help="write the recording to this file")
     parser.add_argument("--replay", type=Path, metavar="FILE", help="replay a saved recording instead")
     arguments = parser.parse_args()
+    recordings.select_version(arguments.replay)
     if arguments.replay:
         recorded = list(recordings.load(arguments.replay))
     else:
@@ -68,7 +70,9 @@ def main() -> int:
         if arguments.batch:
             names = list(BATCH_SCENARIOS)
         shares = [names[first::CONTROL_PLANES] for first in range(min(CONTROL_PLANES, len(names)))]
-        with ProcessPoolExecutor(CONTROL_PLANES) as pool:
+        with ProcessPoolExecutor(
+            CONTROL_PLANES, initializer=set_compared_version, initargs=(compared_version(),)
+        ) as pool:
             futures = [pool.submit(record_all, share, arguments.attempts) for share in shares]
             recorded = [recording for future in futures for recording in future.result()]
     if arguments.save:

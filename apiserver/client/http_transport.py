@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import os
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import contextmanager
@@ -20,6 +21,7 @@ from apiserver.client.silence import SilenceDetector
 from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
+from apiserver.protocols.proxy_variables import choose_proxy
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError
 from kvcluster.support.kubeconfig.renewal import RenewedCredentials
@@ -138,8 +140,11 @@ class HttpTransport:
         self._session: aiohttp.ClientSession | None = None
 
     @classmethod
-    def from_kubeconfig(cls, kubeconfig: Kubeconfig) -> HttpTransport:
+    def from_kubeconfig(cls, kubeconfig: Kubeconfig, *, uses_proxy_variables: bool = True) -> HttpTransport:
         """Returns a transport with the server, the proxy and the credentials of a kubeconfig.
+
+        Without a proxy-url, it follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY as client-go does, unless
+        `uses_proxy_variables` is false.
 
         The transport renews the credentials. It reads their files again, and runs an exec plugin again when its
         credentials have expired. After status 401, it sends a request once more if the renewal gives other credentials.
@@ -147,6 +152,8 @@ class HttpTransport:
         transport = cls(kubeconfig.server, ssl_context=kubeconfig.ssl_context)
         transport._credentials = RenewedCredentials(kubeconfig)
         transport._proxy_url = kubeconfig.proxy_url
+        if uses_proxy_variables and not kubeconfig.proxy_url:
+            transport._proxy_url = choose_proxy(kubeconfig.server, os.environ, is_in_cluster=False)
         return transport
 
     @property
@@ -322,5 +329,5 @@ async def _read_chunks(
 
 def _describe_error(error: BaseException) -> str:
     if isinstance(error, aiohttp.ClientHttpProxyError):  # its message has the proxy's URL, which may have a password
-        return f"the proxy-url responded to CONNECT with status {error.status}"
+        return f"the proxy responded to CONNECT with status {error.status}"
     return str(error) or type(error).__name__

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import signal
 import ssl
 from collections import Counter
@@ -49,6 +50,7 @@ from kvcluster.support.files.private_dir import PrivateDir, choose_socket_dir
 from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.daemon import wait_paused
 from kvcluster.support.process.inspection import find_identity, is_paused
+from kvcluster.support.sockets.proxies import build_no_proxy
 from kvcluster.support.timing import unpatched
 
 GRACE_S = 1.5
@@ -79,9 +81,12 @@ log = logging.getLogger(__name__)
 class Component(Child):
     """The process of `apiserver ARGUMENTS`, and its log file."""
 
-    def __init__(self, name: str, arguments: Sequence[str], log: Path) -> None:
+    def __init__(self, name: str, arguments: Sequence[str], log: Path, server_url: str = "") -> None:
         log.unlink(missing_ok=True)  # that of the component's previous process
-        super().__init__(child_command("apiserver", *arguments), log=log, locks=list_kept_locks())
+        direct = build_no_proxy(os.environ, [server_url]) if server_url else {}
+        super().__init__(
+            child_command("apiserver", *arguments), log=log, env=os.environ | direct, locks=list_kept_locks()
+        )
         self.name = name
         self.log = log
         self.is_paused = False
@@ -234,7 +239,9 @@ class SupervisedCluster:
             server = await self._start_server(sockets, self._port)
             if self._data_dir:
                 record_version(self._data_dir, self._server.version)
-            self._transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
+            self._transport = HttpTransport.from_kubeconfig(
+                load_kubeconfig(self.kubeconfig_path), uses_proxy_variables=False
+            )
             self._tasks.start(self._wait_exited(server), "supervision of the API server")
             if self._scheduler_args is not None:
                 self._supervise("scheduler", *self._scheduler_args)
@@ -356,7 +363,7 @@ class SupervisedCluster:
         raise ProcessFailed(f"{child.name} exited with code {code}:\n{child.tail()}")
 
     def _spawn(self, name: str, *arguments: str) -> Component:
-        child = Component(name, arguments, Path(self._directory.name) / f"{name}.log")
+        child = Component(name, arguments, Path(self._directory.name) / f"{name}.log", self.url)
         self._children.append(child)
         self._starts[name] += 1
         return child
@@ -396,7 +403,7 @@ class SupervisedCluster:
 
     async def _responds(self) -> bool:
         """Whether the API server responds. Raises ProcessFailed for a TLS error, which no retry would fix."""
-        transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
+        transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path), uses_proxy_variables=False)
         try:
             await Client(transport).raw("/version")
             return True

@@ -10,11 +10,15 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from urllib.parse import urlsplit
 
-_ALWAYS_DIRECT = ("localhost", "127.0.0.0/8", "::1", ".svc", ".cluster.local")
+_ALWAYS_DIRECT = ("localhost", "127.0.0.0/8", "::1")
+_CLUSTER_NAMES = (".svc", ".cluster.local")
 
 
-def choose_proxy(url: str, environment: Mapping[str, str]) -> str:
-    """Returns the URL of the proxy that the variables name for `url`, or "". Raises ValueError for an invalid URL."""
+def choose_proxy(url: str, environment: Mapping[str, str], *, is_in_cluster: bool = True) -> str:
+    """Returns the URL of the proxy that the variables name for `url`, or "". Raises ValueError for an invalid URL.
+
+    A loopback address never has a proxy. Neither has the name of a Service, if the client is a part of the cluster.
+    """
     parsed = urlsplit(url)
     proxy = environment.get(f"{parsed.scheme.upper()}_PROXY") or environment.get(f"{parsed.scheme}_proxy")
     if not proxy:
@@ -22,7 +26,8 @@ def choose_proxy(url: str, environment: Mapping[str, str]) -> str:
     port = parsed.port or (443 if parsed.scheme == "https" else 80)
     no_proxy = environment.get("NO_PROXY") or environment.get("no_proxy", "")
     host = parsed.hostname or ""
-    if any(_matches(entry, host.removesuffix("."), port) for entry in _ALWAYS_DIRECT):
+    direct = _ALWAYS_DIRECT + _CLUSTER_NAMES if is_in_cluster else _ALWAYS_DIRECT
+    if any(_matches(entry, host.removesuffix("."), port) for entry in direct):
         return ""
     if any(_matches(entry.strip(), host, port) for entry in no_proxy.lower().split(",")):
         return ""

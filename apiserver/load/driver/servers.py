@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import copy
 import errno
+import os
 import ssl
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -20,6 +21,7 @@ from apiserver.load.driver.connection import CLOSED, Connection, Request, Respon
 from apiserver.load.driver.encodings import JSON, describe_failure
 from apiserver.load.driver.failover import Failover, ServerState
 from apiserver.load.driver.http2 import NOT_PROCESSED, Http2Connection, Stream
+from apiserver.protocols.proxy_variables import choose_proxy
 from kvcluster.bench import LoadError, Plan
 from kvcluster.bench.driver import DriverContext
 from kvcluster.support.files.user_files import read_file, read_text_file
@@ -287,9 +289,8 @@ class _Route:
     """
 
     def __init__(self, plan: Plan, kubeconfig: Kubeconfig, *, needs_tls: bool) -> None:
-        self.proxy_url = kubeconfig.proxy_url
-        if urlsplit(self.proxy_url).scheme == "https":
-            raise LoadError(f"{plan.kubeconfig}: a load test needs a proxy-url with http:// or socks5://, not https://")
+        self._proxy_url = kubeconfig.proxy_url
+        self._uses_proxy_variables = bool(plan.kubeconfig)
         self._ca_bundle = read_file(plan.ca_file) if plan.ca_file else b""
         self._alpn = ["http/1.1"] if plan.http1 else ["h2", "http/1.1"]
         self._kubeconfig: Kubeconfig | None = None
@@ -297,6 +298,18 @@ class _Route:
         if kubeconfig.ssl_context is None and (needs_tls or self._ca_bundle):
             self._set_tls(build_client_context(self._ca_bundle))
         self.use(kubeconfig)
+
+    def find_proxy(self, url: str) -> str:
+        """Returns the URL of the proxy for a server, or "". Raises LoadError."""
+        proxy_url = self._proxy_url
+        if self._uses_proxy_variables and not proxy_url:
+            proxy_url = choose_proxy(url, os.environ, is_in_cluster=False)
+        if proxy_url and urlsplit(proxy_url).scheme not in ("http", "socks5"):
+            source = "proxy-url" if self._proxy_url else f"{urlsplit(url).scheme.upper()}_PROXY"
+            raise LoadError(
+                f"a load test needs a {source} with http:// or socks5://, not {urlsplit(proxy_url).scheme}://"
+            )
+        return proxy_url
 
     def use(self, kubeconfig: Kubeconfig) -> None:
         """Takes over renewed credentials."""
@@ -351,6 +364,7 @@ class _Endpoint:
         self._path_prefix = address.path
         self._authority = address.netloc
         self._route = route
+        self._proxy_url = route.find_proxy(url)
         self._tls = route.tls
         self._protocols = protocols
         self._expects_http2 = self._has_tls
@@ -397,8 +411,8 @@ class _Endpoint:
         """Opens a connection. Raises RequestError."""
         try:
             tls: dict[str, Any] = {"ssl": self._tls, "server_hostname": self._host} if self._has_tls else {}
-            if self._route.proxy_url:
-                sock = await open_tunnel(self._route.proxy_url, self._host, self._port)
+            if self._proxy_url:
+                sock = await open_tunnel(self._proxy_url, self._host, self._port)
                 _, negotiation = await asyncio.get_running_loop().create_connection(_Negotiation, sock=sock, **tls)
             else:
                 _, negotiation = await dial_protocol(_Negotiation, self._host, self._port, **tls)

@@ -7,7 +7,7 @@ import secrets
 import signal
 import threading
 from collections.abc import Generator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,7 @@ from apiserver.testing.real.transport import USER_AGENT, KubeconfigTransport, sa
 from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.files.private_dir import PrivateDir
 from kvcluster.support.kubeconfig import ContextDocument, KubeconfigError
+from kvcluster.support.kubeconfig.plugins import showing_plugin_messages
 from kvcluster.support.shell import format_command
 
 MAX_NAMES = 10
@@ -57,6 +58,11 @@ class RunHooks:
             run_id, self._directory = secrets.token_hex(5), directory.name
             self._handle_sigterm(config)
         self.run = Run(run_id, Inventory(self._directory), frozenset(allowed_namespaces))
+        # pytest does not capture now, but it will when an exec plugin asks the user to log in.
+        stack = ExitStack()
+        config.add_cleanup(stack.close)
+        display = stack.enter_context(os.fdopen(os.dup(2), "w", errors="replace"))
+        stack.enter_context(showing_plugin_messages(display))
 
     def _handle_sigterm(self, config: pytest.Config) -> None:
         """Makes SIGTERM, with which a CI job is cancelled, end the run as Ctrl-C does.

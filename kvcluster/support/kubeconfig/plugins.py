@@ -12,7 +12,8 @@ import sys
 import tempfile
 import threading
 from base64 import b64encode
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from typing import Any, NamedTuple, TextIO
 
@@ -26,6 +27,7 @@ PLUGIN_TIMEOUT_S = 300.0
 MAX_QUOTED_CHARACTERS = 1000
 """An error quotes this much of the end of a plugin's standard error."""
 _POLL_S = 0.1
+_displays: list[TextIO] = []
 _V1, _V1BETA1 = "client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1"
 _EXTENSION = "client.authentication.k8s.io/exec"
 
@@ -125,10 +127,20 @@ def _execute(
     return output
 
 
+@contextmanager
+def showing_plugin_messages(display: TextIO) -> Iterator[None]:
+    """Writes the standard error of all plugins to `display` inside the block, for a process that captures its own."""
+    _displays.append(display)
+    try:
+        yield
+    finally:
+        _displays.remove(display)
+
+
 def _pass_on(messages: TextIO) -> str:
     text = messages.read()
     if text:
-        echo(text, file=sys.stderr, end="", flush=True)
+        echo(text, file=_displays[-1] if _displays else sys.stderr, end="", flush=True)
     return text
 
 

@@ -31,7 +31,7 @@ async def open_tunnel(proxy_url: str, host: str, port: int) -> socket.socket:
             sock.close()
             raise
     except (OSError, ValueError) as error:  # SOCKS5 cannot encode a name or a password of over 255 bytes
-        raise ConnectionError(f"proxy-url {proxy.netloc.rpartition('@')[2]}: {error}") from None
+        raise ConnectionError(f"the proxy {proxy.netloc.rpartition('@')[2]}: {error}") from None
     return sock
 
 

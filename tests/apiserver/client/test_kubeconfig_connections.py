@@ -177,3 +177,24 @@ async def test_connections_go_through_the_proxy(connect, server, scheme):
         assert b"".join(requests).startswith(b"\5\2\0\2" + b"\1\1a\1b" + b"\5\1\0\3\x09localhost")
     proxy.close()
     await tasks.stop()
+
+
+@pytest.mark.parametrize(
+    ("host", "no_proxy", "is_proxied"),
+    [("0.0.0.0", "", True), ("0.0.0.0", "a,0.0.0.0/8", False), ("localhost", "", False)],
+)
+async def test_the_variables_choose_a_proxy_except_for_loopback(connect, monkeypatch, host, no_proxy, is_proxied):
+    """Nothing listens on the port in the kubeconfig, and the proxy closes each connection."""
+    requests = []
+
+    async def record(reader, writer):
+        with closing(writer):
+            requests.append(await reader.readuntil(b"\r\n\r\n"))
+
+    async with await asyncio.start_server(record, "127.0.0.1", 0) as proxy:
+        monkeypatch.setenv("HTTPS_PROXY", f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}")
+        monkeypatch.setenv("NO_PROXY", no_proxy or "example.com")
+        send = connect({"token": "t"}, server=f"https://{host}:{free_ports(1)[0]}")
+        with pytest.raises((ServerUnreachableError, RequestError)):
+            await send()
+    assert any(request.startswith(f"CONNECT {host}:".encode()) for request in requests) == is_proxied

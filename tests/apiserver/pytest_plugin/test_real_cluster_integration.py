@@ -12,7 +12,7 @@ import pytest
 from apiserver import KubeCluster, LocalCluster
 from apiserver.testing.real import cleanup
 from tests.apiserver.pytest_plugin.real_runs import THEIRS, list_objects, run_on
-from tests.apiserver.pytest_plugin.runs import run_pytest
+from tests.apiserver.pytest_plugin.runs import run_pytest, run_pytest_process
 from tests.helpers.exec_plugins import exec_credential, exec_user
 
 pytestmark = pytest.mark.kube(authorization="RBAC")
@@ -325,3 +325,15 @@ def test_no_error_shows_the_token(kube, tmp_path: Path, cluster: dict, user: dic
     report = run_pytest(tmp_path, "def test_any(kube): pass", f"--kvcluster-kubeconfig={tmp_path}/kubeconfig", *options)
     assert "1 error" in report and message in report, report
     assert "very-secret" not in report
+
+
+def test_the_user_sees_the_login_prompt_of_an_exec_plugin(tmp_path):
+    script = f"echo enter the code WXYZ >&2; echo '{exec_credential(token='t')}'"
+    with LocalCluster() as cluster:
+        kubeconfig = cluster.kubeconfig()
+        kubeconfig["users"][0]["user"] = exec_user("sh", "-c", script)
+        (tmp_path / "config").write_text(json.dumps(kubeconfig))
+        suite = "def test_one(kube):\n    kube.list('pods')\n"
+        output = run_pytest_process(tmp_path, suite, f"--kvcluster-kubeconfig={tmp_path / 'config'}")
+    assert "1 passed" in output
+    assert "enter the code WXYZ" in output

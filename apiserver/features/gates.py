@@ -330,7 +330,9 @@ GATES: dict[str, Gate] = {
     "AllowParsingUserUIDFromCertAuth": Gate({"1.34": BETA}),
     "AllowServiceExternalIPs": Gate({"1.34": NO_GATE_ON, "1.36": GA}),
     "AllowServiceLBStatusOnNonLB": Gate({"1.34": DEPRECATED_LOCKED_OFF, "1.35": NO_GATE_OFF}),
-    "AllowUnsafeMalformedObjectDeletion": Gate({"1.34": ALPHA, "1.37": BETA}),
+    "AllowUnsafeMalformedObjectDeletion": Gate(
+        {"1.34": ALPHA, "1.37": BETA}, rules="a delete for corrupt objects rejects other objects"
+    ),
     "AnonymousAuthConfigurableEndpoints": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "AnyVolumeDataSource": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "APIResponseCompression": Gate({"1.34": BETA}),

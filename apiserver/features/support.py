@@ -33,7 +33,7 @@ _TRACING = Gap("tracing")
 _WINDOWS = Gap("Windows nodes")
 
 MISSING: Mapping[str, Gap] = {
-    "AllowUnsafeMalformedObjectDeletion": Gap("the deletion of objects that cannot be decoded"),
+    "AllowUnsafeMalformedObjectDeletion": Gap("the deletion of objects that cannot be decoded", is_partial=True),
     "APIServerIdentity": Gap("the Lease of each API server"),
     "APIServerTracing": _TRACING,
     "ChangeContainerStatusOnKubeletRestart": Gap("pods that become unready when their kubelet restarts"),

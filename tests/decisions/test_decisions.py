@@ -24,7 +24,7 @@ from tests.helpers.repetitions import integration_after, integration_if
 from tests.helpers.waiting import WAIT_S
 
 KUBERNETES = json.loads(RECORDED.read_text())
-CHANGED = {"create Pod": "Create Pod", "delete Pod": "Delete Pod"}
+CHANGED = {"create Pod": "Create Pod", "delete Pod": "Delete Pod", "no new claims to deallocate, ": ""}
 """Messages that have changed since the recorded version."""
 ADDED = ": Unused="
 """A condition that claims have since then."""

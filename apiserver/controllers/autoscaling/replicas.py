@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from apiserver.client import find_condition, is_deleting, is_ready
 from apiserver.controllers.workload.pods import long_running_containers
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.meta import milli_value, parse_time
 
@@ -210,12 +211,14 @@ def _check_pods(workload: ScaledWorkload) -> None:
 
 def _requested(pod: api.Pod, resource: str, container: str) -> int:
     """Returns the requests for a resource of one container, or of all if `container` is "". Raises MetricError."""
+    selected = [each for each in long_running_containers(pod) if container in ("", each["name"])]
+    if not selected and is_enabled("AutoscalerNeedsContainer"):
+        raise MetricError(f"container {container} not found in Pod {pod['metadata']['name']}")
     total = 0
-    for container_spec in long_running_containers(pod):
-        if container in ("", container_spec["name"]):
-            request = ((container_spec.get("resources") or {}).get("requests") or {}).get(resource)
-            if request is None:
-                where = f"container {container_spec['name']} of Pod {pod['metadata']['name']}"
-                raise MetricError(f"missing request for {resource} in {where}")
-            total += milli_value(request)
+    for container_spec in selected:
+        request = ((container_spec.get("resources") or {}).get("requests") or {}).get(resource)
+        if request is None:
+            where = f"container {container_spec['name']} of Pod {pod['metadata']['name']}"
+            raise MetricError(f"missing request for {resource} in {where}")
+        total += milli_value(request)
     return total

@@ -17,6 +17,9 @@ from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import HubConversion, Resource
 from apiserver.objects.meta import Object
 
+_UNCONDITIONAL_IN_BETA = ("DeviceTaintRule",)
+"""The kinds whose updates need a resourceVersion only in v1."""
+
 
 def add_beta_versions(catalog: Catalog, apis: Iterable[BetaApi], kubernetes_version: str) -> Catalog:
     """Returns the catalog of a Kubernetes version with the resources of these beta APIs."""
@@ -38,6 +41,7 @@ def _build_view(api: BetaApi, hub: Resource) -> Resource:
         version=api.version,
         schema_name=hub.schema_name.replace(".v1.", f".{api.version}."),
         hub=HubConversion(hub, partial(_with_version, hub.api_version), partial(_with_version, api.api_version)),
+        unconditional_update=hub.unconditional_update or hub.kind in _UNCONDITIONAL_IN_BETA,
         deprecation=_describe_deprecation(api, hub),
     )
 

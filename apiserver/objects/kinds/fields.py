@@ -325,9 +325,14 @@ def conditions(items: Iterable[api.Condition] | None, path: str) -> list[Cause]:
     seen: set[str] = set()
     for index, condition in enumerate(items or ()):
         where, condition_type, reason = f"{path}[{index}]", condition.get("type", ""), condition.get("reason", "")
-        causes += unique(condition_type, f"{where}.type", seen) + label_name(condition_type, f"{where}.type")
-        status, is_required = condition.get("status", ""), is_enabled("ConditionStatusRequired")
-        causes += choice(status, f"{where}.status", ("False", "True", "Unknown"), nullable=not is_required)
+        is_reworded = is_enabled("ConditionErrorsReworded")
+        causes += unique(condition_type, where if is_reworded else f"{where}.type", seen)
+        if is_reworded and not condition_type:
+            causes.append(missing(f"{where}.type", "is required"))
+        else:
+            causes += label_name(condition_type, f"{where}.type")
+        status = condition.get("status", "")
+        causes += choice(status, f"{where}.status", ("False", "True", "Unknown"), nullable=not is_reworded)
         causes += not_negative(condition.get("observedGeneration"), f"{where}.observedGeneration")
         if not condition.get("lastTransitionTime"):
             causes.append(missing(f"{where}.lastTransitionTime", "must be set"))

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from apiserver.errors import MAX_CAUSES, Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.fields import as_prefix, check_each
 from apiserver.objects.meta import (
@@ -195,19 +196,10 @@ def validate_template_metadata(metadata: api.ObjectMeta, path: str) -> list[Caus
 
 
 def _validate_owners(owners: list[api.OwnerReference], path: str) -> list[Cause]:
-    causes = []
+    causes: list[Cause] = []
     controllers = []
-    for owner in owners:  # the error paths have no index
-        version = owner.get("apiVersion", "")
-        if version.count("/") > 1 or version[-1:] in ("", "/"):
-            causes.append(invalid(child(path, "apiVersion"), version, "version must not be empty"))
-        causes += [
-            invalid(child(path, field), "", "must not be empty")
-            for field in ("kind", "name", "uid")
-            if not owner.get(field)
-        ]
-        if (version, owner.get("kind")) == ("v1", "Event"):
-            causes.append(invalid(path, owner, "/v1, Kind=Event is disallowed from being an owner"))
+    for index, owner in enumerate(owners):
+        causes += _validate_owner(owner, path, index)
         if owner.get("controller"):
             controllers.append(f"{owner.get('kind')}/{owner.get('name')}")
     if len(controllers) > 1:
@@ -217,6 +209,24 @@ def _validate_owners(owners: list[api.OwnerReference], path: str) -> list[Cause]
         )
         causes.append(invalid(path, owners, why))
     return causes
+
+
+def _validate_owner(owner: api.OwnerReference, path: str, index: int) -> Causes:
+    is_reworded = is_enabled("OwnerErrorsHaveIndex")
+    if is_reworded:
+        path = f"{path}[{index}]"
+    version = owner.get("apiVersion", "")
+    if is_reworded and not version:
+        yield missing(child(path, "apiVersion"), "must not be empty")
+    elif version.count("/") > 1 or version[-1:] in ("", "/"):
+        why = "must be <group>/<version> or <version>" if is_reworded else "version must not be empty"
+        yield invalid(child(path, "apiVersion"), version, why)
+    for field in ("kind", "name", "uid"):
+        if not owner.get(field):
+            where, why = child(path, field), "must not be empty"
+            yield missing(where, why) if is_reworded else invalid(where, "", why)
+    if (version, owner.get("kind")) == ("v1", "Event"):
+        yield invalid(path, owner, "/v1, Kind=Event is disallowed from being an owner")
 
 
 def _validate_finalizer_domain(finalizer: str, path: str) -> list[Cause]:

@@ -12,7 +12,10 @@ from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import conditions, immutable_fields, unchanged
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
+from apiserver.objects.kinds.tables import NAME, column, table_of
 from apiserver.objects.meta import check_dns1035_label, check_dns1123_subdomain, invalid, missing
+
+_STATES = ("Running", "Failed", "Succeeded")
 
 
 def _validate(migration: api.StorageVersionMigration) -> list[Cause]:
@@ -46,9 +49,24 @@ def _validate_status(migration: api.StorageVersionMigration, old: api.StorageVer
             yield invalid(path, status.get("conditions"), f"{name} condition cannot be set to false once it is true")
 
 
+def _format_resource(resource: api.GroupResource) -> str:
+    return ".".join(filter(None, (resource.get("resource"), resource.get("group"))))
+
+
+def _format_state(reported: list[api.Condition]) -> str:
+    """Returns the type of the last true condition that says how far the migration is."""
+    states = [each["type"] for each in reported if each["status"] == "True" and each["type"] in _STATES]
+    return states[-1] if states else "Unknown"
+
+
 RESOURCE = declare(
     "storagemigration.k8s.io/v1 storageversionmigrations",
     api.StorageVersionMigration,
+    table=table_of(
+        NAME._replace(column=NAME.column._replace(format="")),
+        column("Resource", "spec.resource", {}, show=_format_resource, description="GroupResource to migrate"),
+        column("Status", "status.conditions", [], show=_format_state, description="Status of the migration"),
+    ),
     unconditional_update=False,
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 from apiserver.objects import api
 
+ENDLESS_ROLLOUT = "EndlessRollout"
+"""The reason of our Event about a rollout of a StatefulSet that ends here, but may not on Kubernetes."""
+
 
 def parent_and_ordinal(name: str) -> tuple[str, int]:
     """Splits "web-3" into ("web", 3). Returns ("", -1) for a name of another form."""

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from math import ceil
 
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.meta import AnyObject, Object, find_field, label_selector_of, parse_quantity
 from apiserver.objects.placement.nodes import selector_matches
@@ -59,10 +60,18 @@ def is_for_one_node(volume: api.PersistentVolume) -> bool:
 
 def describe_multi_attach(volume_name: str, users: Iterable[api.Pod]) -> str:
     """Returns the message of the Event for a pod whose PV is attached to another node, where `users` mount it."""
-    detail = "Volume is already exclusively attached to one node and can't be attached to another"
+    if is_enabled("WaitingForDetach"):
+        problem = "Waiting for detach"
+        detail = (
+            "Volume is already exclusively attached to one node, waiting on detach before it can be attached to "
+            "another node"
+        )
+    else:
+        problem = "Multi-Attach error"
+        detail = "Volume is already exclusively attached to one node and can't be attached to another"
     if names := ", ".join(pod["metadata"]["name"] for pod in users):
         detail = f"Volume is already used by pod(s) {names}"
-    return f'Multi-Attach error for volume "{volume_name}" {detail}'
+    return f'{problem} for volume "{volume_name}" {detail}'
 
 
 def is_bound_claim(claim: api.PersistentVolumeClaim) -> bool:

@@ -237,7 +237,9 @@ def _quantity(value: str | int | float) -> bytes:
 
 
 @lru_cache(maxsize=64)  # parsing takes microseconds, and the writes of one second share their times
-def _time(text: str) -> bytes:
+def _time(text: str | None) -> bytes:
+    if text is None:  # Go's zero time, as the value of a map
+        return b""
     return _timestamp(int(parse_time(text) // 1), 0)
 
 

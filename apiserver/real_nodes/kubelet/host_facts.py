@@ -9,8 +9,8 @@ from pathlib import Path
 
 from apiserver.nodes.runtime import ResourceUsage
 from apiserver.objects import api
-from apiserver.real_nodes.runtimes.host import architecture
 from apiserver.real_nodes.standard_files import derive_node_id
+from kvcluster.support.process.architecture import architecture
 
 MAX_PODS = 110
 """The default of the kubelet's --max-pods. The scheduler places no more pods on the node."""

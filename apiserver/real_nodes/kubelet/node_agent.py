@@ -17,7 +17,7 @@ from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects import api
 from apiserver.objects.placement.node_features import declared_features_status
 from apiserver.real_nodes.kubelet.host_facts import read_node_info
-from apiserver.real_nodes.runtimes.host import architecture
+from kvcluster.support.process.architecture import architecture
 
 log = logging.getLogger(__name__)
 

@@ -1,19 +1,10 @@
-"""The host's CPU architecture and DNS settings, which containers share."""
+"""The host's DNS settings, which containers share."""
 
 from __future__ import annotations
 
-import platform
 from pathlib import Path
 
 from apiserver.nodes.runtime import DnsConfig
-
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
-
-
-def architecture() -> str:
-    """Returns the CPU architecture as in GOARCH, such as "amd64"."""
-    machine = platform.machine()
-    return _ARCHITECTURES.get(machine, machine)
 
 
 def read_resolver() -> DnsConfig:

@@ -20,6 +20,7 @@ from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError, already_exists, internal_error, invalid
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.service_update import EXTERNAL_NAME, node_ports_of
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, parse_legacy_ip
@@ -131,11 +132,13 @@ class ServiceAllocator:
     async def plan_release(self, service: Object) -> list[Replacement]:
         """Returns the changes that release the addresses and ports of a Service, for its removal.
 
-        They also delete its Endpoints, so that the next Service of this name does not inherit them.
+        Before 1.37, they also delete its Endpoints, so that the next Service of this name does not inherit them.
         """
         spec = service.get("spec") or {}
         changes = await self._addresses.plan_changes(service_key(service), added=(), removed=_addresses(spec))
         changes += await self._ports.plan_changes(added=(), removed=_port_numbers(spec))
+        if is_enabled("ControllerDeletesEndpoints"):
+            return changes
         endpoints = await self._registry.store(self._resource(*_ENDPOINTS)).find(*service_key(service))
         if endpoints is not None and not endpoints.obj["metadata"].get("finalizers"):
             changes.append(Replacement(endpoints.key, None, endpoints.revision))
@@ -143,6 +146,8 @@ class ServiceAllocator:
 
     async def on_removed(self, service: Object, revision: int) -> None:
         """Begins the deletion of Endpoints that have outlasted the removal of their Service, as those with finalizers do."""
+        if is_enabled("ControllerDeletesEndpoints"):
+            return
         resource, (namespace, name) = self._resource(*_ENDPOINTS), service_key(service)
         try:
             endpoints = await self._registry.store(resource).find(namespace, name)

@@ -22,9 +22,11 @@ Upstream: apiserver/pkg/registry/generic/registry.
 from apiserver.server.admission import DeleteOptions, WriteOptions
 from apiserver.server.registry.apply import apply_object, check_configuration
 from apiserver.server.registry.deletion import (
+    UNSAFE_OPTION,
     check_delete_options,
     check_preconditions,
     delete_warnings,
+    is_unsafe_delete,
     parse_delete_options,
 )
 from apiserver.server.registry.event_limit import enforce_limit_periodically
@@ -38,6 +40,7 @@ from apiserver.server.registry.metadata import (
     failed_precondition,
     fill_system_fields,
     has_same_metadata,
+    storage_conflict,
     track_create,
     track_update,
     validate_field_manager,

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import conflict, invalid
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, format_time, not_supported, parse_time
 from apiserver.objects.meta import invalid as invalid_value
@@ -22,6 +23,8 @@ from apiserver.server.admission import DeleteOptions
 
 PROPAGATIONS = ("Foreground", "Background", "Orphan")
 FOREGROUND, ORPHAN = "foregroundDeletion", "orphan"
+UNSAFE_OPTION = "ignoreStoreReadErrorWithClusterBreakingPotential"
+
 KEEP = "keep"
 MARK = "mark"
 REMOVE = "remove"
@@ -42,8 +45,17 @@ def check_delete_options(body: Object) -> None:
         causes.append(not_supported("propagationPolicy", propagation, (*PROPAGATIONS, "nil")))
     if dry_run and any(directive != "All" for directive in dry_run):
         causes.append(not_supported("dryRun", dry_run, ("All",)))
+    if is_unsafe_delete(body):
+        for field in ("propagationPolicy", "orphanDependents", "gracePeriodSeconds", "preconditions"):
+            if body.get(field) is not None:
+                causes.append(invalid_value(UNSAFE_OPTION, True, f"cannot be set together with .{field}"))
     if causes:
         raise invalid("meta.k8s.io", "DeleteOptions", "", causes)
+
+
+def is_unsafe_delete(body: Object) -> bool:
+    """Returns whether a DeleteOptions object asks to remove an object that the server cannot decode."""
+    return bool(body.get(UNSAFE_OPTION)) and is_enabled("AllowUnsafeMalformedObjectDeletion")
 
 
 def parse_delete_options(body: Object) -> DeleteOptions:

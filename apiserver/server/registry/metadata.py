@@ -200,11 +200,14 @@ def check_uid(resource: Resource, metadata: Object, old_metadata: Object) -> Non
 
 def failed_precondition(resource: Resource, metadata: Object, field: str, expected: str, actual: str) -> StatusError:
     """Returns the Conflict with which Kubernetes' storage layer reports a failed precondition."""
+    why = f"Precondition failed: {field} in precondition: {expected}, {field} in object meta: {actual}"
+    return storage_conflict(resource, metadata, why)
+
+
+def storage_conflict(resource: Resource, metadata: Object, why: str) -> StatusError:
+    """Returns the Conflict with which Kubernetes' storage layer rejects a write to a stored object."""
     key = "/".join(filter(None, (resource.storage_prefix, metadata.get("namespace"), metadata["name"])))
-    message = (
-        f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
-        f"Precondition failed: {field} in precondition: {expected}, {field} in object meta: {actual}"
-    )
+    message = f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: {why}"
     return conflict(resource.group, resource.plural, metadata["name"], message)
 
 

@@ -27,6 +27,7 @@ from apiserver.objects.meta import (
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
 from apiserver.server.registry import (
+    UNSAFE_OPTION,
     DeleteOptions,
     Registry,
     Write,
@@ -45,7 +46,6 @@ EVICTION_RETRIES = 20
 RETRY_AFTER_S = 10
 """Upstream's Retry-After for a PDB whose status is stale."""
 
-_UNSAFE = "ignoreStoreReadErrorWithClusterBreakingPotential"
 _REJECTED = "Cannot evict pod as it would violate the pod's disruption budget."
 
 
@@ -60,9 +60,11 @@ async def post_eviction(registry: Registry, request: Request, target: RequestTar
         if mutated["metadata"].get("name") != target.name:
             raise bad_request("name in URL does not match name in Eviction object")
         _propagate_dry_run(mutated, options.write)
-        if (mutated.get("deleteOptions") or {}).get(_UNSAFE):
+        if (mutated.get("deleteOptions") or {}).get(UNSAFE_OPTION):
             why = "can not be set for pod eviction, try after removing the option"
-            raise invalid("policy", "Eviction", target.name, [invalid_value(f"deleteOptions.{_UNSAFE}", True, why)])
+            raise invalid(
+                "policy", "Eviction", target.name, [invalid_value(f"deleteOptions.{UNSAFE_OPTION}", True, why)]
+            )
 
     await admit_creation(registry, target, eviction, options.write, check)
     await _evict(registry, target, eviction, options.write)

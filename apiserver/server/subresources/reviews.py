@@ -153,13 +153,15 @@ def _check_metadata(obj: Object, *, namespaced: bool = False) -> list[Cause]:
 
 
 def _check_attributes(spec: Object) -> list[Cause]:
-    if spec.get(_ATTRIBUTES) is not None and spec.get(_PATHS) is not None:
-        message = "cannot be specified in combination with resourceAttributes"
-        return [invalid_field(child("spec", _PATHS), spec[_PATHS], message)]
-    if spec.get(_ATTRIBUTES) is None and spec.get(_PATHS) is None:
-        message = "exactly one of nonResourceAttributes or resourceAttributes must be specified"
+    paths = spec.get(_PATHS)
+    if (spec.get(_ATTRIBUTES) is None) != (paths is None):
+        return []
+    message = "exactly one of nonResourceAttributes or resourceAttributes must be specified"
+    if is_enabled("ReviewErrorsAtSpec"):
+        return [invalid_field("spec", paths, message)]
+    if paths is None:
         return [invalid_field(child("spec", _ATTRIBUTES), None, message)]
-    return []
+    return [invalid_field(child("spec", _PATHS), paths, "cannot be specified in combination with resourceAttributes")]
 
 
 def _check_subject(spec: Object) -> list[Cause]:

@@ -56,6 +56,7 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
             "creationTimestamp": now,
         }
         mutated["status"] = {}
+        _check_attestations(spec.get("attestations"))
         _check_expiration(spec["expirationSeconds"])
 
     await admit_creation(registry, target, token_request, options.write, complete)
@@ -94,6 +95,13 @@ def _check_uid(token_request: Object, account: Object) -> str:
         message = f"the UID in the token request ({sent}) does not match the UID of the service account ({uid})"
         raise conflict(_GROUP, "TokenRequest", name, message)
     return sent
+
+
+def _check_attestations(attestations: Object | None) -> None:
+    """Rejects attestations. They need a token that is bound to a webhook, a feature that is off by default."""
+    if attestations:
+        message = "attestations may only be specified with a webhook bound object reference"
+        raise invalid(_GROUP, "TokenRequest", "", [invalid_field("spec.attestations", attestations, message)])
 
 
 def _check_expiration(seconds: int) -> None:

@@ -68,7 +68,7 @@ async def test_a_volume_moves_from_node_to_node(world):
     await use_disk(world, "two", "n2")
     await world.settle()
     assert sorted(await world.events()) == [
-        ("FailedAttachVolume", 'Multi-Attach error for volume "disk" Volume is already used by pod(s) web'),
+        ("FailedAttachVolume", 'Waiting for detach for volume "disk" Volume is already used by pod(s) web'),
         ("SuccessfulAttachVolume", 'AttachVolume.Attach succeeded for volume "disk"'),
     ]
 

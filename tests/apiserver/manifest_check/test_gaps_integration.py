@@ -141,5 +141,5 @@ def test_pods_that_wait_forever_are_explained_and_helm_tests_are_left_out():
         '    Init:1/2: init container "migrate" has not exited',
         "not ready: deployment/shared (all.yaml:7)",
     ]
-    assert lines[3].startswith('    1 of 2 pods are ready: Multi-Attach error for volume "pvc-')
+    assert lines[3].startswith('    1 of 2 pods are ready: Waiting for detach for volume "pvc-')
     assert lines[4:] == ["3 objects, 2 problems. Not examined: 1 Helm test hook; what containers do (they do not run)."]

@@ -19,8 +19,8 @@ from urllib.request import Request, urlopen
 
 import jwt
 
-from apiserver.real_nodes.runtimes.host import architecture
 from apiserver.real_nodes.runtimes.requirements import find_busybox
+from kvcluster.support.process.architecture import architecture
 from kvcluster.support.security.pki import issue_serving, make_ca
 from tests.helpers.ports import free_ports
 from tests.helpers.processes import run_process

@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 
 from apiserver.real_nodes.runtimes.cri import ImageArchives
-from apiserver.real_nodes.runtimes.host import architecture
 from apiserver.real_nodes.runtimes.requirements import missing_packages
+from kvcluster.support.process.architecture import architecture
 from tests.apiserver.cli import charts
 from tests.apiserver.cli.stand_in import Kind
 from tests.apiserver.real_nodes.ordinary_user import OrdinaryKind

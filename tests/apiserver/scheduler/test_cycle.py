@@ -52,7 +52,7 @@ def test_the_message_counts_nodes_by_reason_like_kube_scheduler():
     assert decision.node_name is None
     assert decision.reason == (
         "0/3 nodes are available: 1 Insufficient cpu, 1 node(s) had untolerated taint(s), 1 node(s) were unschedulable. "
-        "no new claims to deallocate, preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling."
+        "preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling."
     )
     assert decision.rejected_by == ("NodeUnschedulable", "TaintToleration", "NodeResourcesFit")
 

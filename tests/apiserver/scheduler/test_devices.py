@@ -90,7 +90,7 @@ async def test_a_pod_waits_until_its_claim_and_a_device_exist(api, client, run, 
     await add_claim(client, "one")
     await eventually(lambda: unscheduled_because(api, "p"))
     assert unscheduled_because(api, "p") == (
-        f"0/1 nodes are available: 1 cannot allocate all claims. still not schedulable, {NOT_HELPFUL.format(1)}"
+        f"0/1 nodes are available: 1 cannot allocate all claims. {NOT_HELPFUL.format(1)}"
     )
     await add_gpus(client, "b", "gpu-0")
     await eventually(lambda: node_of(api, "p") == "b", step_s=0.1)

@@ -71,7 +71,7 @@ async def test_an_unschedulable_pod_is_bound_when_a_node_is_added(api, client, r
     assert condition["observedGeneration"] == api.one("pods", "p")["metadata"]["generation"]
     assert condition["message"] == (
         "0/1 nodes are available: 1 Insufficient cpu. "
-        "no new claims to deallocate, preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling."
+        "preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling."
     )
     await add_node(client, "large")
     await eventually(lambda: node_of(api, "p") == "large", step_s=0.1)

@@ -19,12 +19,8 @@ ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 TAINT = {"key": "gpu", "value": "yes", "effect": "NoSchedule"}
 WEB = {"matchLabels": {"app": "web"}}
-NOT_HELPFUL = (
-    "no new claims to deallocate, preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling."
-)
-NO_VICTIMS = (
-    "no new claims to deallocate, preemption: 0/2 nodes are available: 2 No preemption victims found for incoming pod."
-)
+NOT_HELPFUL = "preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling."
+NO_VICTIMS = "preemption: 0/2 nodes are available: 2 No preemption victims found for incoming pod."
 
 
 def web_pod(name: str, node: str = "", port: int = 0, requests: dict[str, str] | None = None, **spec: Any) -> PodInfo:
@@ -70,7 +66,7 @@ def spread(key: str) -> dict[str, Any]:
          f"2 node(s) didn't match pod anti-affinity rules. {NO_VICTIMS}"),
         ({"preemptionPolicy": "Never", "port": 80}, {},
          "2 node(s) didn't have free ports for the requested pod ports. "
-         "no new claims to deallocate, preemption: not eligible due to preemptionPolicy=Never."),
+         "preemption: not eligible due to preemptionPolicy=Never."),
     ],
     ids=["unschedulable", "taint", "node name", "node selector", "port", "cpu", "two resources", "pods", "spread",
          "spread without label", "affinity", "anti-affinity", "never preempts"],

@@ -170,7 +170,7 @@ class Comparison:
         decision = self.decider.schedule_pod(info)
         if decision.node_name is None:
             assert expected.best == []
-            assert decision.reason.partition(" no new claims")[0] == expected.reason
+            assert decision.reason.partition(" preemption: ")[0] == expected.reason
             self.check_victims(pod, decision.nomination)
             return
         assert decision.node_name in expected.best

@@ -17,13 +17,9 @@ from tests.helpers import builders
 
 BOUND = {"pv.kubernetes.io/bind-completed": "yes"}
 ZONE = "topology.kubernetes.io/zone"
-NOT_HELPFUL = (
-    "no new claims to deallocate, preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling."
-)
+NOT_HELPFUL = "preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling."
 NOT_TRIED = "not found"  # kube-scheduler's message if a pod is rejected before its devices are checked
-NO_VICTIMS = (
-    "no new claims to deallocate, preemption: 0/2 nodes are available: 2 No preemption victims found for incoming pod."
-)
+NO_VICTIMS = "preemption: 0/2 nodes are available: 2 No preemption victims found for incoming pod."
 
 
 def affinity(key: str, *values: str) -> Object:

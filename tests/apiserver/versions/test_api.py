@@ -28,10 +28,14 @@ UNKNOWN = 'unknown field "spec.schedulingGroup"'
 
 
 @asynccontextmanager
-async def serving(version: KubernetesVersion, store: AsyncCluster | None = None) -> AsyncIterator[ApiServer]:
+async def serving(
+    version: KubernetesVersion, store: AsyncCluster | None = None, gates: tuple[str, ...] = ()
+) -> AsyncIterator[ApiServer]:
     async with AsyncExitStack() as stack:
         store = store or await stack.enter_async_context(AsyncCluster(members=1))
-        yield await stack.enter_async_context(running(ApiServer(ApiServerConfig(version=version), store.client())))
+        yield await stack.enter_async_context(
+            running(ApiServer(ApiServerConfig(version=version, feature_gates=gates), store.client()))
+        )
 
 
 def connect(server: ApiServer) -> Client:

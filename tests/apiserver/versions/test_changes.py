@@ -83,6 +83,20 @@ CHANGES: dict[str, tuple[KubernetesVersion, KubernetesVersion, Probe, str, str]]
         "1.34", "1.35", spec_errors({"type": "string", "format": "k8s-short-name"}, "A"),
         "", 'Invalid value: "A": spec in body must be of type k8s-short-name: "A"',
     ),
+    "name format without dashes": (
+        "1.34", "1.35", spec_errors({"type": "string", "format": "k8sshortname"}, "A"),
+        "", 'Invalid value: "A": spec in body must be of type k8sshortname: "A"',
+    ),
+    "MAC address without separators": (
+        "1.35", "1.36", spec_errors({"type": "string", "format": "mac"}, "00005e005301"),
+        'Invalid value: "00005e005301": spec in body must be of type mac: "00005e005301"', "",
+    ),
+    "price": (
+        "1.36", "1.37", spec_errors({"type": "array", "items": {"type": "number", "multipleOf": 0.01}}, [19.99, 19.995]),
+        "Invalid value: 19.99: spec[0] in body should be a multiple of 0.01\n"
+        "Invalid value: 19.995: spec[1] in body should be a multiple of 0.01",
+        "Invalid value: 19.995: spec[1] in body should be a multiple of 0.01",
+    ),
     "int32": (
         "1.35", "1.36", spec_errors({"type": "integer", "format": "int32"}, 2**31),
         "", 'Invalid value: "": Checked value must be of type integer with format int32 in spec',

@@ -9,7 +9,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from tests.helpers.builders import container, deployment, node, pod, pv, pvc, requesting, workload
+from tests.helpers.builders import container, deployment, node, pod, pv, pvc, requesting, service, workload
 
 
 def autoscaler(replicas: int) -> Object:
@@ -65,13 +65,58 @@ def test_a_restore_does_not_make_an_hpa_miss_its_metrics():
         assert [event["reason"] for event in kube.events("hpa/web")] == []
 
 
-@pytest.mark.parametrize(("version", "expected"), [("1.36", None), ("1.37", 2)])
-def test_the_conditions_of_an_hpa_have_a_generation_since_1_37(version, expected):
+def test_the_conditions_of_an_hpa_have_no_generation():
+    """1.37 has the field, but its controller does not fill it."""
+    with LocalCluster(time="manual") as kube:
+        kube.apply([deployment(), autoscaler(2)])
+        kube.advance(40)
+        assert {each.get("observedGeneration") for each in kube.get("hpa/web")["status"]["conditions"]} == {None}
+
+
+@pytest.mark.parametrize(("version", "expected"), [("1.34", False), ("1.35", True)])
+def test_a_container_metric_fails_if_a_pod_lacks_the_container_since_1_35(version, expected):
+    containers = [container(name, resources={"requests": {"memory": "100Mi"}}) for name in ("main", "side")]
+    source = {"name": "memory", "container": "side", "target": {"type": "Utilization", "averageUtilization": 100}}
+    hpa = autoscaler(1)
+    hpa["spec"]["metrics"] = [{"type": "ContainerResource", "containerResource": source}]
     with LocalCluster(version=version, time="manual") as kube:
-        for replicas in 2, 3:
-            kube.apply([deployment(), autoscaler(replicas)])
-            kube.advance(40)
-        assert {each.get("observedGeneration") for each in kube.get("hpa/web")["status"]["conditions"]} == {expected}
+        old = pod("old", metadata={"labels": {"app": "web"}}, containers=containers[:1])
+        kube.apply([deployment(template_spec={"containers": containers}), old, hpa])
+        kube.advance(60)
+        assert ("container side not found in Pod old" in str(kube.get("hpa/web")["status"])) == expected
+
+
+@pytest.mark.parametrize("version", ["1.36", "1.37"])
+def test_the_endpoints_of_a_deleted_service_go_even_if_a_user_wrote_them(version):
+    with LocalCluster(version=version, time="manual") as kube:
+        kube.apply([service("db"), {"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "db"}}])
+        kube.advance(1)
+        kube.delete("service/db")
+        kube.advance(1)
+        assert [each["metadata"]["name"] for each in kube.list("endpoints")] == ["kubernetes"]
+
+
+@pytest.mark.parametrize(("version", "words"), [("1.36", "no new claims to deallocate, "), ("1.37", "")])
+def test_an_unschedulable_pod_without_claims_is_told_of_none_since_1_37(version, words):
+    with LocalCluster(version=version, time="manual") as kube:
+        kube.apply(pod(containers=requesting(cpu="9999")))
+        kube.advance(1)
+        assert f"Insufficient cpu. {words}preemption: " in kube.get("pod/p")["status"]["conditions"][0]["message"]
+
+
+@pytest.mark.parametrize(("rolling", "count"), [({}, 1), ({"rollingUpdate": {}}, 0)])
+def test_a_rollout_that_may_hang_on_kubernetes_gives_a_warning(rolling, count, recwarn):
+    strategy = {"type": "RollingUpdate", **rolling}
+    spec = {"replicas": 3, "podManagementPolicy": "Parallel", "minReadySeconds": 5, "updateStrategy": strategy}
+    with LocalCluster(time="manual") as kube:
+        kube.apply(workload("StatefulSet", image="web:1", **spec))
+        kube.advance(30)
+        kube.delete("pod/web-0", wait=False)
+        kube.advance(2)
+        kube.apply(workload("StatefulSet", image="web:2", **spec))
+        kube.advance(120)
+        assert kube.get("statefulset/web")["status"]["updatedReplicas"] == 3
+    assert sum("StatefulSet default/web: On Kubernetes, this rollout" in str(each.message) for each in recwarn) == count
 
 
 @pytest.mark.parametrize(("conflicts", "reason"), [(4, "SuccessfulRescale"), (5, "FailedRescale")])

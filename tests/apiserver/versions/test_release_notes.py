@@ -2,7 +2,8 @@
 
 release_notes.tsv has a row for each entry that clients can notice, in our own words. It covers 1.35.0, 1.36.0 and 1.37.0, and
 the patches 1.35.5, 1.36.2 and 1.37.1 to 1.37.3. It lacks the urgent entries of 1.35 and 1.36, and the last cleanups of 1.37.0.
-No release after 1.34.3 was run: "ran" refers to our cluster and to that release. A row has one of these states:
+Where a note and Kubernetes' code disagree, the code is right. "ran" names the releases that were run.
+A row has one of these states:
 
     right           we behaved so when the row was checked; with "read", that may only mean that the code exists
     fixed           the last column names the test

@@ -61,8 +61,10 @@ class Api(NamedTuple):
 
 
 @asynccontextmanager
-async def api_of(version: KubernetesVersion, store: AsyncCluster | None = None) -> AsyncIterator[Api]:
-    async with serving(version, store) as server:
+async def api_of(
+    version: KubernetesVersion, store: AsyncCluster | None = None, gates: tuple[str, ...] = ()
+) -> AsyncIterator[Api]:
+    async with serving(version, store, gates) as server:
         api = Api(server)
         await api.send("POST", f"{CORE}/serviceaccounts", {"metadata": {"name": "default"}})
         yield api

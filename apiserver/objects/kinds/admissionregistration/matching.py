@@ -51,6 +51,15 @@ def validate_constraints(match: api.MatchResources, path: str) -> list[Cause]:
     return causes
 
 
+def validate_mutated_operations(match: api.MatchResources | None, path: str) -> Causes:
+    """Rejects the operations that a mutating policy cannot act on. A delete has no object to mutate."""
+    supported = [operation for operation in _OPERATIONS if operation != "DELETE"]
+    for rule in (match or {}).get("resourceRules") or ():
+        for operation in rule.get("operations") or ():
+            if operation not in supported:
+                yield not_supported(f"{path}.resourceRules.operations", operation, supported)
+
+
 def _validate_named_rule(rule: api.NamedRuleWithOperations, path: str) -> list[Cause]:
     """Validates a rule that may have resourceNames."""
     causes: list[Cause] = []

@@ -9,7 +9,7 @@ from typing import Literal
 
 from apiserver.errors import Cause
 from apiserver.objects import api
-from apiserver.objects.kinds.admissionregistration.matching import is_blank
+from apiserver.objects.kinds.admissionregistration.matching import is_blank, validate_mutated_operations
 from apiserver.objects.kinds.admissionregistration.validating_admission_policy import (
     default_policy,
     policy_table,
@@ -33,6 +33,7 @@ def _validate(policy: api.MutatingAdmissionPolicy) -> list[Cause]:
     spec = policy.get("spec") or {}
     mutations, expressions = spec.get("mutations") or [], PolicyExpressions(spec)
     causes = [*validate_policy_spec(spec), *expressions.problems]
+    causes += validate_mutated_operations(spec.get("matchConstraints"), "spec.matchConstraints")
     if not mutations:
         causes.append(missing("spec.mutations", "mutations must contain at least one item"))
     for index, mutation in enumerate(mutations):

@@ -5,13 +5,21 @@ Upstream: pkg/apis/admissionregistration/validation.
 
 from __future__ import annotations
 
+from apiserver.errors import Causes
 from apiserver.objects import api
+from apiserver.objects.kinds.admissionregistration.matching import validate_mutated_operations
 from apiserver.objects.kinds.admissionregistration.validating_admission_policy_binding import (
     TABLE,
     default_binding,
     validate_binding,
 )
 from apiserver.objects.kinds.declare import declare
+
+
+def _validate(binding: api.MutatingAdmissionPolicyBinding) -> Causes:
+    yield from validate_binding(binding)
+    yield from validate_mutated_operations((binding.get("spec") or {}).get("matchResources"), "spec.matchResources")
+
 
 RESOURCE = declare(
     "admissionregistration.k8s.io/v1 mutatingadmissionpolicybindings",
@@ -20,5 +28,5 @@ RESOURCE = declare(
     tracks_generation=True,
     unconditional_update=False,
     defaults=default_binding,
-    validate=validate_binding,
+    validate=_validate,
 )

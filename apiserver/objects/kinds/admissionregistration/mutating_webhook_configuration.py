@@ -10,6 +10,7 @@ from apiserver.objects.kinds.admissionregistration.validating_webhook_configurat
     TABLE,
     default_webhooks,
     validate_webhooks,
+    warn_about_rules,
 )
 from apiserver.objects.kinds.declare import declare
 
@@ -28,4 +29,5 @@ RESOURCE = declare(
     unconditional_update=False,
     defaults=_default,
     validate=validate_webhooks,
+    warn=warn_about_rules,
 )

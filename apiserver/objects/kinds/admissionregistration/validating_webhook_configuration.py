@@ -6,6 +6,7 @@ Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregis
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.matching import (
     FAILURE_POLICIES,
@@ -144,6 +145,40 @@ def validate_review_versions(versions: list[str], path: str) -> list[Cause]:
     return causes
 
 
+_EXCLUDED = {
+    "authentication.k8s.io": ("selfsubjectreviews", "tokenreviews"),
+    "authorization.k8s.io": (
+        "localsubjectaccessreviews",
+        "selfsubjectaccessreviews",
+        "selfsubjectrulesreviews",
+        "subjectaccessreviews",
+    ),
+}
+"""The resources of each group that are never stored, and that no webhook gets."""
+
+
+def warn_about_rules(
+    configuration: api.ValidatingWebhookConfiguration | api.MutatingWebhookConfiguration, old: object
+) -> list[str]:
+    """Warns about each rule that names a resource that no webhook gets."""
+    if not is_enabled("ExcludeAdmissionWebhookVirtualResources"):
+        return []
+    warnings = []
+    for position, webhook in enumerate(configuration.get("webhooks") or ()):
+        for index, rule in enumerate(webhook.get("rules") or ()):
+            resources = rule.get("resources") or []
+            if "*" in resources:
+                continue
+            warnings += [
+                f"webhooks[{position}].rules[{index}]: {resource}.{group} is excluded from admission webhooks; "
+                "this rule will have no effect"
+                for group in dict.fromkeys(rule.get("apiGroups") or ())
+                for resource in dict.fromkeys(resources)
+                if resource in _EXCLUDED.get(group, ())
+            ]
+    return warnings
+
+
 _WEBHOOKS = "Webhooks indicates the number of webhooks registered in this configuration"
 
 
@@ -157,4 +192,5 @@ RESOURCE = declare(
     unconditional_update=False,
     defaults=default_webhooks,
     validate=validate_webhooks,
+    warn=warn_about_rules,
 )

@@ -19,6 +19,7 @@ from apiserver.objects.kinds.fields import (
     as_go_struct,
     at_most_100_percent,
     fields_not_negative,
+    immutable_fields,
     int_or_percent,
     not_negative,
     optional,
@@ -36,7 +37,7 @@ from apiserver.objects.kinds.workloads import (
     validate_selector_and_template,
     warnings_for_template,
 )
-from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
+from apiserver.objects.meta import check_dns1123_label, forbidden, invalid, missing, not_supported
 
 
 def _default(stateful_set: api.StatefulSet) -> None:
@@ -125,14 +126,8 @@ def _validate_strategy(strategy: api.StatefulSetUpdateStrategy) -> list[Cause]:
     return causes + at_most_100_percent(unavailable, path)
 
 
-_MUTABLE_FIELDS = (
-    "replicas",
-    "ordinals",
-    "template",
-    "updateStrategy",
-    "revisionHistoryLimit",
-    "persistentVolumeClaimRetentionPolicy",
-    "minReadySeconds",
+_validate_immutable_fields = immutable_fields(
+    "spec.selector", "spec.volumeClaimTemplates", "spec.serviceName", "spec.podManagementPolicy"
 )
 _IMMUTABLE_MESSAGE = (
     "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', "
@@ -141,14 +136,10 @@ _IMMUTABLE_MESSAGE = (
 
 
 def _validate_update(stateful_set: api.StatefulSet, old: api.StatefulSet) -> list[Cause]:
-    def immutable_fields(spec: api.StatefulSetSpec) -> Object:
-        return {key: value for key, value in spec.items() if key not in _MUTABLE_FIELDS}
-
-    return (
-        []
-        if immutable_fields(stateful_set["spec"]) == immutable_fields(old["spec"])
-        else [forbidden("spec", _IMMUTABLE_MESSAGE)]
-    )
+    causes = _validate_immutable_fields(stateful_set, old)
+    if causes and not is_enabled("StatefulSetFieldsImmutable"):
+        return [forbidden("spec", _IMMUTABLE_MESSAGE)]
+    return causes
 
 
 _warnings_for_template = warnings_for_template()

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 import orjson
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import (
@@ -38,11 +39,13 @@ from apiserver.objects.meta import (
     duplicate,
     find_field,
     forbidden,
+    go_quote,
     invalid,
 )
 
 _TAINTS, _AVOID_PODS = "scheduler.alpha.kubernetes.io/taints", "scheduler.alpha.kubernetes.io/preferAvoidPods"
-_FEATURE = re.compile("[A-Z][A-Za-z0-9]*(/[A-Za-z0-9]+)*")
+_MAX_FEATURE_BYTES = 253
+_FEATURE = re.compile("[A-Z][A-Za-z0-9]*(/[A-Za-z][A-Za-z0-9]*)*")
 _FEATURE_MESSAGE = (
     "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or "
     "MyFeature/mySubFeature), and contain only alphanumeric characters and slashes"
@@ -130,20 +133,35 @@ def _validate_status(node: api.Node, old: api.Node) -> Causes:
         if address in seen:
             yield duplicate(f"status.addresses[{index}]", as_go_struct(address, type="", address=""))
         seen.append(address)
-    for index, feature in enumerate(status.get("declaredFeatures") or ()):
-        if not _FEATURE.fullmatch(feature):
-            why = f'invalid feature name "{feature}": {_FEATURE_MESSAGE}'
-            yield invalid(f"status.declaredFeatures[{index}]", feature, why)
+    yield from _validate_declared_features(status.get("declaredFeatures") or [])
+
+
+def _validate_declared_features(features: list[str]) -> Causes:
+    for index, feature in enumerate(features):
+        path = f"status.declaredFeatures[{index}]"
+        if index and feature == features[index - 1]:
+            yield duplicate(path, feature)
+        elif index and feature < features[index - 1]:
+            yield invalid(path, feature, "list must be sorted alphabetically")
+        if len(feature.encode()) > _MAX_FEATURE_BYTES:
+            why = f"must be no more than {_MAX_FEATURE_BYTES} characters"
+            yield invalid(path, feature, f"invalid feature name {go_quote(feature)}: {why}")
+        elif not _FEATURE.fullmatch(feature):
+            yield invalid(path, feature, f"invalid feature name {go_quote(feature)}: {_FEATURE_MESSAGE}")
 
 
 def _validate_update(node: api.Node, old: api.Node) -> list[Cause]:
     spec, before = node.get("spec") or {}, old.get("spec") or {}
     causes = forbid_change(spec.get("externalID"), "spec.externalID", before.get("externalID"), "may not be updated")
-    return causes + [
-        forbidden(f"spec.{field}", f'node updates may not change {name} except from "" to valid')
-        for field, name in (("podCIDRs", "podCIDR"), ("providerID", "providerID"))
-        if before.get(field) and spec.get(field) != before.get(field)
-    ]
+    for field, name in (("podCIDRs", "podCIDR"), ("providerID", "providerID")):
+        if not before.get(field) or spec.get(field) == before.get(field):
+            continue
+        if field == "providerID" and is_enabled("ProviderIdErrorsReworded"):
+            change = "modified" if spec.get(field) else "cleared"
+            causes.append(invalid("spec.providerID", None, f"field cannot be {change} once set"))
+        else:
+            causes.append(forbidden(f"spec.{field}", f'node updates may not change {name} except from "" to valid'))
+    return causes
 
 
 def _warn(node: api.Node, old: api.Node | None) -> list[str]:

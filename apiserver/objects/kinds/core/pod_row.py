@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, Table, object_age
 from apiserver.objects.meta import Column, Object, age, find_condition, is_condition_true, parse_time
@@ -55,7 +56,7 @@ class PodSummary(NamedTuple):
 
 def _row(pod: api.Pod | Object, now: float) -> list[Any]:
     spec, status = pod.get("spec") or {}, pod.get("status") or {}
-    reason, ready, count, last_restart = summarize_pod(pod)
+    reason, ready, count, last_restart = summarize_pod(pod, shows_failures=is_enabled("FailedContainerHidesCompleted"))
     restarts = f"{count} ({age(last_restart, now)} ago)" if count and last_restart else str(count)
     addresses = status.get("podIPs") or [{"ip": status.get("podIP", "")}]
     return [
@@ -71,10 +72,11 @@ def _row(pod: api.Pod | Object, now: float) -> list[Any]:
     ]
 
 
-def summarize_pod(pod: api.Pod | Object) -> PodSummary:
+def summarize_pod(pod: api.Pod | Object, *, shows_failures: bool = True) -> PodSummary:
+    """Summarizes a pod. With `shows_failures`, the reason of a failed container replaces "Completed"."""
     spec = pod.get("spec") or {}
     sidecars = {c.get("name") for c in spec.get("initContainers") or () if c.get("restartPolicy") == "Always"}
-    summary = _summarize(pod, sidecars)
+    summary = _summarize(pod, sidecars, shows_failures)
     total = len(spec.get("containers") or ()) + len(sidecars)
     status = _deletion_status(pod, pod.get("status") or {}) or summary.reason
     return PodSummary(status, f"{summary.ready}/{total}", summary.restarts, summary.last_restart)
@@ -93,7 +95,7 @@ def _deletion_status(pod: api.Pod | Object, status: api.PodStatus) -> str:
     return "" if status.get("phase") in ("Failed", "Succeeded") else "Terminating"
 
 
-def _summarize(pod: api.Pod | Object, sidecars: set[Any]) -> _Summary:
+def _summarize(pod: api.Pod | Object, sidecars: set[Any], shows_failures: bool) -> _Summary:
     status = pod.get("status") or {}
     reason = status.get("reason") or status.get("phase", "")
     if (find_condition(pod, "PodScheduled") or {}).get("reason") == "SchedulingGated":
@@ -103,6 +105,7 @@ def _summarize(pod: api.Pod | Object, sidecars: set[Any]) -> _Summary:
         return _Summary(waiting, ready, *_restarts(started))
     reason = waiting or reason
     has_running = False
+    failure = ""
     containers = status.get("containerStatuses") or []
     for container in reversed(containers):
         state = container.get("state") or {}
@@ -111,11 +114,18 @@ def _summarize(pod: api.Pod | Object, sidecars: set[Any]) -> _Summary:
             reason = state["waiting"]["reason"]
         elif terminated is not None:
             reason = _exit_reason(terminated)
+            if terminated.get("exitCode"):
+                failure = reason
         elif container.get("ready") and "running" in state:
             has_running = True
             ready += 1
-    if reason == "Completed" and has_running:
-        reason = "Running" if is_condition_true(pod, "Ready") else "NotReady"
+    if reason == "Completed":
+        if has_running and is_condition_true(pod, "Ready"):
+            reason = "Running"
+        elif failure and shows_failures:
+            reason = failure
+        elif has_running:
+            reason = "NotReady"
     return _Summary(reason, ready, *_restarts([c for c in started if c.get("name") in sidecars] + containers))
 
 

@@ -10,6 +10,7 @@ from typing import Literal, get_args
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects import api
+from apiserver.objects.kinds.core.resource_health import validate_resource_health
 from apiserver.objects.kinds.fields import (
     MAX_INT32,
     check_each,
@@ -113,6 +114,7 @@ def validate_status(pod: api.Pod, old: api.Pod) -> list[Cause]:
         if status.get(field):
             causes += _validate_restarts(status[field], before.get(field) or [], pod["spec"], field)
             causes += _validate_users(status[field], f"status.{field}", pod["spec"])
+            causes += validate_resource_health(status[field], f"status.{field}", pod, _CONTAINERS[field])
     hosts = status.get("hostIPs")
     if hosts and hosts[0].get("ip", "") != status.get("hostIP", ""):
         causes.append(invalid("status.hostIPs[0].ip", hosts[0].get("ip", ""), "must be equal to `hostIP`"))
@@ -224,6 +226,9 @@ def _validate_extended_resource_claim(
     containers = {container["name"]: container for field in REGULAR_AND_INIT for container in spec.get(field) or ()}
     mappings, where = status.get("requestMappings") or [], f"{path}.requestMappings"
     causes = [] if mappings else [missing(where, "at least one request mapping is required")]
+    key_fields = ["containerName", "resourceName"]
+    if is_enabled("RequestMappingsDifferByName"):
+        key_fields.append("requestName")
     seen: list[Object] = []
     for index, mapping in enumerate(mappings):
         location, container = f"{where}[{index}]", containers.get(mapping.get("containerName", ""))
@@ -232,7 +237,7 @@ def _validate_extended_resource_claim(
         elif mapping.get("resourceName") not in ((container.get("resources") or {}).get("requests") or ()):
             causes.append(invalid(f"{location}.resourceName", mapping.get("resourceName", ""), _NO_RESOURCE))
         causes += dns_label(mapping.get("requestName", ""), f"{path}.requestName")
-        key = {field: mapping.get(field, "") for field in ("containerName", "resourceName")}
+        key = {field: mapping.get(field, "") for field in key_fields}
         if key in seen:
             causes += [duplicate(f"{location}.{field}", value) for field, value in key.items()]
         seen.append(key)

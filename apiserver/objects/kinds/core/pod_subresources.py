@@ -177,16 +177,29 @@ def _validate_container_resize(spec: api.PodSpec, before: api.PodSpec, field: Re
         resources, previous = container.get("resources") or {}, old.get("resources") or {}
         yield from _validate_none_removed(resources, previous, f"{path}.resources", "resource")
         has_other_policy = (container.get("resizePolicy") or []) != (old.get("resizePolicy") or [])
-        # Kubernetes compares only the lists that the container had, and rejects any container that had claims.
-        fixed, fixed_before = _non_resizable(resources), _non_resizable(previous)
-        has_other_resources = any(previous.get(name) and fixed[name] != fixed_before[name] for name in _QUANTITY_FIELDS)
-        if has_other_resources or previous.get("claims") or has_other_policy:
+        if has_other_policy or _changes_fixed_resources(resources, previous):
             if field == "containers":
                 yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable")
             elif may_resize_init:
                 yield forbidden(path, f"{_ONLY_CPU_AND_MEMORY} for init or sidecar containers are mutable")
             else:
                 yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} for sidecar containers are mutable")
+        is_plain_init = field == "initContainers" and old.get("restartPolicy") != "Always"
+        if is_plain_init and container != old:
+            why = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized"
+            policies = container.get("resizePolicy") or ()
+            yield from (
+                forbidden(path, why) for policy in policies if policy.get("restartPolicy") == "RestartContainer"
+            )
+
+
+def _changes_fixed_resources(new: api.ResourceRequirements, old: api.ResourceRequirements) -> bool:
+    """Returns whether a resize of a container changes more than CPU and memory, as the cluster's version sees it."""
+    fixed, before = _non_resizable(new), _non_resizable(old)
+    if not is_enabled("ResizeKeepsClaims"):
+        fixed["claims"] = []  # so any container that had claims is rejected
+    ignores_new_lists = not is_enabled("ResizeChecksNewLists")
+    return any(fixed[name] != before[name] for name in fixed if old.get(name) or not ignores_new_lists)
 
 
 def _validate_none_removed(

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import as_go_struct
@@ -20,7 +21,7 @@ from apiserver.objects.kinds.resource_lists import (
 )
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import invalid, missing
+from apiserver.objects.meta import invalid, missing, parse_quantity
 
 _SCOPES = (
     "Terminating",
@@ -105,6 +106,20 @@ def _validate_status(quota: api.ResourceQuota, old: api.ResourceQuota) -> list[C
     return causes + resource_list(status.get("used"), "status.used", quota_resource_name)
 
 
+def _warn(quota: api.ResourceQuota, old: api.ResourceQuota | None) -> list[str]:
+    """Warns about a new quota that allows more requests of a resource than limits."""
+    if old is not None or not is_enabled("QuotaRequestAboveLimitWarning"):
+        return []
+    hard, warnings = (quota.get("spec") or {}).get("hard") or {}, []
+    for resource in ("cpu", "memory", "storage", "ephemeral-storage"):
+        request, limit = f"requests.{resource}", f"limits.{resource}"
+        if request not in hard and resource in ("cpu", "memory"):
+            request = resource
+        if request in hard and limit in hard and parse_quantity(hard[request]) > parse_quantity(hard[limit]):
+            warnings.append(f"ResourceQuota {request} ({hard[request]}) should be less than {limit} ({hard[limit]})")
+    return warnings
+
+
 _REQUEST = "Request represents a minimum amount of cpu/memory that a container may consume."
 _LIMIT = (
     "Limits control the maximum amount of cpu/memory that a container may use independent of contention on the node."
@@ -135,4 +150,5 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,
+    warn=_warn,
 )

@@ -150,6 +150,8 @@ def _field(definition_name: str, published: str, field: Field, dialect: str) -> 
     go_name = field.go_name.removeprefix("[]")
     if dialect == V3 and is_enum(go_name):  # v2 has no enums, as in Kubernetes
         schema.get("items", schema)["enum"] = sorted(enum(go_name))
+    if dialect == V3 and field.default is not None:  # a client needs it to identify an item that omits this key
+        schema["default"] = field.default
     description = describe(published, field.name)
     if description:
         schema["description"] = description

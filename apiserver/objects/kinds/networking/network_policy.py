@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
@@ -76,7 +77,8 @@ def _validate_port(entry: api.NetworkPolicyPort, path: str) -> Causes:
         yield invalid(f"{path}.endPort", end, "may not be specified when `port` is non-numeric")
     else:
         if end < number:
-            yield invalid(f"{path}.endPort", number, "must be greater than or equal to `port`")
+            shown = end if is_enabled("EndPortErrorShowsEndPort") else number
+            yield invalid(f"{path}.endPort", shown, "must be greater than or equal to `port`")
         yield from port_number(end, f"{path}.endPort")
 
 

@@ -25,7 +25,10 @@ def _validate(runtime_class: api.RuntimeClass) -> Causes:
     yield from validate_resources({"limits": (runtime_class.get("overhead") or {}).get("podFixed") or {}}, "overhead")
     yield from validate_labels(scheduling.get("nodeSelector") or {}, "scheduling.nodeSelector")
     tolerations = scheduling.get("tolerations") or []
-    yield from validate_tolerations(tolerations, "scheduling.tolerations.tolerations")  # upstream's path
+    path = (
+        "scheduling.tolerations" if is_enabled("RuntimeClassTolerationsPath") else "scheduling.tolerations.tolerations"
+    )
+    yield from validate_tolerations(tolerations, path)
     seen = set()
     for index, toleration in enumerate(tolerations):
         identity = tuple(toleration.get(field, "") for field in ("key", "operator", "value", "effect"))

@@ -51,6 +51,7 @@ from apiserver.objects.meta import (
     missing,
     not_found_value,
     not_supported,
+    too_long,
 )
 
 _PULL_POLICIES = enum("v1.PullPolicy")
@@ -242,7 +243,7 @@ def _validate_restart(container: api.Container, path: str, *, is_init: bool) -> 
     if rules and policy is None:
         yield missing(f"{path}.restartPolicy", "must specify restartPolicy when restart rules are used")
     if len(rules) > 20:
-        yield too_many(f"{path}.restartPolicyRules", len(rules), 20)
+        yield _too_many_in_rules(f"{path}.restartPolicyRules", len(rules), 20)
     for index, rule in enumerate(rules):
         where = f"{path}.restartPolicyRules[{index}]"
         yield from choice(rule.get("action") or "", f"{where}.action", actions, nullable=True)
@@ -255,7 +256,11 @@ def _validate_restart(container: api.Container, path: str, *, is_init: bool) -> 
             )
             values = codes.get("values") or ()
             if len(values) > 255:
-                yield too_many(f"{where}.exitCodes.values", len(values), 255)
+                yield _too_many_in_rules(f"{where}.exitCodes.values", len(values), 255)
+
+
+def _too_many_in_rules(path: str, count: int, limit: int) -> Cause:
+    return too_many(path, count, limit) if is_enabled("TooManyRestartRules") else too_long(path, limit)
 
 
 def _validate_resize_policy(policies: list[api.ContainerResizePolicy], path: str, restart_policy: str) -> Causes:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import POSITIVE, choice, dns_label, label_name
@@ -56,6 +57,8 @@ def validate_tolerations(given: list[api.Toleration], path: str) -> Causes:
             problems = check_label_value(value) if value else ()
             if problems:
                 yield invalid(f"{path}[{index}].operator", value, ";".join(problems))
+        elif operator in ("Lt", "Gt") and is_enabled("ComparingTolerationsListed"):
+            yield not_supported(f"{path}[{index}].operator", operator, ("Equal", "Exists", "Lt", "Gt"))
         else:
             yield not_supported(f"{path}[{index}].operator", operator, ("Equal", "Exists"))
         if effect and effect not in TAINT_EFFECTS:

@@ -101,7 +101,8 @@ def validate_pod_context(context: api.PodSecurityContext, spec: api.PodSpec, pat
             yield invalid(f"{path}.supplementalGroups[{index}]", group, ID_RANGE)
     if spec.get("shareProcessNamespace") and spec.get("hostPID"):
         why = "ShareProcessNamespace and HostPID cannot both be enabled"
-        yield invalid(f"{path}.shareProcessNamespace", True, why)
+        holder = path.removesuffix(".securityContext") if is_enabled("SharedProcessErrorAtSpec") else path
+        yield invalid(f"{holder}.shareProcessNamespace", True, why)
     if context.get("sysctls"):
         yield from _validate_sysctls(context["sysctls"], f"{path}.sysctls", spec)
     policy = context.get("fsGroupChangePolicy")

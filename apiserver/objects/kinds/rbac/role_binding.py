@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, required_string
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, join_with_slashes, table_of, wide
-from apiserver.objects.meta import check_path_segment, invalid, missing, not_supported
+from apiserver.objects.meta import check_path_segment, immutable, invalid, missing, not_supported
 
 AnyBinding = api.RoleBinding | api.ClusterRoleBinding
 
@@ -63,6 +64,8 @@ def validate_binding_update(binding: AnyBinding, old: AnyBinding) -> list[Cause]
     if role == (old.get("roleRef") or {}):
         return []
     shown = {"APIGroup": role.get("apiGroup", ""), "Kind": role.get("kind", ""), "Name": role.get("name", "")}
+    if is_enabled("RoleRefImmutable"):
+        return [immutable("roleRef", shown)]
     return [invalid("roleRef", shown, "cannot change roleRef")]
 
 

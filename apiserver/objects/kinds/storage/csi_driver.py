@@ -78,6 +78,8 @@ def _warn(driver: api.CSIDriver, old: api.CSIDriver | None) -> list[str]:
         return []
     if not spec.get("tokenRequests") or spec.get("serviceAccountTokenInSecrets") is not None:
         return []
+    if old is not None and old["spec"].get("tokenRequests") == spec["tokenRequests"]:
+        return []
     message = "if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes"
     return [f"spec.serviceAccountTokenInSecrets is unset; {message}"]
 

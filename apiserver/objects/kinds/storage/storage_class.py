@@ -68,7 +68,10 @@ def validate_parameters(given: dict[str, str]) -> list[Cause]:
 def _validate_update(storage_class: api.StorageClass, old: api.StorageClass) -> Causes:
     for field in ("parameters", "provisioner", "reclaimPolicy"):
         now, before = storage_class.get(field), old.get(field)
-        yield from forbid_change(now, field, before, f"updates to {field} are forbidden.")
+        if is_enabled("StorageClassFieldsImmutable"):
+            yield from unchanged(now, field, before)
+        else:
+            yield from forbid_change(now, field, before, f"updates to {field} are forbidden.")
     yield from unchanged(storage_class.get("volumeBindingMode"), "volumeBindingMode", old.get("volumeBindingMode"))
 
 

@@ -115,7 +115,8 @@ def _is_hostname(text: str) -> bool:
 
 
 _HEX = "[0-9A-Fa-f]"
-_is_mac = _matches(
+_is_plain_mac = _matches(f"{_HEX}{{12}}|{_HEX}{{16}}|{_HEX}{{40}}")
+_is_separated_mac = _matches(
     rf"{_HEX}{{2}}(?=([:-]))(\1{_HEX}{{2}}){{5}}((\1{_HEX}{{2}}){{2}}|(\1{_HEX}{{2}}){{14}})?"
     rf"|{_HEX}{{4}}(\.{_HEX}{{4}}){{2}}(\.{_HEX}{{4}}|(\.{_HEX}{{4}}){{7}})?"
 )
@@ -163,7 +164,7 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "ipv4": _parses(lambda text: parse_ip(strip_leading_zeros(text)), "."),
     "ipv6": _parses(parse_ip, ":"),
     "cidr": _parses(lambda text: parse_cidr(strip_leading_zeros(text))),
-    "mac": _is_mac,
+    "mac": lambda text: _is_separated_mac(text) or (_is_plain_mac(text) and is_enabled("MacWithoutSeparators")),
     "uuid": _matches(_UUID % ("[0-9a-f]", "[0-9a-f]")),
     "uuid3": _matches(_UUID % ("3", "[0-9a-f]")),
     "uuid4": _matches(_UUID % ("4", "[89ab]")),
@@ -182,22 +183,23 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "datetime": _is_date_time,
 }
 _NAME_FORMATS: dict[str, Callable[[str], bool]] = {
-    "k8s-short-name": lambda text: not check_dns1123_label(text),
-    "k8s-long-name": lambda text: not check_dns1123_subdomain(text),
+    "k8sshortname": lambda text: not check_dns1123_label(text),
+    "k8slongname": lambda text: not check_dns1123_subdomain(text),
 }
 NUMBER_FORMATS = {"integer": ("int32", "int64"), "number": ("float", "double")}
 
 
 def find_format(name: str) -> Callable[[str], bool] | None:
     """Returns the predicate of a string format, or None. Dashes in the name are ignored: date-time is datetime."""
-    return _NAME_FORMATS.get(name) or FORMATS.get(name.replace("-", ""))
+    name = name.replace("-", "")
+    return _NAME_FORMATS.get(name) or FORMATS.get(name)
 
 
 def is_checked_format(name: str, type_: str) -> bool:
     """Returns whether validation enforces the format in a schema of this type. Upstream: StripUnsupportedFormatsPostProcess."""
     if type_ not in ("", "string") and is_enabled("NumberFormats"):
         return name in NUMBER_FORMATS.get(type_, ())
-    return find_format(name) is not None and (name not in _NAME_FORMATS or is_enabled("NameFormats"))
+    return find_format(name) is not None and (name.replace("-", "") not in _NAME_FORMATS or is_enabled("NameFormats"))
 
 
 def is_known_format(name: str, type_: str) -> bool:

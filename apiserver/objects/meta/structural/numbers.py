@@ -12,6 +12,7 @@ Upstream: kube-openapi/pkg/validation/validate (numberValidator).
 from __future__ import annotations
 
 from apiserver.errors import Causes
+from apiserver.features import is_enabled
 from apiserver.objects.meta.causes import invalid
 from apiserver.objects.meta.codec import go_format
 from apiserver.objects.meta.structural.formats import NUMBER_FORMATS
@@ -36,7 +37,11 @@ def is_integral(value: float) -> bool:
     if not abs(value) <= _MAX_EXACT:
         return False
     whole = int(value)
-    return value == whole or (whole > 0 and (value - whole) / (value + whole) < _TOLERANCE)
+    if value == whole:
+        return True
+    if is_enabled("IntegersAreRounded"):
+        return abs(value - round(value)) < _TOLERANCE * abs(round(value))
+    return whole > 0 and (value - whole) / (value + whole) < _TOLERANCE
 
 
 def is_in_range(number: float, schema: Schema) -> bool:

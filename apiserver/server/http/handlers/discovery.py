@@ -50,6 +50,7 @@ from apiserver.server.http.handlers.health import CHECKS
 from apiserver.server.http.requests import Request
 from apiserver.server.http.responses import Response, bytes_response, encode_as, json_response
 from apiserver.server.storage import LongWork
+from kvcluster.support.process.architecture import architecture
 from kvcluster.support.steps import Steps
 
 YEAR = timedelta(days=365)
@@ -72,7 +73,7 @@ def _version_info(features: FeatureSet) -> Object:
         "buildDate": "1970-01-01T00:00:00Z",
         "goVersion": "",
         "compiler": "cpython",
-        "platform": f"{platform.system().lower()}/{platform.machine()}",
+        "platform": f"{platform.system().lower()}/{architecture()}",
     }
 
 

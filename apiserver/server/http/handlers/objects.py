@@ -9,6 +9,7 @@ Upstream: apiserver/pkg/endpoints/handlers.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from typing import NoReturn
 
 from apiserver.errors import StatusError, bad_request, invalid, not_found
 from apiserver.objects.kinds.decoding import STRICT, WARN, check_type_meta, decode_object
@@ -16,6 +17,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, go_quote, offload
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http.encoding.media import YAML
+from apiserver.server.http.filters.access import find_denial
 from apiserver.server.http.handlers.bodies import (
     WriteParameters,
     patch_options,
@@ -42,6 +44,7 @@ from apiserver.server.http.responses import Responder, Response
 from apiserver.server.http.watches.converted_watch import open_converted_watch
 from apiserver.server.http.watches.watching import open_watch
 from apiserver.server.registry import (
+    UNSAFE_OPTION,
     DeleteOptions,
     Registry,
     Write,
@@ -50,7 +53,9 @@ from apiserver.server.registry import (
     check_key,
     check_names,
     delete_warnings,
+    is_unsafe_delete,
     parse_delete_options,
+    storage_conflict,
 )
 from apiserver.server.storage import BY_NAME, MAX_REVISION, CacheLag, LaggingRead, Page, PageRequest, Stored
 
@@ -266,11 +271,25 @@ async def _apply(
     return responder.object(stored, 201 if created else 200)
 
 
-async def _delete_options(request: Request) -> DeleteOptions:
+async def _delete_options(registry: Registry, request: Request, target: RequestTarget) -> DeleteOptions:
     sent = await read_delete_options(request) if request.body else _delete_options_from_query(request.query)
     check_delete_options(sent)
+    if is_unsafe_delete(sent):
+        await _reject_unsafe_delete(registry, request, target)
     options = parse_delete_options(sent)
     return options._replace(user=request.user, warn=request.warnings.append, annotations=request.annotations)
+
+
+async def _reject_unsafe_delete(registry: Registry, request: Request, target: RequestTarget) -> NoReturn:
+    """Raises the error for a delete that is meant for a corrupt object. Deleting such an object is not implemented."""
+    if not target.name:
+        why = "is not allowed with DELETECOLLECTION, try again after removing the option"
+        raise invalid("meta.k8s.io", "DeleteOptions", "", [invalid_value(UNSAFE_OPTION, True, why)])
+    if denial := await find_denial(request, "unsafe-delete-ignore-read-errors"):
+        raise denial
+    stored = await registry.get(target.resource, target.namespace, target.name)
+    why = "unsafe deletion is not allowed because the object is decodable from storage"
+    raise storage_conflict(target.resource, stored.obj["metadata"], why)
 
 
 def _delete_options_from_query(query: Mapping[str, str]) -> Object:
@@ -280,15 +299,16 @@ def _delete_options_from_query(query: Mapping[str, str]) -> Object:
         options["preconditions"] = preconditions
     if "gracePeriodSeconds" in query:
         options["gracePeriodSeconds"] = parse_number(query, "gracePeriodSeconds")
-    if "orphanDependents" in query:
-        options["orphanDependents"] = parse_bool(query, "orphanDependents")
+    for name in ("orphanDependents", UNSAFE_OPTION):
+        if name in query:
+            options[name] = parse_bool(query, name)
     return options
 
 
 async def delete(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
     responder = Responder(registry, request, resource)
-    options = await _delete_options(request)
+    options = await _delete_options(registry, request, target)
     request.warnings.extend(delete_warnings(resource, options))
     stored, is_removed = await registry.delete(resource, target.namespace, target.name, options)
     if is_removed and not resource.returns_deleted:
@@ -313,7 +333,7 @@ async def delete_collection(registry: Registry, request: Request, target: Reques
     responder = Responder(registry, request, resource)
     check_list_options(query)
     selection = parse_selection(resource, target.namespace, "", query)
-    options = await _delete_options(request)
+    options = await _delete_options(registry, request, target)
     request.warnings.extend(delete_warnings(resource, options))
     if query.get("resourceVersion") and not parse_number(query, "limit"):
         query = {**query, "limit": str(MAX_REVISION)}  # upstream lists in pages, which makes the revision exact

@@ -220,7 +220,7 @@ def test_only_one_node_of_a_zone_gets_a_clouds_disk(kube: LocalCluster, provisio
     kube.apply(mounting("first", {HOSTNAME: "node-1"}))
     kube.advance(5)
     assert runs_on(kube, {HOSTNAME: "neighbor"}) == is_shared
-    assert ("Multi-Attach" in events_of(kube, "FailedAttachVolume").get("db", "")) != is_shared
+    assert ("Waiting for detach" in events_of(kube, "FailedAttachVolume").get("db", "")) != is_shared
 
 
 def test_the_pending_expansion_of_a_provisioned_volume_ends_when_it_is_mounted(kube: LocalCluster):

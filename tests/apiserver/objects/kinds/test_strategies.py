@@ -21,6 +21,7 @@ def _name(resource: Resource) -> str:
 
 # A PUT without a resourceVersion is rejected.
 CONDITIONAL = {
+    "resource.k8s.io/v1 devicetaintrules",
     "apiextensions.k8s.io/v1 customresourcedefinitions",
     "apiregistration.k8s.io/v1 apiservices",
     "certificates.k8s.io/v1 clustertrustbundles",

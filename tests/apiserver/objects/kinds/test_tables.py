@@ -37,7 +37,12 @@ def test_columns_equal_those_of_kubernetes(resource: Resource):
         ("1.34", "", "serviceaccounts", "Name,Secrets,Age"),
         ("1.37", "", "serviceaccounts", "Name,Age"),
         ("1.36", "apiextensions.k8s.io", "customresourcedefinitions", "Name,Created At"),
-        ("1.37", "apiextensions.k8s.io", "customresourcedefinitions", "Name,Group,Scope,Versions,Created At"),
+        (
+            "1.37",
+            "apiextensions.k8s.io",
+            "customresourcedefinitions",
+            "Name,Scope,Versions,Created At,Group,Kind,ShortNames,Established",
+        ),
     ],
 )
 def test_a_version_has_its_own_columns(version: str, group: str, plural: str, names: str):

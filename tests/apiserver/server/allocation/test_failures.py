@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.server.allocation.node_ports import KEY, NodePortAllocator
 from kvcluster import AsyncCluster
@@ -129,7 +130,7 @@ async def test_a_chosen_port_and_address_that_another_server_takes_first_are_cho
 @pytest.mark.parametrize("fault", ["lost response", "late write"])
 @virtual_time
 async def test_endpoints_go_with_their_service_even_if_its_deletion_fails(fault: str):
-    async with run_servers() as setup:
+    async with run_servers(config=ApiServerConfig(version="1.36")) as setup:
         await setup.client.create("services", service("web"))
         await setup.client.create("endpoints", {"metadata": {"name": "web"}}, "default")
         async with await inject(setup.etcd, fault):
@@ -140,7 +141,7 @@ async def test_endpoints_go_with_their_service_even_if_its_deletion_fails(fault:
 
 @virtual_time
 async def test_a_slow_deletion_spares_the_endpoints_of_the_next_service():
-    async with run_servers() as setup:
+    async with run_servers(config=ApiServerConfig(version="1.36")) as setup:
         await setup.client.create("services", service("web"))
         # The first read precedes the removal of the Service, and the second one follows it.
         async with await setup.etcd.hang(
@@ -156,7 +157,7 @@ async def test_a_slow_deletion_spares_the_endpoints_of_the_next_service():
 
 @virtual_time
 async def test_endpoints_with_a_finalizer_are_marked_as_deleted():
-    async with run_servers() as setup:
+    async with run_servers(config=ApiServerConfig(version="1.36")) as setup:
         await setup.client.create("services", service("web"))
         await setup.client.create("endpoints", {"metadata": {"name": "web", "finalizers": ["a.io/b"]}}, "default")
         await setup.client.delete("services", "web", "default")

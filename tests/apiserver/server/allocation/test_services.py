@@ -86,14 +86,6 @@ async def test_a_service_can_be_replaced_with_its_own_manifest(servers, sent: Ob
         assert (await client.update("services", service("s", **again)))["spec"] == created["spec"]
 
 
-async def test_the_endpoints_of_a_service_are_deleted_with_it(servers):
-    client, _ = servers
-    await client.create("services", service("s"))
-    await client.create("endpoints", {"metadata": {"name": "s", "namespace": "default"}})
-    await client.delete("services", "s", "default")
-    assert (await rejected(client.get("endpoints", "s", "default"))).reason == "NotFound"
-
-
 async def test_an_update_of_only_the_annotations_is_validated(servers):
     client, _ = servers
     created = await client.create("services", service("s"))
@@ -393,10 +385,10 @@ async def disconnect_during_write(kv: SlowStore, server: ApiServer, request: str
 
 
 async def test_a_request_is_finished_even_if_its_client_disconnects():
-    """A Service and its address are always created and deleted together, and its Endpoints are deleted with it."""
+    """A Service and its address are always created and deleted together, and before 1.37 also its Endpoints."""
     async with AsyncCluster(members=1) as store:
         kv, slow = store.client(), SlowStore(store.client())
-        async with running(ApiServer(ApiServerConfig(), slow)) as server:  # type: ignore[arg-type]
+        async with running(ApiServer(ApiServerConfig(version="1.36"), slow)) as server:  # type: ignore[arg-type]
             client = Client(server.in_process_transport())
             path, text = "/api/v1/namespaces/default/services", json.dumps(service("s"))
             head = f"Host: h\r\nContent-Type: application/json\r\nContent-Length: {len(text)}\r\n\r\n"

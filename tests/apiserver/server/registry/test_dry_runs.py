@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from apiserver.config import ApiServerConfig
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from kvcluster.client import Client
@@ -109,8 +110,8 @@ def compact(body: Object) -> bytes:
 
 
 @asynccontextmanager
-async def rehearse() -> AsyncIterator[Rehearsal]:
-    config = ApiServerConfig(seed=1, service_networks=("10.96.0.0/16", "fd00::/112"))
+async def rehearse(version: KubernetesVersion = DEFAULT_VERSION) -> AsyncIterator[Rehearsal]:
+    config = ApiServerConfig(version=version, seed=1, service_networks=("10.96.0.0/16", "fd00::/112"))
     async with (
         AsyncCluster(members=1, fast_elections=False) as store,
         running(ApiServer(config, store.client())) as server,
@@ -168,7 +169,7 @@ async def test_a_kind_of_each_sort(collection: str, body: Object, unsupported: s
 async def test_a_service_with_allocations_endpoints_and_two_quotas():
     services = f"{CORE}/services"
     service = builders.service("s", type="NodePort", ipFamilyPolicy="RequireDualStack")
-    async with rehearse() as rehearsal:
+    async with rehearse("1.36") as rehearsal:
         for name in ("first", "second"):
             await add_quota(rehearsal.api, name, "services", "services.nodeports")
         await rehearsal.api.ok("POST", f"{CORE}/endpoints", {"metadata": {"name": "s"}})

@@ -192,20 +192,6 @@ async def test_a_resized_pod_gets_the_defaults_of_its_namespace(api):
     assert seen["spec"]["containers"][0]["resources"] == {"requests": {"cpu": "600m"}, "limits": {"cpu": "1"}}
 
 
-async def test_containers_with_claims_cannot_be_resized(api):
-    """Kubernetes drops the resource claims when it compares the containers, and finds a difference."""
-    resources = {"requests": {"cpu": "1"}, "claims": [{"name": "gpu"}]}
-    claims = [{"name": "gpu", "resourceClaimName": "gpu"}]
-    spec = {"resourceClaims": claims, "containers": [{"name": "c", "image": "i", "resources": resources}]}
-    await api.ok("POST", PODS, {"metadata": {"name": "train"}, "spec": spec})
-    change = {"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": "2"}}}]}}
-    status, error = await api.call("PATCH", f"{PODS}/train/resize", change, type=STRATEGIC)
-    assert (status, error["message"]) == (
-        422,
-        'Pod "train" is invalid: spec: Forbidden: only cpu and memory resources are mutable',
-    )
-
-
 @pytest.mark.parametrize("ports", ["²", "9" * 5000, "80,x"])
 async def test_port_forwarding_ignores_non_numeric_ports(api, pod, ports):
     status, response = await api.call("GET", f"{PODS}/p/portforward?ports={ports}")

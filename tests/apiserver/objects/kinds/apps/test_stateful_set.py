@@ -26,7 +26,7 @@ spec.volumeClaimTemplates = [{"metadata": {"name": "www"}, "spec": {"accessModes
 
 StatefulSet
 then spec.serviceName = "other"
-> spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden
+> spec.serviceName: Invalid value: "other": field is immutable
 
 StatefulSet
 then spec.replicas = 3

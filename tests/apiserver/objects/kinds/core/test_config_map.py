@@ -14,7 +14,7 @@ data = {"a": "b"}
 
 ConfigMap
 metadata.ownerReferences = [{"apiVersion": "v1", "kind": "Event", "name": "e", "uid": "1"}]
-> metadata.ownerReferences: Invalid value: {"apiVersion":"v1","kind":"Event","name":"e","uid":"1"}: /v1, Kind=Event is disallowed from being an owner
+> metadata.ownerReferences[0]: Invalid value: {"apiVersion":"v1","kind":"Event","name":"e","uid":"1"}: /v1, Kind=Event is disallowed from being an owner
 
 ConfigMap
 metadata.generateName = "a."

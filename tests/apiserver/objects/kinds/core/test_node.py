@@ -17,7 +17,7 @@ then spec.taints = [{"key": "k", "effect": "NoSchedule"}, {"key": "k", "effect":
 Node
 spec.providerID = "a"
 then spec.providerID = "b"
-> spec.providerID: Forbidden: node updates may not change providerID except from "" to valid
+> spec.providerID: Invalid value: null: field cannot be modified once set
 
 Node
 then status = {"capacity": {"cpu": "-1", "attachable-volumes-x": "3"}}

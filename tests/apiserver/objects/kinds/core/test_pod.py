@@ -72,7 +72,7 @@ Pod minimal
 spec.hostPID = true
 spec.shareProcessNamespace = true
 spec.hostUsers = false
-> spec.securityContext.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled
+> spec.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled
 > spec.HostPID: Forbidden: when `hostUsers` is false
 
 Pod minimal

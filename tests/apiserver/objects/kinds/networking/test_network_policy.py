@@ -8,7 +8,7 @@ test_validation = validation("""
 NetworkPolicy
 spec.ingress = [{"ports": [{"port": 80, "endPort": 70}, {"endPort": 3}], "from": [{}, {"ipBlock": {"cidr": "10.0.0.0/8", "except": ["11.0.0.0/16"]}}]}]
 spec.policyTypes = ["Ingress", "Odd"]
-> spec.ingress[0].ports[0].endPort: Invalid value: 80: must be greater than or equal to `port`
+> spec.ingress[0].ports[0].endPort: Invalid value: 70: must be greater than or equal to `port`
 > spec.ingress[0].ports[1].endPort: Invalid value: 3: may not be specified when `port` is not specified
 > spec.ingress[0].from[0]: Required value: must specify a peer
 > spec.ingress[0].from[1].ipBlock.except[0]: Invalid value: "11.0.0.0/16": must be a strict subset of `cidr`

@@ -8,8 +8,8 @@ test_validation = validation("""
 StorageClass
 then parameters = {"a": "b"}
 then provisioner = "q"
-> parameters: Forbidden: updates to parameters are forbidden.
-> provisioner: Forbidden: updates to provisioner are forbidden.
+> parameters: Invalid value: {"a":"b"}: field is immutable
+> provisioner: Invalid value: "q": field is immutable
 
 StorageClass
 provisioner = ""
